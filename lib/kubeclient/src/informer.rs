@@ -18,6 +18,7 @@ use serde::de::DeserializeOwned;
 use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
+use store::Origin;
 use support::{Backoff, Env, panics};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -52,32 +53,53 @@ where
 {
     /// Starts an informer for the objects that `api` and `config` select. Must be called inside a tokio runtime.
     pub fn new(api: Api<K>, config: watcher::Config, env: &Env) -> Self {
+        Self::converting(api, config, env, |object| object)
+    }
+
+    /// Starts an informer for all objects of `api`.
+    pub fn all(api: Api<K>, env: &Env) -> Self {
+        Self::new(api, watcher::Config::default(), env)
+    }
+
+    /// Like [`Informer::all`], but `trim` changes each object before it is stored.
+    pub fn all_with(api: Api<K>, env: &Env, trim: impl Fn(&mut K) + Send + Sync + 'static) -> Self {
+        Self::converting(api, watcher::Config::default(), env, move |mut object| {
+            trim(&mut object);
+            object
+        })
+    }
+}
+
+impl<K: Send + Sync + 'static> Informer<K> {
+    /// Starts an informer that stores what `convert` makes of each selected object, under that object's key.
+    pub fn converting<R>(
+        api: Api<R>,
+        config: watcher::Config,
+        env: &Env,
+        convert: impl Fn(R) -> K + Send + Sync + 'static,
+    ) -> Self
+    where
+        R: kube::Resource + Clone + DeserializeOwned + Debug + Send + Sync + 'static,
+    {
         let resource = api
             .resource_url()
             .rsplit('/')
             .next()
             .unwrap_or_default()
             .to_owned();
-        Self::over(
-            &resource,
-            move || watcher::watcher(api.clone(), config.clone()),
-            env,
-        )
+        let start = move || watcher::watcher(api.clone(), config.clone());
+        Self::over(&resource, start, convert, env)
     }
 
-    /// Starts an informer for all objects of `api`. The list isn't paginated, because our API servers serve it from
-    /// memory.
-    pub fn all(api: Api<K>, env: &Env) -> Self {
-        let config = watcher::Config {
-            page_size: None,
-            ..watcher::Config::default()
-        };
-        Self::new(api, config, env)
-    }
-
-    fn over<S>(resource: &str, start: impl Fn() -> S + Send + Sync + 'static, env: &Env) -> Self
+    fn over<R, S>(
+        resource: &str,
+        start: impl Fn() -> S + Send + Sync + 'static,
+        convert: impl Fn(R) -> K + Send + Sync + 'static,
+        env: &Env,
+    ) -> Self
     where
-        S: Stream<Item = Result<Event<K>, watcher::Error>> + Send + 'static,
+        R: kube::Resource + Send + 'static,
+        S: Stream<Item = Result<Event<R>, watcher::Error>> + Send + 'static,
     {
         let writer = Writer::default();
         let store = writer.store().clone();
@@ -87,7 +109,7 @@ where
         let task = tokio::spawn(async move {
             panics::supervise("informer", || {
                 let backoff = Backoff::new(RETRY_INITIAL, RETRY_MAX, random.clone());
-                list_and_watch(&start, &writer, Arc::clone(&reported), backoff)
+                list_and_watch(&start, &convert, &writer, Arc::clone(&reported), backoff)
             })
             .await;
         });
@@ -136,14 +158,15 @@ where
 }
 
 /// Lists and watches until the future is dropped. Lists again whenever a refresh is requested.
-async fn list_and_watch<K, S>(
+async fn list_and_watch<R, K, S>(
     start: impl Fn() -> S,
+    convert: impl Fn(R) -> K,
     writer: &Writer<K>,
     progress: Arc<Progress>,
     mut backoff: Backoff,
 ) where
-    K: kube::Resource,
-    S: Stream<Item = Result<Event<K>, watcher::Error>>,
+    R: kube::Resource,
+    S: Stream<Item = Result<Event<R>, watcher::Error>>,
 {
     let mut wanted = progress.wanted.subscribe();
     loop {
@@ -151,7 +174,6 @@ async fn list_and_watch<K, S>(
         // it began.
         let number = *wanted.borrow_and_update();
         let mut stream = std::pin::pin!(start());
-        let mut listed = Vec::new();
         let mut complete = false;
         loop {
             let event = tokio::select! {
@@ -164,20 +186,20 @@ async fn list_and_watch<K, S>(
             match event {
                 // `Init` only announces a list request. It must not reset the backoff, because the request may still
                 // fail.
-                Some(Ok(Event::Init)) => listed.clear(),
+                Some(Ok(Event::Init)) => writer.begin_list(),
                 Some(Ok(event)) => {
                     backoff.reset();
                     progress.succeeded();
                     match event {
                         Event::Init => {}
-                        Event::InitApply(object) => listed.push(object),
+                        Event::InitApply(object) => writer.put(object, Origin::List, &convert),
                         Event::InitDone => {
-                            writer.replace(std::mem::take(&mut listed));
+                            writer.end_list();
                             complete = true;
                             progress.done.send_replace(number);
                         }
-                        Event::Apply(object) => writer.apply(object),
-                        Event::Delete(object) => writer.delete(&object),
+                        Event::Apply(object) => writer.put(object, Origin::Watch, &convert),
+                        Event::Delete(object) => writer.remove(&object_key(&object)),
                     }
                 }
                 Some(Err(error)) => {
@@ -220,7 +242,7 @@ mod tests {
             let events = blind(lists.fetch_add(1, Ordering::Relaxed));
             stream::iter(events.into_iter().map(Ok)).chain(stream::pending())
         };
-        let informer = Informer::over("configmaps", start, &env);
+        let informer = Informer::over("configmaps", start, |map| map, &env);
         informer.synced().await;
         assert!(informer.store().get("map-0").is_some());
         informer.refreshed().await;
@@ -246,7 +268,13 @@ mod tests {
         };
         let backoff = Backoff::new(RETRY_INITIAL, RETRY_MAX, Random::seeded(1));
         let writer = Writer::default();
-        let watching = list_and_watch(rejected, &writer, Arc::new(Progress::default()), backoff);
+        let watching = list_and_watch(
+            rejected,
+            |map| map,
+            &writer,
+            Arc::new(Progress::default()),
+            backoff,
+        );
         let minute = tokio::time::timeout(Duration::from_secs(60), watching).await;
         assert!(minute.is_err());
         let lists = asked.load(Ordering::Relaxed) / 2;
@@ -260,7 +288,7 @@ mod tests {
             assert_ne!(lists.fetch_add(1, Ordering::Relaxed), 0, "the first list panics");
             stream::iter(blind(1).into_iter().map(Ok)).chain(stream::pending())
         };
-        let informer = Informer::over("configmaps", start, &Env::production());
+        let informer = Informer::over("configmaps", start, |map| map, &Env::production());
         assert_eq!(
             informer.degraded(),
             Some(Degraded::NotListed("configmaps".to_owned()))
@@ -277,7 +305,7 @@ mod tests {
                 .chain(failures)
                 .chain(stream::pending())
         };
-        let informer = Informer::over("configmaps", start, &Env::production());
+        let informer = Informer::over("configmaps", start, |map| map, &Env::production());
         let failing = Degraded::NotWatching("configmaps".to_owned());
         for (seconds, expected) in [(5, None), (20, Some(failing)), (300, None)] {
             tokio::time::sleep(Duration::from_secs(seconds)).await;

@@ -6,7 +6,7 @@
 //!   objects.
 //! - `old` of a change equals `new` of the previous change of the same key.
 
-use super::store::{ObjectKey, Store};
+use super::store::{Entry, ObjectKey, Store};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -59,7 +59,7 @@ impl<K> Changes<K> {
             let mut dirty = self.pending.dirty.lock();
             while let Some(key) = dirty.order.pop_front() {
                 let old = dirty.seen.remove(&key).flatten();
-                let new = objects.get(&key).cloned();
+                let new = objects.get(&key).map(Entry::object);
                 // An object that was created and deleted between two calls isn't reported.
                 if old.is_some() || new.is_some() {
                     return Some(Change { key, old, new });

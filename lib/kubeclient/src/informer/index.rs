@@ -1,6 +1,6 @@
 //! Secondary indexes of a [`Store`], so that a lookup costs as much as its result.
 
-use super::store::{ObjectKey, Store};
+use super::store::{Entry, ObjectKey, Store};
 use parking_lot::RwLock;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,7 +28,8 @@ impl<K> Index<K> {
         self.store.read(|objects| {
             let keys = self.entries.keys.read();
             let keys = keys.get(value).into_iter().flatten();
-            keys.filter_map(|key| objects.get(key).cloned()).collect()
+            keys.filter_map(|key| objects.get(key).map(Entry::object))
+                .collect()
         })
     }
 

@@ -3,8 +3,12 @@
 use super::changes::{Changes, Pending};
 use super::index::{Entries, Index};
 use crate::adapter::is_unreadable;
+use kube::core::ObjectMeta;
 use parking_lot::{Mutex, RwLock};
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+use std::num::NonZeroU64;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Weak};
 use tokio::sync::watch;
 
@@ -30,10 +34,57 @@ pub struct Writer<K> {
 }
 
 struct Shared<K> {
-    objects: RwLock<BTreeMap<ObjectKey, Arc<K>>>,
+    objects: RwLock<BTreeMap<ObjectKey, Entry<K>>>,
     indexes: Mutex<BTreeMap<&'static str, Arc<Entries<K>>>>,
     subscribers: Mutex<Vec<Weak<Pending<K>>>>,
     synced: watch::Sender<bool>,
+    /// The number of lists that have begun.
+    lists: AtomicU32,
+}
+
+pub(super) struct Entry<K> {
+    object: Arc<K>,
+    stamp: Stamp,
+    /// The number of the last list that had begun when the object was received.
+    list: u32,
+}
+
+impl<K> Entry<K> {
+    pub(super) fn object(&self) -> Arc<K> {
+        Arc::clone(&self.object)
+    }
+}
+
+/// Identifies a version of an object, whatever a conversion keeps of its metadata.
+#[derive(Clone, Copy)]
+struct Stamp {
+    /// A hash of the UID.
+    uid: u64,
+    /// A hash of the resource version.
+    version: Option<NonZeroU64>,
+    is_unreadable: bool,
+}
+
+impl Stamp {
+    fn new(metadata: &ObjectMeta) -> Self {
+        let hash = |text: &str| BuildHasherDefault::<DefaultHasher>::default().hash_one(text);
+        let version = metadata.resource_version.as_deref();
+        Self {
+            uid: hash(metadata.uid.as_deref().unwrap_or_default()),
+            version: version.map(hash).and_then(NonZeroU64::new),
+            is_unreadable: is_unreadable(metadata),
+        }
+    }
+
+    fn is_same_version(self, new: Self) -> bool {
+        self.version.is_some() && self.version == new.version && self.uid == new.uid
+    }
+
+    /// Whether to keep this version because `new` is unreadable. An outdated but complete object is safer than a
+    /// partial one.
+    fn is_last_readable(self, new: Self) -> bool {
+        new.is_unreadable && !self.is_unreadable && self.uid == new.uid
+    }
 }
 
 impl<K> Clone for Store<K> {
@@ -44,23 +95,18 @@ impl<K> Clone for Store<K> {
 
 impl<K> Store<K> {
     pub fn get(&self, key: &str) -> Option<Arc<K>> {
-        self.read(|objects| objects.get(key).cloned())
+        self.read(|objects| objects.get(key).map(Entry::object))
     }
 
     /// All objects, in the order of their keys.
     pub fn list(&self) -> Vec<Arc<K>> {
-        self.read(|objects| objects.values().cloned().collect())
+        self.read(|objects| objects.values().map(Entry::object).collect())
     }
 
     pub fn list_namespace(&self, namespace: &str) -> Vec<Arc<K>> {
         // '0' follows '/' in ASCII, so this range holds exactly the keys that start with `namespace/`.
         let (from, to) = (format!("{namespace}/"), format!("{namespace}0"));
-        self.read(|objects| {
-            objects
-                .range(from..to)
-                .map(|(_, object)| Arc::clone(object))
-                .collect()
-        })
+        self.read(|objects| objects.range(from..to).map(|(_, entry)| entry.object()).collect())
     }
 
     /// The index with this name. The first call for a name creates it, and later calls ignore `values`.
@@ -73,8 +119,8 @@ impl<K> Store<K> {
         let mut indexes = self.0.indexes.lock();
         let entries = indexes.entry(name).or_insert_with(|| {
             let entries = Entries::new(Box::new(values));
-            for (key, object) in objects.iter() {
-                entries.update(key, None, Some(&**object));
+            for (key, entry) in objects.iter() {
+                entries.update(key, None, Some(&*entry.object));
             }
             Arc::new(entries)
         });
@@ -111,7 +157,7 @@ impl<K> Store<K> {
         Changes::new(self.clone(), pending)
     }
 
-    pub(super) fn read<T>(&self, look: impl FnOnce(&BTreeMap<ObjectKey, Arc<K>>) -> T) -> T {
+    pub(super) fn read<T>(&self, look: impl FnOnce(&BTreeMap<ObjectKey, Entry<K>>) -> T) -> T {
         look(&self.0.objects.read())
     }
 
@@ -135,78 +181,91 @@ impl<K> Default for Writer<K> {
             indexes: Mutex::default(),
             subscribers: Mutex::new(Vec::new()),
             synced: watch::Sender::new(false),
+            lists: AtomicU32::new(0),
         }));
         Self { store }
     }
 }
 
 impl<K: kube::Resource> Writer<K> {
+    /// Adds or replaces one object.
+    pub fn apply(&self, object: K) {
+        self.put(object, Origin::Watch, &|object| object);
+    }
+
+    /// Removes one object.
+    pub fn delete(&self, object: &K) {
+        self.remove(&object_key(object));
+    }
+
+    /// Replaces the contents with `listed` and marks the store as synced.
+    pub fn replace(&self, listed: Vec<K>) {
+        self.begin_list();
+        for object in listed {
+            self.put(object, Origin::List, &|object| object);
+        }
+        self.end_list();
+    }
+}
+
+/// Where an object came from. A list repeats objects that haven't changed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Origin {
+    List,
+    Watch,
+}
+
+impl<K> Writer<K> {
     /// The read-only handle.
     pub fn store(&self) -> &Store<K> {
         &self.store
     }
 
-    /// Adds or replaces one object.
-    pub fn apply(&self, mut object: K) {
-        object.meta_mut().managed_fields = None;
-        let key = object_key(&object);
-        let mut objects = self.store.0.objects.write();
-        if objects
-            .get(&key)
-            .is_some_and(|old| is_last_readable(&**old, &object))
+    /// Converts and stores one object, unless the stored version is to be kept. No lock is held during the conversion.
+    pub(super) fn put<R: kube::Resource>(&self, mut received: R, origin: Origin, convert: &impl Fn(R) -> K) {
+        let (key, stamp) = (object_key(&received), Stamp::new(received.meta()));
+        let list = self.store.0.lists.load(Ordering::Relaxed);
+        if let Some(old) = self.store.0.objects.write().get_mut(&key)
+            && (old.stamp.is_last_readable(stamp)
+                || (origin == Origin::List && old.stamp.is_same_version(stamp)))
         {
+            old.list = list;
             return;
         }
-        let new = Arc::new(object);
-        let old = objects.insert(key.clone(), Arc::clone(&new));
-        self.store.notify(&key, old.as_ref(), Some(&new));
-    }
-
-    /// Removes one object.
-    pub fn delete(&self, object: &K) {
-        let key = object_key(object);
+        received.meta_mut().managed_fields = None;
+        let new = Arc::new(convert(received));
+        let object = Arc::clone(&new);
         let mut objects = self.store.0.objects.write();
-        if let Some(old) = objects.remove(&key) {
-            self.store.notify(&key, Some(&old), None);
-        }
-    }
-
-    /// Replaces the contents with `listed` and marks the store as synced.
-    pub fn replace(&self, listed: Vec<K>) {
-        let mut objects = self.store.0.objects.write();
-        let mut before = std::mem::take(&mut *objects);
-        for mut object in listed {
-            let key = object_key(&object);
-            let old = before.remove(&key);
-            match old {
-                Some(old) if is_same_version(&*old, &object) || is_last_readable(&*old, &object) => {
-                    objects.insert(key, old);
-                }
-                old => {
-                    object.meta_mut().managed_fields = None;
-                    self.store.notify(&key, old.as_ref(), Some(&object));
-                    objects.insert(key, Arc::new(object));
-                }
-            }
-        }
-        for (key, old) in before {
-            self.store.notify(&key, Some(&old), None);
-        }
+        let old = objects.insert(key.clone(), Entry { object, stamp, list });
+        self.store
+            .notify(&key, old.as_ref().map(|old| &old.object), Some(&new));
         drop(objects);
+    }
+
+    pub(super) fn remove(&self, key: &str) {
+        let mut objects = self.store.0.objects.write();
+        if let Some(old) = objects.remove(key) {
+            self.store.notify(key, Some(&old.object), None);
+        }
+    }
+
+    /// Begins a list. Its objects are stored as they arrive.
+    pub(super) fn begin_list(&self) {
+        self.store.0.lists.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Removes the objects that the list didn't contain, and marks the store as synced.
+    pub(super) fn end_list(&self) {
+        let list = self.store.0.lists.load(Ordering::Relaxed);
+        let gone: Vec<ObjectKey> = self.store.read(|objects| {
+            let gone = objects.iter().filter(|(_, entry)| entry.list != list);
+            gone.map(|(key, _)| key.clone()).collect()
+        });
+        for key in gone {
+            self.remove(&key);
+        }
         self.store.0.synced.send_replace(true);
     }
-}
-
-/// Whether to keep `old` because `new` is unreadable. An outdated but complete object is safer than a partial one.
-fn is_last_readable<K: kube::Resource>(old: &K, new: &K) -> bool {
-    is_unreadable(new.meta()) && !is_unreadable(old.meta()) && old.meta().uid == new.meta().uid
-}
-
-fn is_same_version<K: kube::Resource>(left: &K, right: &K) -> bool {
-    let (left, right) = (left.meta(), right.meta());
-    left.resource_version.is_some()
-        && left.resource_version == right.resource_version
-        && left.uid == right.uid
 }
 
 impl<K> std::fmt::Debug for Store<K> {
