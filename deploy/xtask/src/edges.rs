@@ -52,7 +52,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("test-os", &[]),
     ("test-ports", &[]),
     ("test-machines", &[]),
-    ("test-api", &["support", "kubeclient"]),
+    ("test-api", &["support", "kubeclient", "kuberules"]),
     ("kubeclient", &["support", "proto", "kubeschema"]),
     ("kvstore-core", &["proto"]),
     ("kvstore-storage", &["proto", "kvstore-core"]),

@@ -3,6 +3,7 @@
 use crate::kinds::Kind;
 use http::{Method, Request};
 use kube::client::Body;
+use kuberules::selector::{self, Selector};
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
 use tower::BoxError;
@@ -20,8 +21,9 @@ pub(crate) struct Call {
     pub kind: Option<&'static Kind>,
     pub watch: bool,
     pub resource_version: u64,
-    /// The field selector, as pairs of a path and a value.
+    /// The field selector, as pairs of a path and a value. A path that ends with `!` must have another value.
     pub fields: Vec<(String, String)>,
+    pub labels: Selector,
     pub strategic: bool,
     pub body: Value,
     /// `NAMESPACE/NAME ACQUIRE-TIME HOLDER` of the Lease on which a write depends.
@@ -38,11 +40,28 @@ impl Call {
         self.method != Method::GET && !quiet
     }
 
+    /// Returns the verb and the resource, such as `LIST pods` or `PUT pods/status`.
+    pub fn summary(&self) -> String {
+        let verb = match self.method.as_str() {
+            _ if self.watch => "WATCH",
+            "GET" if self.name.is_empty() => "LIST",
+            method => method,
+        };
+        let resource = self.kind.map_or("", |kind| kind.plural);
+        let slash = if self.subresource.is_empty() { "" } else { "/" };
+        format!("{verb} {resource}{slash}{}", self.subresource)
+    }
+
     pub fn selects(&self, object: &Value) -> bool {
-        self.fields.iter().all(|(path, wanted)| {
-            let found = path.split('.').fold(object, |object, field| &object[field]);
-            found.as_str().unwrap_or_default() == wanted
-        })
+        let has_fields = self.fields.iter().all(|(path, wanted)| {
+            let fields = path.trim_end_matches('!').split('.');
+            let found = fields.fold(object, |object, field| &object[field]);
+            (found.as_str().unwrap_or_default() == wanted) != path.ends_with('!')
+        });
+        has_fields
+            && self
+                .labels
+                .matches_labels(|key| object["metadata"]["labels"][key].as_str())
     }
 }
 
@@ -64,6 +83,7 @@ pub(crate) async fn read(request: Request<Body>) -> Result<Call, BoxError> {
         watch: false,
         resource_version: 0,
         fields: Vec::new(),
+        labels: Selector::default(),
         strategic,
         fence: parts
             .headers
@@ -83,6 +103,8 @@ pub(crate) async fn read(request: Request<Body>) -> Result<Call, BoxError> {
         match key {
             "watch" => call.watch = value == "true",
             "resourceVersion" => call.resource_version = value.parse().unwrap_or(0),
+            // A query encodes a space as `+`.
+            "labelSelector" => call.labels = selector::parse(&value.replace('+', " "))?,
             "fieldSelector" => {
                 let pairs = value.split(',').filter_map(|pair| pair.split_once('='));
                 call.fields = pairs

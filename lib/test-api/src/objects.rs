@@ -77,7 +77,11 @@ struct Event {
     key: ObjectKey,
     verb: &'static str,
     object: Arc<Value>,
+    /// The object before the event.
+    old: Option<Arc<Value>>,
     by: String,
+    /// How many bytes watches have sent for this event.
+    sent_bytes: usize,
 }
 
 impl Event {
@@ -250,18 +254,37 @@ impl Api {
         }
         let after = usize::try_from(after).unwrap_or(usize::MAX).min(state.log.len());
         let wanted = |event: &Event| {
-            event.key.plural == plural
-                && (call.namespace.is_empty() || event.key.namespace == call.namespace)
-                && call.selects(&event.object)
+            event.key.plural == plural && (call.namespace.is_empty() || event.key.namespace == call.namespace)
         };
         let later = (after as u64 + 1..).zip(&state.log[after..]);
         later
             .filter(|(_, event)| wanted(event))
-            .map(|(revision, event)| {
-                let line = json!({"type": event.verb, "object": event.object.as_ref()});
-                (revision, Bytes::from(format!("{line}\n")))
+            .filter_map(|(revision, event)| {
+                let was_selected = event.old.as_ref().is_some_and(|old| call.selects(old));
+                let verb = match (was_selected, call.selects(&event.object)) {
+                    (false, false) => return None,
+                    (false, true) if event.verb == "MODIFIED" => "ADDED",
+                    (true, false) => "DELETED",
+                    _ => event.verb,
+                };
+                let line = json!({"type": verb, "object": event.object.as_ref()});
+                Some((revision, Bytes::from(format!("{line}\n"))))
             })
             .collect()
+    }
+
+    /// Records that a watch has sent the event of `revision`.
+    pub(crate) fn note_sent(&self, revision: u64, bytes: usize) {
+        let index = usize::try_from(revision - 1).unwrap_or(usize::MAX);
+        if let Some(event) = self.state().log.get_mut(index) {
+            event.sent_bytes += bytes;
+        }
+    }
+
+    /// Returns how many bytes all watches have sent for the event of `revision`.
+    pub fn sent_bytes(&self, revision: u64) -> usize {
+        let index = usize::try_from(revision - 1).unwrap_or(usize::MAX);
+        self.state().log.get(index).map_or(0, |event| event.sent_bytes)
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

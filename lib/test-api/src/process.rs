@@ -12,6 +12,7 @@ use futures::future::pending;
 use http::{HeaderValue, Method, Request};
 use kube::client::Body;
 use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,6 +39,8 @@ struct State {
     faults: Faults,
     /// No request arrives before this time.
     cut_until: Instant,
+    /// The number of requests, by [`Call::summary`].
+    requests: BTreeMap<String, usize>,
 }
 
 impl Process {
@@ -53,6 +56,7 @@ impl Process {
             state: Mutex::new(State {
                 faults,
                 cut_until: Instant::now(),
+                requests: BTreeMap::new(),
             }),
             dead: CancellationToken::new(),
             healed: CancellationToken::new(),
@@ -84,6 +88,10 @@ impl Process {
             state.cut_until = Instant::now();
         });
         self.0.healed.cancel();
+    }
+
+    pub(crate) fn requests(&self) -> BTreeMap<String, usize> {
+        self.state(|state| state.requests.clone())
     }
 
     pub(crate) fn set_faults(&self, faults: Faults) {
@@ -130,6 +138,7 @@ impl Process {
             return pending().await;
         }
         let mut call = call::read(request).await?;
+        self.state(|state| *state.requests.entry(call.summary()).or_default() += 1);
         let faults = self.faults();
         call.fence = call.fence.filter(|_| !faults.ignores_fences);
         let mut response = match faults.without_store {

@@ -9,6 +9,7 @@ use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use kube::client::Body;
+use std::collections::BTreeMap;
 use support::{Env, Listener};
 use tokio::task::JoinSet;
 use tokio_util::task::AbortOnDropHandle;
@@ -42,6 +43,11 @@ impl Server {
             address,
             process,
         }
+    }
+
+    /// Returns the number of requests so far by verb and resource, such as `LIST pods` or `PUT pods/status`.
+    pub fn requests(&self) -> BTreeMap<String, usize> {
+        self.process.requests()
     }
 
     /// Replaces the faults.

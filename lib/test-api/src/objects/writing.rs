@@ -298,7 +298,9 @@ impl Api {
             key: key.clone(),
             verb,
             object: Arc::clone(&object),
+            old: old.clone(),
             by: by.to_owned(),
+            sent_bytes: 0,
         });
         let new = Some(object.as_ref()).filter(|_| !gone);
         check_invariants(state, by, revision, &key, old.as_deref(), new);

@@ -80,6 +80,7 @@ impl Watcher {
                 .take(usize::try_from(some).unwrap_or(usize::MAX))
             {
                 self.sent = revision;
+                self.api.note_sent(revision, line.len());
                 self.pending.push_back(line);
             }
         }
