@@ -42,6 +42,7 @@ mod registries;
 mod runtime_spec;
 mod settings;
 mod status;
+mod trim;
 mod volumes;
 
 pub use admission::{ResizePending, has_same_requests, os_mismatch, rejection, resize_pending};
@@ -81,8 +82,9 @@ pub use lifecycle::{Action, Plan, StopCause, plan};
 pub use limits::{Budget, MAX_GRACE_SECONDS, TooLarge};
 pub use name_resolution::{DnsSettings, ResolvConf, hostname, hosts_file, resolv_conf};
 pub use network_policy::{
-    BridgePort, LocalPod, PolicyError, PolicyInput, PolicyPlan, PolicyScope, TABLE as POLICY_TABLE,
-    bridge_rules_removal, exemption_rules, plan as plan_policies, policy_rules_probe,
+    BridgePort, LocalPod, MAX_PEER_WATCHES, PeerInterest, PeerWatch, PolicyError, PolicyInput, PolicyPlan,
+    PolicyScope, TABLE as POLICY_TABLE, bridge_rules_removal, exemption_rules, peer_interest,
+    plan as plan_policies, policy_rules_probe,
 };
 pub use observation::{ContainerState, ObservedContainer, ObservedSandbox, PodObservation};
 pub use pod_model::{
@@ -104,7 +106,7 @@ pub use probe::{
 };
 pub use proxy::{
     HealthCheck, ProxySettings, Ruleset, RulesetChange, ServiceLimitError, StaleFlow, TABLE as PROXY_TABLE,
-    health_checks, netlink_outcome,
+    netlink_outcome,
 };
 pub use registries::{Registries, RegistriesError, RegistriesFile, toml_string};
 pub use runtime_spec::{
@@ -113,6 +115,7 @@ pub use runtime_spec::{
 };
 pub use settings::{Headroom, NodeResources, SettingError, Signal, Thresholds, node_labels, node_taints};
 pub use status::{StatusInputs, is_own_condition};
+pub use trim::{trim_namespace, trim_node, trim_peer, trim_service, trim_slice};
 pub use volumes::{
     BindingError, FileEntry, MountedVolume, NfsShare, TokenProjection, VolumeError, VolumePlan, VolumeTable,
     check_binding, claim_name, expanded, growth, volume_plan,

@@ -13,13 +13,16 @@
 mod allow_rules;
 mod bridge;
 mod budget;
+mod interest;
 mod peers;
 mod selection;
 mod table;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use allow_rules::container_ports;
 pub use bridge::{BridgePort, bridge_rules_removal};
+pub use interest::{MAX_PEER_WATCHES, PeerInterest, PeerWatch, peer_interest};
 pub use selection::PolicyScope;
 pub use table::{exemption_rules, policy_rules_probe};
 
@@ -34,7 +37,7 @@ use std::sync::Arc;
 pub const TABLE: &str = "trireme-policies";
 
 /// The node, and the objects that policies refer to.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub struct PolicyInput {
     pub node_name: String,
     pub families: Vec<Family>,
@@ -45,13 +48,22 @@ pub struct PolicyInput {
     /// The sandboxes on this node. If two have the same address, the first one owns it.
     pub local: Vec<LocalPod>,
     pub policies: Vec<Arc<NetworkPolicy>>,
-    /// The pods of the cluster. Those of this node are ignored.
+    /// Whether the cluster has policies. If so, `policies` may leave out those that select no pod of this node.
+    pub is_enforced: bool,
+    /// At least the pods that [`peer_interest`] selects. Those of this node are ignored.
     pub pods: Vec<Arc<Pod>>,
     pub namespaces: Vec<Arc<Namespace>>,
 }
 
+impl PolicyInput {
+    /// Whether the cluster has any policy.
+    pub fn has_policies(&self) -> bool {
+        self.is_enforced || !self.policies.is_empty()
+    }
+}
+
 /// A sandbox on this node.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq)]
 pub struct LocalPod {
     pub namespace: String,
     /// The Pod object, if it is known. An unknown pod is isolated by every policy of its namespace, with no exceptions.
@@ -82,7 +94,7 @@ pub enum PolicyError {
 /// Generates the rules that enforce the policies on this node.
 pub fn plan(input: &PolicyInput) -> PolicyPlan {
     let mut plan = PolicyPlan::default();
-    if input.policies.is_empty() {
+    if !input.has_policies() {
         plan.text
             .extend(input.families.iter().map(|family| removal(family.header())));
         return plan;

@@ -24,7 +24,8 @@ mod tests;
 
 pub use flows::StaleFlow;
 pub use frame::TABLE;
-pub use health::{HealthCheck, health_checks};
+pub(crate) use frontends::PROXY_LABELS;
+pub use health::HealthCheck;
 pub use limits::ServiceLimitError;
 pub use messages::netlink_outcome;
 pub use ruleset::{Ruleset, RulesetChange};

@@ -2,6 +2,7 @@
 
 use crate::NodeAgentConfig;
 use crate::cluster_dns;
+use crate::connections::{ClientLayer, Connections};
 use crate::containerd::Preload;
 use crate::context::{Context, PARALLEL_PULLS};
 use crate::csi::CsiDrivers;
@@ -29,8 +30,8 @@ use k8s_openapi::api::core::v1::{Node, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::api::Api;
 use kube::runtime::watcher;
-use kubeclient::{Credentials, EventKind, EventRecorder, Informer, Servers, Writer};
-use nodeagent_core::{DnsSettings, Registries};
+use kubeclient::{Credentials, EventKind, EventRecorder, Informer, Writer};
+use nodeagent_core::{DnsSettings, Registries, trim_service, trim_slice};
 use std::error::Error;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -57,6 +58,7 @@ pub struct NodeAgent {
     machine_network: Option<Nft>,
     images: watch::Receiver<Preload>,
     registries: watch::Receiver<Registries>,
+    client_layer: ClientLayer,
 }
 
 impl NodeAgent {
@@ -75,6 +77,7 @@ impl NodeAgent {
             machine_network: None,
             images: watch::channel(Preload::Complete).1,
             registries: watch::channel(Registries::default()).1,
+            client_layer: Box::new(|client| client),
         }
     }
 
@@ -89,6 +92,16 @@ impl NodeAgent {
     #[must_use]
     pub(crate) fn with_registries(mut self, registries: watch::Receiver<Registries>) -> Self {
         self.registries = registries;
+        self
+    }
+
+    /// Makes the agent send its requests through the client that `layer` builds around that of each connection.
+    #[must_use]
+    pub fn with_client_layer(
+        mut self,
+        layer: impl Fn(kube::Client) -> kube::Client + Send + Sync + 'static,
+    ) -> Self {
+        self.client_layer = Box::new(layer);
         self
     }
 
@@ -149,6 +162,7 @@ impl NodeAgent {
             machine_network,
             images,
             registries,
+            client_layer,
         } = self;
         host.prepare()
             .await
@@ -172,15 +186,17 @@ impl NodeAgent {
                 .clone()
                 .map_or(Credentials::Anonymous, Credentials::Token)
         };
-        let (client, handle) = kubeclient::replaceable_client(&env, &config.api_client(credentials.clone()))?;
-        let servers = handle.servers().clone();
-        let services: Informer<Service> = Informer::all(Api::all(client.clone()), &env);
+        let api = config.api_client(credentials.clone());
+        let connections = Arc::new(Connections::new(&env, api, client_layer)?);
+        let client = connections.client();
+        let services: Informer<Service> = Informer::all_with(Api::all(client.clone()), &env, trim_service);
         let resolv = node::name_servers(host.as_ref()).await.unwrap_or_default();
         let status_due = Arc::new(Notify::new());
         let data_dir = &config.data_dir;
         let context = Arc::new(Context {
             recorder: EventRecorder::new(client.clone(), &env, "kubelet", Some(&config.node_name)),
-            objects: Objects::new(client.clone()),
+            objects: Objects::new(&connections, &env),
+            connections: Arc::clone(&connections),
             services: services.store().clone(),
             host_facts: host.facts().await,
             dns: watch::Sender::new(DnsSettings {
@@ -222,7 +238,9 @@ impl NodeAgent {
             let client = client.clone();
             tasks.spawn(async move {
                 let replace = |identity: &support::tls::Identity| {
-                    if let Err(error) = handle.replace(&Credentials::Certificate(identity.clone())) {
+                    if let Err(error) =
+                        connections.replace_credentials(Credentials::Certificate(identity.clone()))
+                    {
                         tracing::error!(
                             error = &error as &dyn Error,
                             "failed to switch to the new client certificate"
@@ -236,7 +254,7 @@ impl NodeAgent {
         }
         // Start the watches for Services and DNS before the node is registered, because running pods need both even
         // while no API server responds.
-        let slices: Informer<EndpointSlice> = Informer::all(Api::all(client.clone()), &env);
+        let slices: Informer<EndpointSlice> = Informer::all_with(Api::all(client.clone()), &env, trim_slice);
         if let Some(sink) = service_rules.clone() {
             let proxy = service_proxy::proxy_services(shared(), slices.store().clone(), sink);
             tasks.spawn(forever(proxy));
@@ -254,9 +272,9 @@ impl NodeAgent {
             }));
         }
         // The task that watches the API servers also keeps the EndpointSlice informer alive for the other tasks.
-        let input = (shared(), servers, Arc::new(slices));
-        tasks.spawn(supervised("server list", input, |(context, servers, slices)| {
-            watch_api_servers(context, servers, slices)
+        let input = (shared(), Arc::new(slices));
+        tasks.spawn(supervised("server list", input, |(context, slices)| {
+            watch_api_servers(context, slices)
         }));
         // Start the plugin registry before any pod, because pods may wait for devices.
         tasks.spawn(supervised(
@@ -301,7 +319,9 @@ impl NodeAgent {
         ));
         node::register(&context).await;
         context.node_event(EventKind::Normal, "Starting", "Starting kubelet.".to_owned());
-        let nodes: Informer<Node> = Informer::all(Api::all(client), &env);
+        let own = watcher::Config::default().fields(&format!("metadata.name={}", context.config.node_name));
+        // This informer has only the agent's own Node. It lives until this function returns.
+        let nodes: Informer<Node> = Informer::new(Api::all(client), own, &env);
         tasks.spawn(supervised("lease renewal", shared(), node::renew_lease));
         let input = (shared(), nodes.store().clone());
         tasks.spawn(supervised("node status", input, |(context, nodes)| {
@@ -314,10 +334,7 @@ impl NodeAgent {
             running(),
             |(context, pods)| pod_resources::serve(context, pods),
         ));
-        let input = (shared(), Arc::new(nodes));
-        tasks.spawn(supervised("route update", input, |(context, nodes)| {
-            node::sync_pod_routes(context, nodes)
-        }));
+        tasks.spawn(supervised("route update", shared(), node::sync_pod_routes));
         tasks.spawn(supervised("housekeeping", running(), |(context, pods)| {
             node::run_housekeeping(context, pods)
         }));
@@ -342,7 +359,7 @@ impl NodeAgent {
 }
 
 /// Keeps the client's list of API servers in sync with the cluster, and saves it for the next start.
-async fn watch_api_servers(context: Arc<Context>, servers: Servers, slices: Arc<Informer<EndpointSlice>>) {
+async fn watch_api_servers(context: Arc<Context>, slices: Arc<Informer<EndpointSlice>>) {
     let (learned, mut list) = watch::channel(Vec::new());
     let keep = async {
         let path = context.config.data_dir.join("servers");
@@ -353,7 +370,8 @@ async fn watch_api_servers(context: Arc<Context>, servers: Servers, slices: Arc<
             }
         }
     };
-    let follow = servers.sync_with(&slices, |list| {
+    let follow = context.connections.servers().sync_with(&slices, |list| {
+        context.connections.learn(list);
         learned.send_replace(list.to_vec());
     });
     tokio::join!(follow, keep);

@@ -1,6 +1,7 @@
 //! The state that all parts of the agent share.
 
 use crate::NodeAgentConfig;
+use crate::connections::Connections;
 use crate::containerd::Preload;
 use crate::csi::CsiDrivers;
 use crate::device_claims::DeviceClaims;
@@ -41,8 +42,10 @@ pub(crate) struct Context {
     pub runtime: Arc<dyn Runtime>,
     pub host: Arc<dyn NodeHost>,
     pub client: Client,
+    pub connections: Arc<Connections>,
     pub recorder: EventRecorder,
     pub objects: Objects,
+    /// All Services, trimmed by `nodeagent_core::trim_service`.
     pub services: Store<Service>,
     pub host_facts: HostFacts,
     /// The DNS settings, which are updated when the machine's name servers change.

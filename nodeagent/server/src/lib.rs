@@ -12,6 +12,7 @@ mod agent;
 mod cdi;
 mod cluster_dns;
 mod config;
+mod connections;
 mod containerd;
 mod context;
 mod csi;

@@ -2,10 +2,13 @@
 //!
 //! Invariants:
 //! - One task writes the rules. It lets a container start only based on state read after the container asked to start.
-//! - The rules are replaced only when policies, pods and sandboxes are all known. Until then, the old rules hold.
+//! - The rules are replaced only when policies, own pods and sandboxes are all known. Until then, the old rules hold.
+//! - The rules wait for the lists of peers for a bounded time. Then they are written without the missing peers, so they
+//!   allow too little until the lists arrive.
 //! - Rules that another program has changed are written again at once.
-//! - The pods of other nodes are watched only while there is a policy.
+//! - The pods of other nodes are watched only while a policy of a local pod names them.
 
+mod peers;
 mod sandboxes;
 mod scopes;
 mod watches;
@@ -19,8 +22,8 @@ use crate::tasks;
 use k8s_openapi::api::core::v1::Pod;
 use kubeclient::Store;
 use nodeagent_core::{
-    POD_BRIDGE, PodModel, PodObservation, PolicyInput, Watched, bridge_rules_removal, exemption_rules,
-    plan_policies, policy_rules_probe,
+    POD_BRIDGE, PodModel, PodObservation, PolicyInput, PolicyPlan, Watched, bridge_rules_removal,
+    exemption_rules, plan_policies, policy_rules_probe,
 };
 use sandboxes::Sandboxes;
 use scopes::Scopes;
@@ -37,8 +40,13 @@ const DEBOUNCE: Duration = Duration::from_millis(200);
 const RETRY_FIRST: Duration = Duration::from_millis(200);
 /// If a pod's rules take longer than this, the pod gets an event and its worker retries.
 const GATE_TIMEOUT: Duration = Duration::from_secs(30);
-/// If the cluster's pods can't be listed for this long, the node isn't ready.
+/// If the policies or the node's pods can't be listed for this long, the node isn't ready.
 const LIST_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long new rules wait for the lists of their peers.
+const PEER_TIMEOUT: Duration = Duration::from_secs(2);
+/// The same for an agent's first rules. They wait longer, because they replace rules that allow the peers of all
+/// running pods.
+const FIRST_PEER_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The pods that this node runs.
 #[derive(Clone)]
@@ -67,7 +75,8 @@ pub(crate) fn enforce(
             sandboxes: Sandboxes::default(),
             scopes: Scopes::default(),
             rejections: RejectionEvents::default(),
-            written: String::new(),
+            planned: None,
+            incomplete_since: None,
             table_state: TableState::Lost,
         };
         let requests = Arc::clone(&requests);
@@ -107,9 +116,19 @@ struct Writer {
     sandboxes: Sandboxes,
     scopes: Scopes,
     rejections: RejectionEvents,
-    /// The last transaction that was generated for the kernel.
-    written: String,
+    /// The last plan, with its input.
+    planned: Option<(Arc<PolicyInput>, PolicyPlan)>,
+    /// Since when a list of peers has been missing.
+    incomplete_since: Option<Instant>,
     table_state: TableState,
+}
+
+/// The outcome of one attempt to write the rules.
+enum Round {
+    Written,
+    Failed,
+    /// Nothing was written. The rules wait at most this much longer for their peers.
+    AwaitsPeers(Duration),
 }
 
 impl Writer {
@@ -120,15 +139,17 @@ impl Writer {
         self.watches.manifests_read().await;
         loop {
             waiting.retain(|request| !request.reply.is_closed());
-            let input = self.watches.snapshot(&self.context);
+            let has_policies = self.watches.begin_round();
             self.scopes.update(&self.context, &self.watches.policies).await;
-            let pause = if let Some(input) = input {
+            let pause = if let Some(has_policies) = has_policies {
                 known_at = Instant::now();
-                if self.sync(input, std::mem::take(&mut waiting)).await {
-                    backoff.reset();
-                    RECHECK
-                } else {
-                    backoff.delay()
+                match self.sync(has_policies, &mut waiting).await {
+                    Round::Written => {
+                        backoff.reset();
+                        RECHECK
+                    }
+                    Round::Failed => backoff.delay(),
+                    Round::AwaitsPeers(left) => left,
                 }
             } else {
                 if known_at.elapsed() > LIST_TIMEOUT {
@@ -137,30 +158,38 @@ impl Writer {
                 waiting = self.admit_static_pods(waiting).await;
                 DEBOUNCE
             };
+            let debounce = if waiting.is_empty() {
+                DEBOUNCE
+            } else {
+                Duration::ZERO
+            };
             tokio::select! {
                 biased;
                 seen = self.sink.interference(Watched::NetworkPolicies) => {
                     self.table_state = self.table_state.min(Rules::NetworkPolicies.after(&self.context, seen));
                 }
                 _ = requests.recv_many(&mut waiting, BACKLOG) => {}
-                () = async { self.watches.changed().await; sleep(DEBOUNCE).await; } => {}
+                () = async { self.watches.changed().await; sleep(debounce).await; } => {}
                 () = sleep(pause) => {}
             }
         }
     }
 
-    /// Writes the rules and replies to the requests. Returns whether everything succeeded.
-    async fn sync(&mut self, mut input: PolicyInput, requests: Vec<Request>) -> bool {
-        let has_policies = !input.policies.is_empty();
+    /// Writes the rules and replies to the requests, unless the rules wait for their peers.
+    async fn sync(&mut self, has_policies: bool, requests: &mut Vec<Request>) -> Round {
         let mut listed = Ok(());
         if has_policies {
             listed = self
                 .sandboxes
                 .refresh(&self.context, self.sink.as_ref(), &self.watches.own)
                 .await;
-            input.local = self.sandboxes.pods();
         } else {
             self.sandboxes = Sandboxes::default();
+        }
+        let local = self.sandboxes.pods();
+        let (input, is_complete) = self.watches.snapshot(&self.context, has_policies, local);
+        if let Some(left) = self.wait_for_peers(is_complete) {
+            return Round::AwaitsPeers(left);
         }
         // If the runtime is down, use the last known sandboxes, so that policy changes still apply to them.
         let written = if listed.is_ok() || self.sandboxes.were_listed() {
@@ -170,14 +199,33 @@ impl Writer {
         };
         Rules::NetworkPolicies.report(&self.context, &written);
         let result = written.and(listed);
-        for request in requests {
+        for request in std::mem::take(requests) {
             let response = match result {
                 Ok(()) if has_policies => self.sandboxes.admit(&request, self.sink.as_ref()).await,
                 _ => result.clone(),
             };
             let _gone = request.reply.send(response);
         }
-        result.is_ok()
+        if result.is_ok() {
+            Round::Written
+        } else {
+            Round::Failed
+        }
+    }
+
+    /// Returns how much longer the rules wait for their peers, if they do.
+    fn wait_for_peers(&mut self, is_complete: bool) -> Option<Duration> {
+        if is_complete {
+            self.incomplete_since = None;
+            return None;
+        }
+        let limit = if self.planned.is_some() {
+            PEER_TIMEOUT
+        } else {
+            FIRST_PEER_TIMEOUT
+        };
+        let waited = self.incomplete_since.get_or_insert_with(Instant::now).elapsed();
+        limit.checked_sub(waited).filter(|left| !left.is_zero())
     }
 
     async fn write(&mut self, mut input: PolicyInput) -> Result<(), RulesError> {
@@ -188,20 +236,30 @@ impl Writer {
         input.node_name.clone_from(&config.node_name);
         input.families = config.families();
         input.bridge = config.network_plugin.is_none().then_some(POD_BRIDGE);
-        let has_policies = !input.policies.is_empty();
+        let has_policies = input.has_policies();
         let is_bridged = input.local.iter().any(|pod| pod.port.is_some());
-        let plan = tasks::blocking_as("policy plan", move || Ok(plan_policies(&input))).await?;
+        let planned = match self.planned.take() {
+            Some(planned) if *planned.0 == input => planned,
+            before => {
+                let input = Arc::new(input);
+                let shared = Arc::clone(&input);
+                let plan = tasks::blocking_as("policy plan", move || Ok(plan_policies(&shared))).await?;
+                if before.is_none_or(|(_, before)| before.text != plan.text) {
+                    self.table_state = TableState::Lost;
+                }
+                (input, plan)
+            }
+        };
+        let (_, plan) = &*self.planned.insert(planned);
         self.rejections
-            .report(&self.context, &self.watches.policies, plan.rejected);
-        if self.written != plan.text {
-            (self.written, self.table_state) = (plan.text, TableState::Lost);
-        } else if has_policies {
+            .report(&self.context, &self.watches.policies, &plan.rejected);
+        if has_policies && self.table_state != TableState::Lost {
             self.table_state
                 .check(self.sink.as_ref(), &policy_rules_probe())
                 .await;
         }
         if self.table_state == TableState::Lost {
-            self.sink.apply(&self.written).await?;
+            self.sink.apply(&plan.text).await?;
             if !has_policies && let Err(error) = self.sink.apply(&bridge_rules_removal()).await {
                 tracing::debug!(%error, "failed to remove the pod bridge's NetworkPolicy rules");
             }

@@ -1,55 +1,64 @@
-//! ConfigMaps, Secrets and other objects to which pods refer. They are fetched when needed and cached for a while.
+//! ConfigMaps, Secrets and other objects to which pods refer.
 //!
-//! The Node authorizer only lets an agent read the objects of its own pods, one by one, so there is no informer.
+//! The Node authorizer only lets an agent read the objects of its own pods, one by one. ConfigMaps and Secrets can also
+//! be watched by name, and the others can't.
 
-use k8s_openapi::NamespaceResourceScope;
-use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolume, PersistentVolumeClaim, Secret};
-use kube::api::{Api, PostParams};
-use kube::{Client, Resource};
-use parking_lot::Mutex;
-use serde::de::DeserializeOwned;
-use std::collections::BTreeMap;
-use std::fmt::Debug;
-use std::sync::Arc;
-use std::time::Duration;
-use tokio::time::Instant;
+mod by_name;
 
+use crate::connections::Connections;
+use by_name::{ByName, Pinned};
 use k8s_openapi::api::authentication::v1::TokenRequest;
-use k8s_openapi::api::core::v1::ServiceAccount;
-
-/// How long an object is cached. Pods that start together share one request, and changes still show up quickly
-/// (upstream allows up to a minute).
-const FRESH: Duration = Duration::from_secs(5);
-
-type Key = (String, String);
-
-/// The time of a request, and the object that it returned.
-type Entry<K> = (Instant, Option<Arc<K>>);
-
-type Cache<K> = Mutex<BTreeMap<Key, Entry<K>>>;
+use k8s_openapi::api::core::v1::{
+    ConfigMap, PersistentVolume, PersistentVolumeClaim, Secret, ServiceAccount,
+};
+use kube::Client;
+use kube::api::{Api, PostParams};
+use nodeagent_core::{PodModel, volume_references};
+use std::sync::Arc;
+use support::Env;
 
 pub(crate) struct Objects {
     client: Client,
-    config_maps: Cache<ConfigMap>,
-    secrets: Cache<Secret>,
+    config_maps: ByName<ConfigMap>,
+    secrets: ByName<Secret>,
+}
+
+/// Keeps the ConfigMaps and Secrets of one pod's volumes up to date, until dropped.
+#[derive(Default)]
+pub(crate) struct Pins {
+    config_maps: Vec<Arc<Pinned<ConfigMap>>>,
+    secrets: Vec<Arc<Pinned<Secret>>>,
 }
 
 impl Objects {
-    pub fn new(client: Client) -> Self {
+    pub fn new(connections: &Arc<Connections>, env: &Env) -> Self {
         Self {
-            client,
-            config_maps: Cache::default(),
-            secrets: Cache::default(),
+            client: connections.client(),
+            config_maps: ByName::new(Arc::clone(connections), env),
+            secrets: ByName::new(Arc::clone(connections), env),
         }
     }
 
-    /// Fetches a ConfigMap through the cache. Returns `None` if it doesn't exist.
+    /// Pins the objects of the pod's volumes. Those of variables and image pulls are only read when a container starts.
+    pub fn pin(&self, model: &PodModel) -> Pins {
+        let (mut pins, namespace) = (Pins::default(), model.namespace.as_str());
+        for named in model.volumes().map(volume_references) {
+            let (maps, secrets) = (named.config_maps.into_iter(), named.secrets.into_iter());
+            pins.config_maps
+                .extend(maps.filter_map(|name| self.config_maps.pin(namespace, name)));
+            pins.secrets
+                .extend(secrets.filter_map(|name| self.secrets.pin(namespace, name)));
+        }
+        pins
+    }
+
+    /// Returns a ConfigMap, or `None` if it doesn't exist.
     pub async fn config_map(&self, namespace: &str, name: &str) -> kube::Result<Option<Arc<ConfigMap>>> {
-        self.cached(&self.config_maps, namespace, name).await
+        self.config_maps.get(namespace, name).await
     }
 
     pub async fn secret(&self, namespace: &str, name: &str) -> kube::Result<Option<Arc<Secret>>> {
-        self.cached(&self.secrets, namespace, name).await
+        self.secrets.get(namespace, name).await
     }
 
     /// Fetches a PVC and, if it is bound, its PersistentVolume.
@@ -83,28 +92,5 @@ impl Objects {
         accounts
             .create_subresource("token", account, &PostParams::default(), request)
             .await
-    }
-
-    async fn cached<K>(&self, cache: &Cache<K>, namespace: &str, name: &str) -> kube::Result<Option<Arc<K>>>
-    where
-        K: Resource<Scope = NamespaceResourceScope, DynamicType = ()> + Clone + DeserializeOwned + Debug,
-    {
-        let key = (namespace.to_owned(), name.to_owned());
-        let now = Instant::now();
-        {
-            let entries = cache.lock();
-            // Only existing objects are cached, because a missing one may be created at any moment.
-            if let Some((at, Some(object))) = entries.get(&key)
-                && now.duration_since(*at) < FRESH
-            {
-                return Ok(Some(Arc::clone(object)));
-            }
-        }
-        let api: Api<K> = Api::namespaced(self.client.clone(), namespace);
-        let object = api.get_opt(name).await?.map(Arc::new);
-        let mut entries = cache.lock();
-        entries.retain(|_, (at, _)| now.duration_since(*at) < FRESH);
-        entries.insert(key, (now, object.clone()));
-        Ok(object)
     }
 }

@@ -2,18 +2,18 @@
 //!
 //! An agent on the same machine sets the same routes; the two don't disturb each other.
 
+mod nodes;
 mod reconciler;
 mod server_keys;
 
+pub(crate) use nodes::{SIMULATED_LABEL, watch_nodes};
 pub(crate) use reconciler::{Pass, RouteReconciler, RouteSettings};
 
 use crate::host::network::{FENCE_TABLE, KernelRoutes};
 use crate::nftables::{Nft, RulesetSink as _};
 use crate::tasks;
 use ipnet::{IpNet, Ipv4Net};
-use k8s_openapi::api::core::v1::Node;
-use kube::{Api, Client};
-use kubeclient::Informer;
+use kube::Client;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 use support::Env;
@@ -68,7 +68,7 @@ async fn sync_routes(client: &Client, env: &Env, config: &PodRoutesConfig) {
         cluster: config.pod_ranges.clone(),
         encrypts: config.encrypts_pods,
     };
-    let nodes: Informer<Node> = Informer::all(Api::all(client.clone()), env);
+    let nodes = watch_nodes(client, env, false);
     let table = KernelRoutes::default();
     let mut reconciler = RouteReconciler::new(settings, &table, nodes.store(), client, env).await;
     let mut failure = None;

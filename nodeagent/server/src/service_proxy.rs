@@ -20,7 +20,8 @@ use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kubeclient::{Change, Store};
-use nodeagent_core::{Family, ProxySettings, Ruleset, Watched, health_checks};
+use nodeagent_core::{Family, HealthCheck, ProxySettings, Ruleset, Watched};
+use std::collections::BTreeMap;
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -119,11 +120,7 @@ impl ServiceProxy {
                 backoff.delay()
             };
             let rested = Instant::now() + DEBOUNCE;
-            health.set(health_checks(
-                &context.services.list(),
-                &self.slices.list(),
-                &context.config.node_name,
-            ));
+            health.set(self.health_checks());
             tokio::select! {
                 biased;
                 seen = self.sink.interference(Watched::Services) => {
@@ -139,6 +136,13 @@ impl ServiceProxy {
             }
             tokio::time::sleep_until(rested).await;
         }
+    }
+
+    fn health_checks(&self) -> BTreeMap<u16, HealthCheck> {
+        let mut checks = Vec::from_iter(self.tables.iter().flat_map(|table| table.rules.health_checks()));
+        // Each table has every check, but only one counts its endpoints. The last one for a port is kept.
+        checks.sort_by_key(|(_, check)| check.local_endpoints);
+        checks.into_iter().collect()
     }
 
     fn take_service(&mut self, change: &Change<Service>) {

@@ -13,6 +13,8 @@ mod machine;
 mod panics;
 #[path = "node/rigged_runtime.rs"]
 mod rigged_runtime;
+#[path = "on_fakes/traffic.rs"]
+mod traffic;
 
 use nodeagent_server::{FakeBehaviour, FakeHost, FakeRuntime, NodeAgent, NodeAgentConfig, RulesetSink};
 use rigged_runtime::RiggedRuntime;
@@ -26,7 +28,7 @@ use wait::eventually;
 
 struct World {
     api: Api,
-    _server: Server,
+    server: Server,
     config: NodeAgentConfig,
     runtime: Arc<FakeRuntime>,
     host: Arc<FakeHost>,
@@ -53,7 +55,7 @@ impl World {
         config.volume_refresh = Duration::from_millis(200);
         Self {
             api,
-            _server: server,
+            server,
             config,
             runtime: Arc::new(FakeRuntime::new(Arc::new(SystemClock), "10.244.1")),
             host: Arc::new(FakeHost::new(4, 8 << 30)),

@@ -178,7 +178,7 @@ fn protocol_name(protocol: Option<&str>) -> Option<&'static str> {
     }
 }
 
-fn container_ports(pod: &Pod) -> impl Iterator<Item = &ContainerPort> {
+pub(crate) fn container_ports(pod: &Pod) -> impl Iterator<Item = &ContainerPort> {
     let containers = pod.spec.iter().flat_map(|spec| {
         let init = spec.init_containers.iter().flatten();
         let sidecars = init.filter(|container| container.restart_policy.as_deref() == Some("Always"));

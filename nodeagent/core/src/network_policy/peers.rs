@@ -17,7 +17,7 @@ use std::sync::Arc;
 /// A pod with its address.
 pub(super) type Member<'a> = (IpAddr, &'a Pod);
 
-/// All pods of the cluster that have an address of the family.
+/// The known pods that have an address of the family.
 pub(super) struct Peers<'a> {
     pub family: Family,
     by_namespace: BTreeMap<&'a str, Vec<Member<'a>>>,
@@ -129,7 +129,7 @@ fn reported_address(pod: &Pod, family: Family) -> Option<IpAddr> {
 }
 
 /// Estimates the number of comparisons that a selector needs for one object.
-fn terms(selector: &LabelSelector) -> usize {
+pub(super) fn terms(selector: &LabelSelector) -> usize {
     let expressions = selector.match_expressions.iter().flatten();
     let values = expressions.map(|expression| expression.values.as_ref().map_or(0, Vec::len).max(1));
     let labels = selector.match_labels.as_ref().map_or(0, BTreeMap::len);

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
-fn object<T: DeserializeOwned>(value: Value) -> Arc<T> {
+pub(super) fn object<T: DeserializeOwned>(value: Value) -> Arc<T> {
     Arc::new(serde_json::from_value(value).expect("an object"))
 }
 
@@ -30,7 +30,7 @@ fn local(namespace: &str, app: &str, address: &str) -> LocalPod {
 }
 
 /// Policies by namespace and spec. They are named `p0`, `p1` and so on.
-fn input(policies: &[(&str, Value)]) -> PolicyInput {
+pub(super) fn input(policies: &[(&str, Value)]) -> PolicyInput {
     let policies = policies.iter().enumerate().map(|(index, (namespace, spec))| {
         object(json!({"metadata": {"name": format!("p{index}"), "namespace": namespace}, "spec": spec}))
     });

@@ -20,6 +20,8 @@ const MARKS: u32 = 0x3fff;
 const OTHER_PROXY: &str = "service.kubernetes.io/service-proxy-name";
 pub(super) const SERVICE_NAME: &str = "kubernetes.io/service-name";
 const HEADLESS: &str = "service.kubernetes.io/headless";
+/// The labels of Services and EndpointSlices that the proxy and DNS read.
+pub(crate) const PROXY_LABELS: [&str; 3] = [OTHER_PROXY, SERVICE_NAME, HEADLESS];
 const DEFAULT_AFFINITY_SECONDS: i32 = 10_800;
 const MAX_AFFINITY_SECONDS: i32 = 86_400;
 

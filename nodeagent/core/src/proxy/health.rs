@@ -1,10 +1,10 @@
 //! Health checks for external load balancers: how many endpoints of a Service are on this node. Source:
 //! `pkg/proxy/healthcheck/service_health.go` (1.36).
 
-use super::frontends::{is_proxied, proxied_service};
+use super::frontends::is_proxied;
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The data served at a Service's `healthCheckNodePort`.
@@ -16,48 +16,40 @@ pub struct HealthCheck {
     pub local_endpoints: usize,
 }
 
-/// Returns the health checks of all Services, by `healthCheckNodePort`.
-pub fn health_checks(
-    services: &[Arc<Service>],
-    slices: &[Arc<EndpointSlice>],
+/// Returns the Service's `healthCheckNodePort`, if this proxy serves one for it.
+pub(super) fn health_port(service: &Service) -> Option<u16> {
+    let port = u16::try_from(service.spec.as_ref()?.health_check_node_port?).ok()?;
+    (port != 0 && is_proxied(service)).then_some(port)
+}
+
+/// Returns the health check of a Service with these EndpointSlices.
+pub(super) fn health_check<'a>(
+    service: &Service,
+    slices: impl Iterator<Item = &'a Arc<EndpointSlice>>,
     node: &str,
-) -> BTreeMap<u16, HealthCheck> {
-    let with_port = services.iter().filter(|service| is_proxied(service));
-    let with_port = with_port.filter_map(|service| {
-        let port = service.spec.as_ref()?.health_check_node_port?;
-        Some((u16::try_from(port).ok().filter(|port| *port != 0)?, service))
+) -> HealthCheck {
+    // A dual-stack endpoint appears in one slice per family, so count only the primary family.
+    let families = service.spec.iter().flat_map(|s| s.ip_families.iter().flatten());
+    let family = families.map(String::as_str).next().unwrap_or("IPv4");
+    let own = slices.filter(|slice| slice.address_type == family);
+    let endpoints = own.flat_map(|slice| slice.endpoints.iter().flatten());
+    let here = endpoints.filter(|endpoint| {
+        let conditions = endpoint.conditions.as_ref();
+        let is_ready = conditions.and_then(|conditions| conditions.ready).unwrap_or(true);
+        is_ready && endpoint.node_name.as_deref() == Some(node)
     });
-    with_port
-        .map(|(port, service)| {
-            let meta = &service.metadata;
-            // A dual-stack endpoint appears in one slice per family, so count only the primary family.
-            let families = service.spec.iter().flat_map(|s| s.ip_families.iter().flatten());
-            let family = families.map(String::as_str).next().unwrap_or("IPv4");
-            let own = slices.iter().filter(|slice| {
-                slice.metadata.namespace == meta.namespace
-                    && slice.address_type == family
-                    && proxied_service(slice) == meta.name.as_ref()
-            });
-            let endpoints = own.flat_map(|slice| slice.endpoints.iter().flatten());
-            let here = endpoints.filter(|endpoint| {
-                let conditions = endpoint.conditions.as_ref();
-                let is_ready = conditions.and_then(|conditions| conditions.ready).unwrap_or(true);
-                is_ready && endpoint.node_name.as_deref() == Some(node)
-            });
-            let addresses: BTreeSet<&String> = here.filter_map(|e| e.addresses.first()).collect();
-            let check = HealthCheck {
-                namespace: meta.namespace.clone().unwrap_or_default(),
-                name: meta.name.clone().unwrap_or_default(),
-                local_endpoints: addresses.len(),
-            };
-            (port, check)
-        })
-        .collect()
+    let addresses: BTreeSet<&String> = here.filter_map(|e| e.addresses.first()).collect();
+    HealthCheck {
+        namespace: service.metadata.namespace.clone().unwrap_or_default(),
+        name: service.metadata.name.clone().unwrap_or_default(),
+        local_endpoints: addresses.len(),
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::health_checks;
+    use crate::Family;
+    use crate::proxy::{ProxySettings, Ruleset};
     use serde_json::json;
     use std::sync::Arc;
 
@@ -81,9 +73,29 @@ mod tests {
         six["addressType"] = json!("IPv6");
         six["endpoints"] = json!([endpoint("fd00::2", "n1", true)]);
         let slices = [slice, six].map(|slice| Arc::new(serde_json::from_value(slice).expect("a slice")));
-        let checks = health_checks(&services, &slices, "n1");
-        assert_eq!(checks.len(), 1);
-        assert_eq!(checks[&32000].local_endpoints, 1);
-        assert_eq!(health_checks(&services, &slices, "n3")[&32000].local_endpoints, 0);
+        let rules = |family, node: &str| {
+            let mut rules = Ruleset::new(ProxySettings {
+                family,
+                node_name: node.to_owned(),
+                ..ProxySettings::default()
+            });
+            for (key, service) in ["ns/web", "other"].into_iter().zip(&services) {
+                rules.set_service(key, Some(Arc::clone(service)));
+            }
+            for (key, slice) in ["ns/four", "ns/six"].into_iter().zip(&slices) {
+                rules.set_slice(key, None, Some(Arc::clone(slice)));
+            }
+            rules
+        };
+        let counts = |rules: &Ruleset| {
+            let checks = rules.health_checks();
+            Vec::from_iter(checks.map(|(port, check)| (port, check.local_endpoints)))
+        };
+        assert_eq!(counts(&rules(Family::V4, "n3")), [(32000, 0)]);
+        assert_eq!(counts(&rules(Family::V6, "n1")), [(32000, 0)]);
+        let mut rules = rules(Family::V4, "n1");
+        assert_eq!(counts(&rules), [(32000, 1)]);
+        rules.set_service("ns/web", None);
+        assert!(counts(&rules).is_empty());
     }
 }

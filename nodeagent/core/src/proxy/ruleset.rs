@@ -7,6 +7,7 @@
 use super::flows::UdpEndpoints;
 use super::frame::{TABLE, frame};
 use super::frontends::{part, proxied_service, udp_endpoints};
+use super::health::{HealthCheck, health_check, health_port};
 use super::limits::{ServiceLimitError, ServiceSizes};
 use super::messages::Messages;
 use super::part::{Part, kernel_elements};
@@ -55,6 +56,8 @@ pub struct Ruleset {
     services: BTreeMap<ServiceKey, TrackedService>,
     /// Services whose object or EndpointSlices have changed since the elements were last generated.
     changed: BTreeSet<ServiceKey>,
+    /// The Services that have a `healthCheckNodePort`, each with that port.
+    health_ports: BTreeMap<String, u16>,
     /// The node's zone when the elements were last generated.
     merged_zone: Option<String>,
     /// The shared chains in the kernel, each with the number of Services that use it.
@@ -87,6 +90,10 @@ impl Ruleset {
 
     /// Updates a Service. `None` removes it. `key` is its `namespace/name`.
     pub fn set_service(&mut self, key: &str, service: Option<Arc<Service>>) {
+        match service.as_deref().and_then(health_port) {
+            Some(port) => self.health_ports.insert(key.to_owned(), port),
+            None => self.health_ports.remove(key),
+        };
         self.tracked(key).now.service = service;
     }
 
@@ -178,6 +185,16 @@ impl Ruleset {
     /// The Services that the last transaction left without rules, by `namespace/name`.
     pub fn rejected(&self) -> impl Iterator<Item = (&str, ServiceLimitError)> {
         self.rejected.iter().map(|(key, error)| (key.as_ref(), *error))
+    }
+
+    /// The health checks, each with its `healthCheckNodePort`. Only the ruleset of a Service's primary family counts its
+    /// endpoints.
+    pub fn health_checks(&self) -> impl Iterator<Item = (u16, HealthCheck)> {
+        self.health_ports.iter().filter_map(|(key, port)| {
+            let Inputs { service, slices } = &self.services.get(key.as_str())?.now;
+            let check = health_check(service.as_deref()?, slices.values(), &self.settings.node_name);
+            Some((*port, check))
+        })
     }
 
     /// The endpoints of all UDP frontends, and of those that were just removed.

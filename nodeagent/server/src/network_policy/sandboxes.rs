@@ -5,10 +5,11 @@ use crate::context::Context;
 use crate::nftables::RulesetSink;
 use crate::policy_gate::{Request, RulesError};
 use crate::runtime;
-use nodeagent_core::{ContainerState, LocalPod, ObservedSandbox};
+use nodeagent_core::{ContainerState, LocalPod, ObservedSandbox, trim_peer};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Bounds the time for which a hung runtime can delay policy changes.
@@ -61,7 +62,7 @@ impl Sandboxes {
                 .iter()
                 .find(|pod| pod.metadata.uid.as_ref() == Some(&sandbox.pod_uid))
             {
-                sandbox.local.pod = Some(pod.clone());
+                sandbox.local.pod = Some(Arc::new(trim_peer(pod)));
             }
         }
         let listed = listed.unwrap_or(Err(runtime::RuntimeError::TimedOut));

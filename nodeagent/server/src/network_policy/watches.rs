@@ -1,12 +1,13 @@
 //! The API objects that the rules of policies depend on.
 
 use super::OwnPods;
+use super::peers::Peers;
 use crate::context::Context;
-use k8s_openapi::api::core::v1::{Namespace, Pod};
+use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::networking::v1::{NetworkPolicy, NetworkPolicySpec};
-use kube::Api;
-use kubeclient::{Changes, Informer, Store, is_unreadable};
-use nodeagent_core::PolicyInput;
+use kubeclient::{Changes, Store, is_unreadable};
+use nodeagent_core::{LocalPod, PolicyInput, trim_peer};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,25 +18,18 @@ pub(super) struct Watches {
     pub policies: Store<NetworkPolicy>,
     pub own: OwnPods,
     policy_changes: Changes<NetworkPolicy>,
-    peers: Option<Peers>,
-}
-
-/// The watches that are needed only while at least one policy exists.
-struct Peers {
-    pods: Informer<Pod>,
-    namespaces: Informer<Namespace>,
-    pod_changes: Changes<Pod>,
     own_changes: Changes<Pod>,
-    namespace_changes: Changes<Namespace>,
+    peers: Peers,
 }
 
 impl Watches {
     pub fn new(policies: Store<NetworkPolicy>, own: OwnPods) -> Self {
         Self {
             policy_changes: policies.subscribe(),
+            own_changes: own.bound.subscribe(),
             policies,
             own,
-            peers: None,
+            peers: Peers::default(),
         }
     }
 
@@ -44,52 +38,51 @@ impl Watches {
         let _unreadable = tokio::time::timeout(MANIFEST_TIMEOUT, self.own.statics.synced()).await;
     }
 
-    /// Returns the watched objects, or `None` until all watches have synced. Marks all changes so far as seen.
-    pub fn snapshot(&mut self, context: &Context) -> Option<PolicyInput> {
+    /// Marks the changes of policies and own pods as seen. Returns whether the cluster has a policy, or `None` until
+    /// it is known which pods are isolated.
+    pub fn begin_round(&mut self) -> Option<bool> {
         while self.policy_changes.try_recv().is_some() {}
-        let policies = self.policies.is_synced().then(|| self.policies.list())?;
-        if policies.is_empty() {
-            self.peers = None;
-            return Some(PolicyInput::default());
-        }
-        let peers = self.peers.get_or_insert_with(|| Peers::watch(context, &self.own));
-        while peers.pod_changes.try_recv().is_some() {}
-        while peers.own_changes.try_recv().is_some() {}
-        while peers.namespace_changes.try_recv().is_some() {}
-        let (pods, namespaces) = (peers.pods.store(), peers.namespaces.store());
-        (pods.is_synced() && namespaces.is_synced() && self.own.bound.is_synced()).then(|| PolicyInput {
-            policies: policies.into_iter().map(closed_if_unreadable).collect(),
-            pods: pods.list(),
-            namespaces: namespaces.list(),
+        while self.own_changes.try_recv().is_some() {}
+        let has_policies = self.policies.is_synced().then(|| !self.policies.is_empty())?;
+        (!has_policies || self.own.bound.is_synced()).then_some(has_policies)
+    }
+
+    /// Returns the objects for the rules of the `local` pods, and whether their peers are complete. Adapts the watches
+    /// to those pods.
+    pub fn snapshot(
+        &mut self,
+        context: &Context,
+        has_policies: bool,
+        local: Vec<LocalPod>,
+    ) -> (PolicyInput, bool) {
+        let namespaces: BTreeSet<&str> = local.iter().map(|pod| pod.namespace.as_str()).collect();
+        let policies = namespaces
+            .into_iter()
+            .flat_map(|name| self.policies.list_namespace(name));
+        let policies = policies.map(closed_if_unreadable).collect();
+        let mut input = PolicyInput {
+            policies,
+            is_enforced: has_policies,
+            local,
             ..PolicyInput::default()
-        })
-    }
-
-    /// Waits until a watched object changes. This method is cancel safe.
-    pub async fn changed(&mut self) {
-        let Some(peers) = &mut self.peers else {
-            return self.policy_changes.ready().await;
         };
-        tokio::select! {
-            biased;
-            () = self.policy_changes.ready() => {}
-            () = peers.pod_changes.ready() => {}
-            () = peers.own_changes.ready() => {}
-            () = peers.namespace_changes.ready() => {}
-        }
+        let is_complete = self.peers.fill(context, &mut input);
+        (input, is_complete)
     }
-}
 
-impl Peers {
-    fn watch(context: &Context, own: &OwnPods) -> Self {
-        let pods = Informer::all(Api::all(context.client.clone()), &context.env);
-        let namespaces = Informer::all(Api::all(context.client.clone()), &context.env);
-        Self {
-            pod_changes: pods.subscribe(),
-            own_changes: own.bound.subscribe(),
-            namespace_changes: namespaces.subscribe(),
-            pods,
-            namespaces,
+    /// Waits until something changes that the rules may depend on. This method is cancel safe.
+    pub async fn changed(&mut self) {
+        loop {
+            let change = tokio::select! {
+                biased;
+                () = self.policy_changes.ready() => return,
+                () = self.peers.changed() => return,
+                change = self.own_changes.recv() => change,
+            };
+            let [old, new] = [change.old, change.new].map(|pod| pod.as_deref().map(trim_peer));
+            if old != new && !self.policies.is_empty() {
+                return;
+            }
         }
     }
 }

@@ -1,25 +1,24 @@
 //! Sets up the pod network: configures this node's pod CIDR for the runtime, and routes to those of other nodes.
 
 use crate::context::Context;
-use crate::pod_routes::{Pass, RouteReconciler, RouteSettings};
+use crate::pod_routes::{Pass, RouteReconciler, RouteSettings, SIMULATED_LABEL, watch_nodes};
 use crate::rule_states::Rules;
 use k8s_openapi::api::core::v1::Node;
 use kube::api::{Api, Patch, PatchParams};
-use kubeclient::{EventKind, Informer, Store};
+use kubeclient::{EventKind, Store};
 use nodeagent_core::{KEY_ANNOTATION, PublicKey};
 use serde_json::json;
 use std::net::IpAddr;
 use std::sync::Arc;
 
 /// Keeps the pod network and routes in sync with the Nodes, until dropped.
-pub(crate) async fn sync_pod_routes(context: Arc<Context>, nodes: Arc<Informer<Node>>) {
+pub(crate) async fn sync_pod_routes(context: Arc<Context>) {
     let config = &context.config;
     let (None, IpAddr::V4(address)) = (&config.network_plugin, config.node_ip) else {
         if config.network_plugin.is_none() {
             Rules::PodRoutes.report(&context, &Err("nodes need an IPv4 address"));
         }
-        // A third-party plugin sets up the network. Don't return, because other tasks use the Node informer that this
-        // task owns.
+        // A third-party plugin sets up the network. Don't return, because the agent ends with any of its tasks.
         return std::future::pending().await;
     };
     let settings = RouteSettings {
@@ -28,6 +27,8 @@ pub(crate) async fn sync_pod_routes(context: Arc<Context>, nodes: Arc<Informer<N
         cluster: config.pod_ranges(),
         encrypts: config.encrypts_pods,
     };
+    let is_simulated = config.labels.contains_key(SIMULATED_LABEL);
+    let nodes = watch_nodes(&context.client, &context.env, is_simulated);
     let table = context.host.route_table();
     let mut reconciler =
         RouteReconciler::new(settings, table, nodes.store(), &context.client, &context.env).await;

@@ -40,7 +40,10 @@ pub(super) async fn of_environment(
     let (maps, secrets) = (named.environment_config_maps, named.environment_secrets);
     let mut sources = fetch(context, model, pod_ips, maps, secrets).await?;
     let links = model.pod.spec.as_ref().and_then(|s| s.enable_service_links) != Some(false);
-    let services = context.services.list();
+    let mut services = Vec::from_iter(context.services.get("default/kubernetes"));
+    if links {
+        services.extend(context.services.list_namespace(&model.namespace));
+    }
     let services = services.iter().map(AsRef::as_ref);
     sources.services = service_environment(services, &model.namespace, links);
     Ok(sources)

@@ -28,7 +28,7 @@ use nodeagent_core::{
     has_files, volume_plan,
 };
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use tokens::Tokens;
 use tokio::time::Instant;
@@ -108,6 +108,8 @@ pub(super) struct PodVolumes {
     table: Mutex<VolumeTable>,
     tokens: Tokens,
     limits: files::FileLimits,
+    /// The volumes that never need maintenance, so that their claims needn't be read again.
+    unmaintained: Mutex<BTreeSet<String>>,
     /// Held while the pod's volumes are changed. The value tells whether `volumes.json` has been read.
     round: tokio::sync::Mutex<bool>,
 }
@@ -156,8 +158,13 @@ impl PodVolumes {
         problems.extend(self.set_up_all(context, model, due, pod_ips, pulls).await);
         let mounted = self.table.lock().mounted();
         for volume in model.volumes().filter(|v| mounted.contains_key(&v.name)) {
-            if let Err(error) = maintenance::maintain(context, model, volume).await {
-                problems.push(format!("volume \"{}\" isn't up to date: {error}", volume.name));
+            if self.unmaintained.lock().contains(&volume.name) {
+                continue;
+            }
+            match maintenance::maintain(context, model, volume).await {
+                Ok(true) => {}
+                Ok(false) => self.unmaintained.lock().extend([volume.name.clone()]),
+                Err(error) => problems.push(format!("volume \"{}\" isn't up to date: {error}", volume.name)),
             }
         }
         problems

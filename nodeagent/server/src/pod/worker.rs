@@ -13,6 +13,7 @@ use super::step::Step;
 use super::steps::{self, ActionError, ActionResult, ActionState};
 use crate::context::Context;
 use crate::metrics::METRICS;
+use crate::objects::Pins;
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use nodeagent_core::{
@@ -31,6 +32,8 @@ use tracing::Instrument as _;
 const RETRY: Duration = Duration::from_secs(1);
 /// How often to plan without any event, because a lost notification must not block a pod.
 const RESYNC: Duration = Duration::from_secs(60);
+/// How long the status of a new pod may stay unwritten while it only says that containers are being created.
+const FIRST_STATUS_DELAY: Duration = Duration::from_secs(1);
 /// The label under which panics of a worker and its actions are counted.
 const UNIT: &str = "pod worker";
 
@@ -108,6 +111,8 @@ pub(crate) struct Worker {
     plan_after: Option<Instant>,
     /// When the worker got the pod, if that was pending and hasn't run yet.
     pending_since: Option<Instant>,
+    /// Set until the pod has finished.
+    pins: Option<Pins>,
 }
 
 impl Worker {
@@ -124,6 +129,7 @@ impl Worker {
             commands,
             model: Arc::new(PodModel::new(pod)),
             granted: None,
+            pins: None,
             observed: PodObservation::default(),
             state: PodState::default(),
             shared: Arc::new(ActionState::default()),
@@ -325,6 +331,11 @@ impl Worker {
         }));
         self.probers
             .sync(&self.model, &self.observed, &self.state, plan.finished);
+        if plan.finished {
+            self.pins = None;
+        } else if self.pins.is_none() {
+            self.pins = Some(self.context.objects.pin(&self.model));
+        }
         self.write_status(&plan);
         self.start(plan.actions, plan.status);
         plan.wake_after
@@ -346,6 +357,10 @@ impl Worker {
         if last == Some(&plan.status) {
             return;
         }
+        if let Some(until) = self.status_delay(&plan.status) {
+            self.retry_at = Some(until);
+            return;
+        }
         self.writing = true;
         let (context, model, status) = (
             Arc::clone(&self.context),
@@ -365,6 +380,19 @@ impl Worker {
                 result,
             }
         });
+    }
+
+    /// Returns the time until which a new pod's status may wait for its first container. A pod that starts quickly then
+    /// needs one write, and not one for each step.
+    fn status_delay(&self, status: &PodStatus) -> Option<Instant> {
+        let until = self.pending_since? + FIRST_STATUS_DELAY;
+        let mut containers = self.observed.containers.iter();
+        let is_creating = status.phase.as_deref() == Some("Pending")
+            && containers.all(|container| container.state == ContainerState::Created);
+        // Other nodes need the address to let the pod through their NetworkPolicies.
+        let gate = self.context.policy_gate.get();
+        let is_awaited = status.pod_ip.is_some() && gate.is_some_and(|gate| !gate.policies().is_empty());
+        (is_creating && !is_awaited && until > Instant::now()).then_some(until)
     }
 
     fn start(&mut self, actions: Vec<Action>, status: PodStatus) {

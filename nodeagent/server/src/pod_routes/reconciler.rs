@@ -20,6 +20,9 @@ const RETRY: Duration = Duration::from_secs(1);
 /// The minimum delay between a kernel notification and the reconciliation that it triggers. This prevents a busy loop
 /// if another program keeps undoing the changes.
 const REST: Duration = Duration::from_millis(500);
+/// The minimum delay between two reconciliations that Nodes trigger, for each Node of the cluster. A reconciliation
+/// visits all routes, so this keeps their share of the time the same at any size.
+const REST_PER_NODE: Duration = Duration::from_micros(400);
 /// Bounds the time for which a write to the API can delay route updates.
 const API_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -50,12 +53,15 @@ pub(crate) struct RouteReconciler<'a> {
     servers: Option<ServerKeys>,
     applied: Option<(RouteOrigin, PodRoutes)>,
     unreachable: BTreeMap<String, String>,
+    /// When a change of the Nodes or servers was last compared with the routes.
+    planned_at: Instant,
     passed_at: Instant,
     due_at: Instant,
 }
 
 impl<'a> RouteReconciler<'a> {
     /// Creates a reconciler once the cluster's machines are known. Until then, the routes of an earlier process stay.
+    /// `nodes` must be trimmed, so that every difference between two versions of a Node is one that routes read.
     pub async fn new(
         settings: RouteSettings,
         table: &'a dyn RouteTable,
@@ -78,6 +84,7 @@ impl<'a> RouteReconciler<'a> {
             servers,
             applied: None,
             unreachable: BTreeMap::new(),
+            planned_at: Instant::now(),
             passed_at: Instant::now(),
             due_at: Instant::now(),
         }
@@ -128,10 +135,15 @@ impl<'a> RouteReconciler<'a> {
                 biased;
                 () = sleep_until(self.due_at) => return,
                 () = self.table.changed() => return sleep_until(self.passed_at + REST).await,
-                () = self.changes.ready() => {}
+                change = self.changes.recv() => if change.old == change.new {
+                    continue;
+                },
                 () = servers => {}
             }
+            let nodes = u32::try_from(self.nodes.len()).unwrap_or(u32::MAX);
+            sleep_until(self.due_at.min(self.planned_at + REST_PER_NODE * nodes)).await;
             while self.changes.try_recv().is_some() {}
+            self.planned_at = Instant::now();
             let is_same = |(origin, plan): &(RouteOrigin, PodRoutes)| self.plan(origin) == *plan;
             if self.applied.as_ref().is_some_and(|applied| !is_same(applied)) {
                 return;

@@ -7,21 +7,26 @@ use kube::api::{Api, PostParams};
 use kubeclient::EventKind;
 use nodeagent_core::{CsiVolume, PodModel, check_binding, expanded, growth};
 
-pub(super) async fn maintain(context: &Context, model: &PodModel, volume: &Volume) -> Result<(), MountError> {
+/// Returns whether the volume may need maintenance again.
+pub(super) async fn maintain(
+    context: &Context,
+    model: &PodModel,
+    volume: &Volume,
+) -> Result<bool, MountError> {
     if let Some(own) = CsiVolume::of_pod(model, volume) {
-        return csi::republish(context, model, &own).await;
+        return csi::republish(context, model, &own).await.map(|()| true);
     }
     let name = match (&volume.persistent_volume_claim, &volume.ephemeral) {
         (Some(claim), _) => claim.claim_name.clone(),
         (None, Some(_)) => format!("{}-{}", model.name, volume.name),
-        (None, None) => return Ok(()),
+        (None, None) => return Ok(false),
     };
     let Some((claim, Some(bound))) = context.objects.claim(&model.namespace, &name).await? else {
-        return Ok(());
+        return Ok(true);
     };
     // Only CSI volumes need maintenance. A local directory can already use its whole disk.
     let Some(source) = CsiVolume::persistent(&bound) else {
-        return Ok(());
+        return Ok(false);
     };
     check_binding(model, volume, &claim, &bound)?;
     if let Some(bytes) = growth(&claim, &bound)
@@ -38,5 +43,5 @@ pub(super) async fn maintain(context: &Context, model: &PodModel, volume: &Volum
         );
         context.event(model, None, EventKind::Normal, "FileSystemResizeSuccessful", text);
     }
-    csi::republish(context, model, &source).await
+    csi::republish(context, model, &source).await.map(|()| true)
 }

@@ -1,0 +1,214 @@
+//! What an agent requests from the API server, and what it is sent.
+
+use super::{World, eventually};
+use nodeagent_server::{NodeHost as _, RulesetSink};
+use serde_json::{Value, json};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The last rules that isolate a pod.
+#[derive(Default)]
+struct Kernel(Mutex<String>);
+
+#[async_trait::async_trait]
+impl RulesetSink for Kernel {
+    async fn apply(&self, transaction: &str) -> std::io::Result<()> {
+        if transaction.contains(": goto rules") {
+            *self.0.lock().expect("the rules") = transaction.to_owned();
+        }
+        Ok(())
+    }
+}
+
+impl Kernel {
+    fn allows(&self, address: &str) -> bool {
+        self.0.lock().expect("the rules").contains(address)
+    }
+}
+
+impl World {
+    fn start_with_kernel(&self) -> Arc<Kernel> {
+        let kernel = Arc::new(Kernel::default());
+        let agent = self.agent().with_service_rules(Arc::clone(&kernel) as _);
+        tokio::spawn(agent.run(self.cancel.clone()));
+        kernel
+    }
+
+    fn remote_pod(&self, namespace: &str, name: &str, app: &str, address: &str) {
+        let pod = json!({"metadata": {"labels": {"app": app}}, "status": {"podIP": address},
+            "spec": {"nodeName": "n2", "containers": [{"name": "c"}]}});
+        self.api.put("pods", namespace, name, pod);
+    }
+
+    fn allow_from(&self, peer: Value) {
+        let policy = json!({"spec": {"ingress": [{"from": [peer]}]}});
+        self.api.put("networkpolicies", "default", "np", policy);
+    }
+
+    async fn run_pod(&self, volumes: Value) {
+        self.pod(json!({"containers": [{"name": "c", "image": "busybox:1"}], "volumes": volumes}));
+        self.phase("Running").await;
+    }
+
+    fn requests(&self, kind: &str) -> usize {
+        self.server.requests().get(kind).copied().unwrap_or(0)
+    }
+
+    /// Waits until the file `key` in the volume `v` of the pod has `text`.
+    async fn file_has(&self, volume_kind: &str, key: &str, text: &str) {
+        let pod = self.api.get("pods", "default", "p").expect("a pod");
+        let uid = pod["metadata"]["uid"].as_str().expect("a uid");
+        let file = format!("{uid}/volumes/kubernetes.io~{volume_kind}/v/{key}");
+        let file = self.config.pods_dir().join(file);
+        eventually(text, || {
+            let read = futures::FutureExt::now_or_never(self.host.read_file(&file));
+            read.expect("in memory").is_ok_and(|data| data == text.as_bytes())
+        })
+        .await;
+    }
+}
+
+fn app(name: &str) -> Value {
+    json!({"podSelector": {"matchLabels": {"app": name}}})
+}
+
+#[tokio::test]
+async fn a_change_of_an_unrelated_pod_sends_nothing_at_any_size() {
+    for size in [10, 1000] {
+        let world = World::new().await;
+        let unrelated = |address: &str| {
+            for number in 0..size {
+                let (namespace, app) = [("default", "other"), ("elsewhere", "friend")][number % 2];
+                world.remote_pod(namespace, &format!("u{number}"), app, address);
+            }
+        };
+        unrelated("10.244.9.1");
+        world.remote_pod("default", "friend", "friend", "10.244.2.7");
+        world.allow_from(app("friend"));
+        let kernel = world.start_with_kernel();
+        world.run_pod(json!([])).await;
+        assert!(kernel.allows("10.244.2.7"), "a pod starts with its peers");
+
+        // The agent writes too, so collect exactly the revisions of the unrelated pods.
+        unrelated("10.244.9.2");
+        let pods = world.api.list("pods");
+        let changed = pods.iter().filter(|pod| pod["status"]["podIP"] == "10.244.9.2");
+        let revision = |pod: &Arc<Value>| pod["metadata"]["resourceVersion"].as_str()?.parse().ok();
+        let revisions: Vec<u64> = changed.filter_map(revision).collect();
+        assert_eq!(revisions.len(), size);
+        // A watch is ordered, so the rule for this later change shows that the earlier ones have been passed.
+        world.remote_pod("default", "friend", "friend", "10.244.2.8");
+        eventually("the new address", || kernel.allows("10.244.2.8")).await;
+        let sent: usize = revisions
+            .into_iter()
+            .map(|revision| world.api.sent_bytes(revision))
+            .sum();
+        assert_eq!(sent, 0, "with {size} pods");
+        let friend = world.api.get("pods", "default", "friend").expect("a pod");
+        assert_ne!(world.api.sent_bytes(revision(&friend).expect("a revision")), 0);
+        world.cancel.cancel();
+    }
+}
+
+#[tokio::test]
+async fn peers_follow_the_labels_of_pods_and_namespaces() {
+    let world = World::new().await;
+    let namespace = |name: &str, team: &str| {
+        let labelled = json!({"metadata": {"labels": {"team": team}}});
+        world.api.put("namespaces", "", name, labelled);
+    };
+    for (name, team) in [("default", "y"), ("kube-node-lease", "y"), ("a", "x"), ("b", "y")] {
+        namespace(name, team);
+    }
+    world.remote_pod("a", "p", "friend", "10.244.2.7");
+    world.remote_pod("b", "p", "friend", "10.244.3.7");
+    let mut peer = app("friend");
+    peer["namespaceSelector"] = json!({"matchLabels": {"team": "x"}});
+    world.allow_from(peer);
+    let kernel = world.start_with_kernel();
+    world.run_pod(json!([])).await;
+    let allowed = || ["10.244.2.7", "10.244.3.7"].map(|address| kernel.allows(address));
+    eventually("the first peer", || allowed() == [true, false]).await;
+    namespace("b", "x");
+    eventually("both peers", || allowed() == [true, true]).await;
+    world.remote_pod("a", "p", "stranger", "10.244.2.7");
+    eventually("the second peer", || allowed() == [false, true]).await;
+    namespace("b", "y");
+    eventually("no peer", || allowed() == [false, false]).await;
+}
+
+#[tokio::test]
+async fn the_sources_of_volumes_are_watched_unless_they_are_immutable() {
+    let world = World::new().await;
+    let settings = |mode: &str| {
+        world
+            .api
+            .put("configmaps", "default", "m", json!({"data": {"mode": mode}}))
+    };
+    settings("first");
+    let secret = json!({"immutable": true, "data": {"key": "a2V5"}});
+    world.api.put("secrets", "default", "s", secret);
+    world.start_with_kernel();
+    let sources = json!([{"configMap": {"name": "m"}}, {"secret": {"name": "s"}}]);
+    world
+        .run_pod(json!([{"name": "v", "projected": {"sources": sources}}]))
+        .await;
+    for mode in ["second", "third"] {
+        settings(mode);
+        world.file_has("projected", "mode", mode).await;
+    }
+    world.file_has("projected", "key", "key").await;
+    let counts = ["WATCH configmaps", "GET secrets", "WATCH secrets"].map(|kind| world.requests(kind));
+    assert_eq!(counts, [1, 1, 0]);
+    let reads = world.requests("GET configmaps");
+    settings("fourth");
+    world.file_has("projected", "mode", "fourth").await;
+    assert_eq!(world.requests("GET configmaps"), reads);
+}
+
+#[tokio::test]
+async fn a_pod_that_starts_within_a_second_has_no_status_written_before_its_container() {
+    let world = World::new().await;
+    world.api.add_invariant(|write| {
+        let pod = write.new.filter(|_| write.key.plural == "pods");
+        let mut conditions = pod
+            .into_iter()
+            .filter_map(|pod| pod["status"]["conditions"].as_array())
+            .flatten();
+        match conditions.any(|c| c["type"] == "PodReadyToStartContainers" && c["status"] == "False") {
+            true => Err("a status without a sandbox".into()),
+            false => Ok(()),
+        }
+    });
+    world.start_with_kernel();
+    eventually("a lease", || {
+        world.api.get("leases", "kube-node-lease", "n1").is_some()
+    })
+    .await;
+    let began = Instant::now();
+    world.run_pod(json!([])).await;
+    if began.elapsed() < Duration::from_secs(1) {
+        assert_eq!(world.api.violation(), None);
+        assert!(world.requests("PUT pods/status") <= 2);
+    }
+    assert_eq!(world.requests("LIST pods"), 1, "only the node's own");
+}
+
+#[tokio::test]
+async fn routes_follow_the_nodes_and_leave_out_simulated_ones() {
+    let world = World::new().await;
+    let node = |name: &str, number: u8, labels: Value| {
+        let address = json!({"type": "InternalIP", "address": format!("192.0.2.{number}")});
+        let node = json!({"metadata": {"labels": labels}, "status": {"addresses": [address]},
+            "spec": {"podCIDR": format!("10.244.{number}.0/24")}});
+        world.api.put("nodes", "", name, node);
+    };
+    let routed = || Vec::from_iter(world.host.routes().into_values());
+    node("real", 2, json!({}));
+    node("simulated", 3, json!({"trireme.io/simulated": "true"}));
+    world.start_with_kernel();
+    eventually("a route", || routed() == ["192.0.2.2"]).await;
+    node("real", 4, json!({}));
+    eventually("the new route", || routed() == ["192.0.2.4"]).await;
+}
