@@ -50,6 +50,12 @@ pub fn complete(object: &mut Value) -> bool {
     true
 }
 
+/// Returns the paths along which [`complete`] looks for missing structs. A path applies to each item of a list on its
+/// way. An object that is reduced to its type and these paths is complete if the whole object is.
+pub fn completed_paths(api_version: &str, kind: &str) -> Vec<Vec<&'static str>> {
+    zero_values::struct_paths(api_version, kind)
+}
+
 /// Fills in the defaults of a built-in resource, and the structs that always exist.
 pub fn apply(group: &str, plural: &str, object: &mut Value) {
     match Area::of(group, plural) {

@@ -221,6 +221,16 @@ impl FieldRule {
         fields
     }
 
+    /// The dotted paths that [`Self::value_of`] reads outside of the metadata.
+    pub fn sources(&self) -> impl Iterator<Item = &str> {
+        self.extra.iter().flat_map(|field| match field.as_str() {
+            "status.podIPs" => vec![],
+            "status.successful" => vec!["status.succeeded"],
+            "source" => vec!["source.component", "reportingComponent"],
+            field => vec![field],
+        })
+    }
+
     /// # Errors
     /// 400 for the first field that cannot be selected.
     pub fn check(&self, selector: &FieldSelector) -> Result<(), ApiError> {

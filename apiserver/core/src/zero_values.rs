@@ -9,7 +9,7 @@ use kubeschema::{Field, ObjectRef, Presence, Scalar, Schema, Shape, Type};
 use kubeview::View;
 use serde_json::{Map, Value};
 
-pub(crate) use missing_structs::add_structs;
+pub(crate) use missing_structs::{add_structs, struct_paths};
 
 fn is_plain_struct(field: &Field) -> bool {
     field.presence == Presence::Always && matches!(field.ty, Type::Object { .. })

@@ -14,14 +14,24 @@
 mod entry;
 mod event;
 mod filter;
+mod history;
+mod json;
+mod objects;
+mod pool;
 mod reflector;
 mod registry;
+mod scan;
 mod source;
+mod stored;
 mod watch_cache;
+mod watchers;
 
-pub(crate) use entry::{Decoding, Entry, stored_bytes, with_resource_version};
+pub(crate) use entry::{Decoding, Entry, NODE_NAME};
 pub(crate) use event::{Change, Event, watch_line};
 pub(crate) use filter::{EntryPredicate, Filter, LabelPredicate};
+pub(crate) use json::Form;
 pub(crate) use reflector::prefix_end;
 pub(crate) use registry::Caches;
+pub(crate) use scan::Outline;
+pub(crate) use stored::{stored_bytes, with_resource_version};
 pub(crate) use watch_cache::{CacheError, Page, Start, Subscription, WatchCache};

@@ -97,7 +97,7 @@ fn serve(state: &State, cache: &WatchCache) {
             continue;
         }
         let before = before.map(|(_, crd)| crd);
-        let source: Source = Arc::new(entry.json.clone());
+        let source: Source = Arc::new(entry.json());
         let read = support::panics::contain("CRD loop", || Crd::read(source, before.as_deref()));
         let Ok(Some(crd)) = read else {
             tracing::warn!(name = %entry.name, "failed to read a stored CRD; its resources are not served");

@@ -189,16 +189,7 @@ impl State {
                 .map_or(&resource.field_rule, |stored| &stored.field_rule)
                 .clone(),
         };
-        Decoding {
-            fields: Arc::new(move |object| {
-                rule.fields()
-                    .into_iter()
-                    .filter(|field| !field.starts_with("metadata."))
-                    .map(|field| (field.to_owned(), rule.value_of(field, object)))
-                    .collect()
-            }),
-            crd,
-        }
+        Decoding::new(rule, crd)
     }
 
     /// Looks up a built-in resource in version `v1`.

@@ -89,6 +89,7 @@ const WITH_SECRET: [Field<Volume>; 7] = [
     Volume::STORAGEOS,
 ];
 
+/// The node authorizer passes only the parts of a pod that `NodeGraph::POD_PATHS` names.
 pub(crate) fn references(pod: &Value) -> Vec<Reference<'_>> {
     let (pod, mut found) = (Pod::new(pod), Collector::default());
     let spec = pod.spec();

@@ -44,6 +44,24 @@ pub(crate) fn add_structs(object: &mut Value) -> bool {
     steps.is_some_and(|steps| add(object, steps))
 }
 
+/// Returns the paths that [`add_structs`] visits in an object of a built-in kind.
+pub(crate) fn struct_paths(api_version: &str, kind: &str) -> Vec<Vec<&'static str>> {
+    let steps = STEPS.get(api_version).and_then(|kinds| kinds.get(kind));
+    steps.map(|steps| paths(steps, &[])).unwrap_or_default()
+}
+
+fn paths(steps: &[Step], above: &[&'static str]) -> Vec<Vec<&'static str>> {
+    let of_step = |step: &Step| {
+        let path = [above, &[step.field]].concat();
+        if step.below.is_empty() {
+            vec![path]
+        } else {
+            paths(&step.below, &path)
+        }
+    };
+    steps.iter().flat_map(of_step).collect()
+}
+
 fn add(value: &mut Value, steps: &[Step]) -> bool {
     let Value::Object(fields) = value else {
         return false;

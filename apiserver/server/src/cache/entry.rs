@@ -1,22 +1,120 @@
 //! One cached object: its bytes as clients get them, and the few fields that selectors read.
 
+use super::json::{Form, Json, Scanned};
+use super::pool::{Labels, Pool};
+use super::scan::{Outline, Scanner};
+use super::stored_bytes;
 use crate::store::{Defect, read_object};
 use apiserver_core::custom::Crd;
+use apiserver_core::defaults;
+use apiserver_core::field_selector::FieldRule;
 use bytes::Bytes;
 use kubeview::{Object, View};
-use serde_json::{Map, Value};
-use std::collections::BTreeMap;
-use std::sync::{Arc, OnceLock};
+use parking_lot::Mutex;
+use serde_json::Value;
+use std::sync::{Arc, LazyLock, OnceLock};
 
-/// Extracts the selectable fields of an object, other than `metadata.name` and `metadata.namespace`.
-pub(crate) type FieldsOf = Arc<dyn Fn(&Value) -> BTreeMap<String, String> + Send + Sync>;
+/// The field by which objects and watchers are indexed.
+pub(crate) const NODE_NAME: &str = "spec.nodeName";
+/// The kinds whose trees aren't kept. The server looks up each of their many objects, but only now and then.
+const NUMEROUS: [&str; 2] = ["Pod", "Node"];
+const WITHOUT_MANAGED_FIELDS: Form = Form {
+    omits_managed_fields: true,
+    only_routes: false,
+    metadata_version: None,
+};
 
-/// How a cache decodes the stored objects of one resource.
-#[derive(Clone)]
+/// What other nodes need to route to a Node.
+static ROUTES: LazyLock<Outline> = LazyLock::new(|| {
+    let mut outline = Outline::new([
+        "kind",
+        "apiVersion",
+        "metadata.name",
+        "metadata.uid",
+        "metadata.creationTimestamp",
+        "spec.podCIDR",
+        "spec.podCIDRs",
+        "status.addresses",
+    ]);
+    outline.reach(["metadata", "annotations", "trireme.io/wireguard-public-key"]);
+    outline
+});
+
+/// Decodes the stored objects of one resource.
 pub(crate) struct Decoding {
-    pub fields: FieldsOf,
     /// The CRD of a custom resource. Its current schema is used to prune and default stored objects.
     pub crd: Option<Arc<Crd>>,
+    rule: FieldRule,
+    /// The selectable fields, other than `metadata.name` and `metadata.namespace`.
+    field_names: Arc<[String]>,
+    /// The type of the first built-in object.
+    usual: OnceLock<UsualType>,
+    pool: Mutex<Pool>,
+}
+
+struct UsualType {
+    api_version: String,
+    kind: String,
+    /// The fields that selectors read, and the structs that objects of earlier releases may lack.
+    outline: Outline,
+}
+
+impl Decoding {
+    pub(crate) fn new(rule: FieldRule, crd: Option<Arc<Crd>>) -> Self {
+        let names = rule.fields().into_iter();
+        let names = names.filter(|field| !field.starts_with("metadata."));
+        Self {
+            field_names: names.map(str::to_owned).collect(),
+            crd,
+            rule,
+            usual: OnceLock::new(),
+            pool: Mutex::default(),
+        }
+    }
+
+    /// Reads a built-in object without building its tree. Returns `None` if its bytes can't be served as they are.
+    fn scan<'a>(&self, stored: &'a [u8]) -> Option<Scanned<'a>> {
+        let usual = self.usual.get()?;
+        let mut scanned = Scanned::read(stored, Scanner::new(stored)?, &usual.outline)?;
+        let object = Object::new(&scanned.value);
+        let is_usual = object.api_version() == usual.api_version && object.kind() == usual.kind;
+        (is_usual && !scanned.has_resource_version && !defaults::complete(&mut scanned.value))
+            .then_some(scanned)
+    }
+
+    /// Adds what a stored object lacks. Returns whether it changed.
+    fn complete(&self, value: &mut Value) -> bool {
+        if let Some(crd) = &self.crd {
+            return crd.complete(value);
+        }
+        self.usual.get_or_init(|| {
+            let (api_version, kind) = (Object::new(value).api_version(), Object::new(value).kind());
+            let mut outline = Outline::new(self.rule.sources().chain(["apiVersion", "kind"]));
+            for path in defaults::completed_paths(api_version, kind) {
+                outline.reach(path);
+            }
+            UsualType {
+                api_version: api_version.to_owned(),
+                kind: kind.to_owned(),
+                outline,
+            }
+        });
+        defaults::complete(value)
+    }
+}
+
+/// The values of an object's selectable fields.
+#[derive(Debug)]
+pub(crate) struct Fields {
+    names: Arc<[String]>,
+    values: Box<[Box<str>]>,
+}
+
+impl Fields {
+    pub(crate) fn get(&self, field: &str) -> Option<&str> {
+        let index = self.names.iter().position(|name| name == field)?;
+        Some(&self.values[index])
+    }
 }
 
 #[derive(Debug)]
@@ -25,13 +123,20 @@ pub(crate) struct Entry {
     pub key: String,
     pub namespace: String,
     pub name: String,
-    pub labels: BTreeMap<String, String>,
-    pub fields: BTreeMap<String, String>,
+    pub labels: Labels,
+    pub fields: Fields,
     pub revision: i64,
-    /// Compact JSON with `metadata.resourceVersion`.
-    pub json: Bytes,
+    json: Json,
+    keeps_tree: bool,
     /// The decoded object. It is only set for objects that the server itself reads repeatedly.
     decoded: OnceLock<Arc<Value>>,
+    /// A Node as [`ROUTES`] reduces it.
+    routes: OnceLock<Option<Box<Json>>>,
+}
+
+/// Finds the metadata in a text that the parser has accepted.
+fn scan_parsed(text: &[u8]) -> Option<Scanned<'_>> {
+    Scanned::read(text, Scanner::of_parsed(text)?, &Outline::default())
 }
 
 impl Entry {
@@ -41,124 +146,110 @@ impl Entry {
         revision: i64,
         decoding: &Decoding,
     ) -> Result<Self, Defect> {
+        if let Some(scanned) = decoding.scan(stored) {
+            return Ok(Self::new(key, &scanned.value, &scanned, revision, decoding));
+        }
         let mut value = read_object(stored)?;
-        let completed = match &decoding.crd {
-            Some(crd) if crd.complete(&mut value) => Some(ordered_bytes(&value)),
-            None if apiserver_core::defaults::complete(&mut value) => Some(ordered_bytes(&value)),
-            _ => None,
-        };
-        let stored = completed.as_deref().unwrap_or(stored);
-        let metadata = Object::new(&value).metadata();
-        let labels = metadata.labels().iter();
-        let labels = labels
-            .map(|(key, value)| (key.to_owned(), value.to_owned()))
-            .collect();
-        Ok(Self {
-            key,
-            namespace: metadata.namespace().to_owned(),
-            name: metadata.name().to_owned(),
-            labels,
-            fields: (decoding.fields)(&value),
-            revision,
-            json: with_resource_version(stored, revision),
-            decoded: OnceLock::new(),
-        })
+        if !decoding.complete(&mut value)
+            && let Some(scanned) = scan_parsed(stored).filter(|scanned| !scanned.has_resource_version)
+        {
+            return Ok(Self::new(key, &value, &scanned, revision, decoding));
+        }
+        let completed = stored_bytes(&value);
+        let scanned = scan_parsed(&completed).ok_or(Defect::Malformed)?;
+        Ok(Self::new(key, &value, &scanned, revision, decoding))
     }
 
-    /// Returns the decoded object and caches it for later calls.
+    fn new(key: String, value: &Value, scanned: &Scanned<'_>, revision: i64, decoding: &Decoding) -> Self {
+        let (object, mut pool) = (Object::new(value), decoding.pool.lock());
+        let names = Arc::clone(&decoding.field_names);
+        let values = names
+            .iter()
+            .map(|name| decoding.rule.value_of(name, value).into());
+        let values = values.collect();
+        Self {
+            key,
+            namespace: object.metadata().namespace().to_owned(),
+            name: object.metadata().name().to_owned(),
+            labels: pool.labels(scanned.labels),
+            fields: Fields { names, values },
+            revision,
+            json: Json::new(scanned, revision, &mut pool),
+            keeps_tree: !NUMEROUS.contains(&object.kind()),
+            decoded: OnceLock::new(),
+            routes: OnceLock::new(),
+        }
+    }
+
+    /// The node to which the object is bound, if selectors can ask for it.
+    pub(crate) fn node(&self) -> Option<&str> {
+        self.fields.get(NODE_NAME).filter(|node| !node.is_empty())
+    }
+
+    /// Returns the decoded object, and keeps it for later calls unless it is a Pod or a Node.
     pub(crate) fn shared(&self) -> Arc<Value> {
-        Arc::clone(self.decoded.get_or_init(|| Arc::new(self.value())))
+        let decode = || Arc::new(self.value());
+        if self.keeps_tree {
+            Arc::clone(self.decoded.get_or_init(decode))
+        } else {
+            decode()
+        }
     }
 
     pub(crate) fn value(&self) -> Value {
-        kubeschema::json::parse(&self.json).unwrap_or(Value::Null)
+        kubeschema::json::parse(&self.json()).unwrap_or(Value::Null)
     }
 
-    /// Returns the JSON with `revision` as its resourceVersion, as a DELETED event needs it.
-    pub(crate) fn json_at(&self, revision: i64) -> Bytes {
-        if revision == self.revision {
-            return self.json.clone();
-        }
-        let mut value = self.value();
-        if let Some(metadata) = value.get_mut("metadata").and_then(Value::as_object_mut) {
-            metadata.insert("resourceVersion".to_owned(), Value::String(revision.to_string()));
-        }
-        ordered_bytes(&value).into()
+    /// Decodes only the parts of the object that `outline` names. `managedFields` are never among them.
+    pub(crate) fn outlined(&self, outline: &Outline) -> Value {
+        let json = self.json.joined(WITHOUT_MANAGED_FIELDS, self.revision);
+        let value = Scanner::of_parsed(&json).and_then(|mut scanner| scanner.value(outline));
+        value.unwrap_or(Value::Null)
     }
-}
 
-const METADATA: &[u8] = b"\"metadata\":{";
-/// How many leading bytes are searched for `metadata`. Only the short `kind` and `apiVersion` come before it.
-const SEARCH: usize = 512;
-
-/// Serializes an object for the store: `kind`, `apiVersion` and `metadata` first, without the resourceVersion.
-pub(crate) fn stored_bytes(value: &Value) -> Vec<u8> {
-    match value.pointer("/metadata/resourceVersion") {
-        None => ordered_bytes(value),
-        Some(_) => {
-            let mut value = value.clone();
-            if let Some(metadata) = value.get_mut("metadata").and_then(Value::as_object_mut) {
-                metadata.remove("resourceVersion");
-            }
-            ordered_bytes(&value)
-        }
+    /// The length of [`Self::json`].
+    pub(crate) fn size(&self) -> usize {
+        self.json.len()
     }
-}
 
-fn ordered_bytes(value: &Value) -> Vec<u8> {
-    let empty = Map::new();
-    let object = value.as_object().unwrap_or(&empty);
-    let mut bytes = Vec::with_capacity(1024);
-    let mut first = true;
-    let mut field = |key: &str, value: &Value| {
-        bytes.push(if first { b'{' } else { b',' });
-        first = false;
-        serde_json::to_writer(&mut bytes, key).expect("writing to memory");
-        bytes.push(b':');
-        serde_json::to_writer(&mut bytes, value).expect("a JSON tree has string keys only");
-    };
-    const FIRST: [&str; 3] = ["kind", "apiVersion", "metadata"];
-    for key in FIRST {
-        if let Some(value) = object.get(key) {
-            field(key, value);
+    /// Returns the compact JSON with `metadata.resourceVersion`. It is a copy, unless the object is large.
+    pub(crate) fn json(&self) -> Bytes {
+        self.json_as(Form::default(), self.revision)
+    }
+
+    /// Returns the JSON in `form`, with `revision` as its resourceVersion.
+    pub(crate) fn json_as(&self, form: Form, revision: i64) -> Bytes {
+        self.source(form).joined(form, revision)
+    }
+
+    /// Passes the pieces of [`Self::json_as`] to `push`, without copying them.
+    pub(crate) fn write(&self, form: Form, revision: i64, mut push: impl FnMut(Bytes)) {
+        self.source(form).write(form, revision, &mut push);
+    }
+
+    /// Whether two versions of a Node agree in what other nodes need to route to it.
+    pub(super) fn has_routes_of(&self, other: &Self) -> bool {
+        let [own, other] = [self, other].map(|entry| entry.routes().joined(Form::default(), 0));
+        own == other
+    }
+
+    fn source(&self, form: Form) -> &Json {
+        if form.only_routes {
+            self.routes()
+        } else {
+            &self.json
         }
     }
-    for (key, value) in object.iter().filter(|(key, _)| !FIRST.contains(&key.as_str())) {
-        field(key, value);
-    }
-    if first {
-        return b"{}".to_vec();
-    }
-    bytes.push(b'}');
-    bytes
-}
 
-/// Adds the resourceVersion to stored bytes without decoding them.
-pub(crate) fn with_resource_version(stored: &[u8], revision: i64) -> Bytes {
-    let head = &stored[..stored.len().min(SEARCH)];
-    // kind and apiVersion are plain names, so the first match is the object's own metadata.
-    let Some(at) = head.windows(METADATA.len()).position(|window| window == METADATA) else {
-        return Bytes::copy_from_slice(stored);
-    };
-    let at = at + METADATA.len();
-    let separator = if stored.get(at) == Some(&b'}') { "" } else { "," };
-    let text = format!("\"resourceVersion\":\"{revision}\"{separator}");
-    [&stored[..at], text.as_bytes(), &stored[at..]].concat().into()
+    fn routes(&self) -> &Json {
+        let routes = self.routes.get_or_init(|| {
+            let text = stored_bytes(&self.outlined(&ROUTES));
+            let json = Json::new(&scan_parsed(&text)?, self.revision, &mut Pool::default());
+            Some(Box::new(json))
+        });
+        routes.as_deref().unwrap_or(&self.json)
+    }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::{stored_bytes, with_resource_version};
-    use serde_json::{Value, json};
-
-    #[test]
-    fn the_resource_version_is_added_to_the_objects_own_metadata() {
-        let object = json!({"apiVersion": "v1", "data": {"x": "\"metadata\":{"}, "kind": "ConfigMap",
-            "metadata": {"name": "a", "resourceVersion": "9"}});
-        let stored = stored_bytes(&object);
-        assert!(stored.starts_with(br#"{"kind":"ConfigMap","apiVersion":"v1","metadata":{"name""#));
-        let shown: Value = serde_json::from_slice(&with_resource_version(&stored, 12)).expect("JSON");
-        assert_eq!(shown["metadata"], json!({"name": "a", "resourceVersion": "12"}));
-        assert_eq!(shown["data"], object["data"]);
-    }
-}
+mod tests;

@@ -1,6 +1,7 @@
-//! A change of one object. It is encoded once and shared by all watchers.
+//! A change of one object. All watchers share it.
 
-use super::{Entry, Filter};
+use super::json::LARGE_BYTES;
+use super::{Entry, Filter, Form};
 use bytes::Bytes;
 use std::sync::{Arc, OnceLock};
 
@@ -32,12 +33,16 @@ impl Change {
     }
 }
 
+/// The lines of a large object, by event type, with and without `managedFields`.
+type Lines = [[OnceLock<Bytes>; 2]; 3];
+
 #[derive(Debug)]
 pub(crate) struct Event {
     pub revision: i64,
     pub current: Option<Arc<Entry>>,
     pub previous: Option<Arc<Entry>>,
-    lines: [OnceLock<Bytes>; 3],
+    changes_routes: OnceLock<bool>,
+    lines: OnceLock<Box<Lines>>,
 }
 
 impl Event {
@@ -46,7 +51,8 @@ impl Event {
             revision,
             current,
             previous,
-            lines: Default::default(),
+            changes_routes: OnceLock::new(),
+            lines: OnceLock::new(),
         }
     }
 
@@ -60,37 +66,67 @@ impl Event {
     pub(crate) fn change_for(&self, filter: &Filter) -> Option<Change> {
         let before = self.previous.as_ref().is_some_and(|entry| filter.matches(entry));
         let after = self.current.as_ref().is_some_and(|entry| filter.matches(entry));
-        Change::from_matches(before, after)
+        let is_hidden = before && after && filter.only_routes && !self.changes_routes();
+        Change::from_matches(before, after).filter(|_| !is_hidden)
+    }
+
+    /// Whether the event changes what other nodes need to route to a Node.
+    pub(super) fn changes_routes(&self) -> bool {
+        *self
+            .changes_routes
+            .get_or_init(|| match (&self.previous, &self.current) {
+                (Some(previous), Some(current)) => !current.has_routes_of(previous),
+                _ => true,
+            })
+    }
+
+    /// The object before and after the change, where it exists.
+    pub(super) fn entries(&self) -> impl Iterator<Item = &Arc<Entry>> {
+        self.previous.iter().chain(&self.current)
+    }
+
+    fn shown(&self, change: Change) -> Option<&Arc<Entry>> {
+        match change {
+            Change::Deleted => self.previous.as_ref(),
+            Change::Added | Change::Modified => self.current.as_ref(),
+        }
     }
 
     /// Returns the event's object. For a deletion, that is the last state with the revision of the deletion.
-    pub(crate) fn object(&self, change: Change) -> Bytes {
-        let shown = match change {
-            Change::Deleted => self.previous.as_ref(),
-            Change::Added | Change::Modified => self.current.as_ref(),
-        };
-        shown
-            .map(|entry| entry.json_at(self.revision))
-            .unwrap_or_default()
+    pub(crate) fn object(&self, change: Change, form: Form) -> Bytes {
+        let object = self.shown(change).map(|entry| entry.json_as(form, self.revision));
+        object.unwrap_or_default()
     }
 
-    /// Returns the event as a line of a JSON watch stream. Each line is encoded at most once.
-    pub(crate) fn line(&self, change: Change) -> Bytes {
-        self.lines[change as usize]
-            .get_or_init(|| watch_line(change.name(), &self.object(change)))
-            .clone()
+    /// Returns the event as a line of a JSON watch stream. Watchers share the line of a large object. Other lines
+    /// aren't kept, because they would double the size of the history.
+    pub(crate) fn line(&self, change: Change, form: Form) -> Bytes {
+        let Some(entry) = self.shown(change) else {
+            return Bytes::new();
+        };
+        let build = || {
+            let mut pieces = Vec::with_capacity(8);
+            entry.write(form, self.revision, |piece| pieces.push(piece));
+            line_of(change.name(), &pieces)
+        };
+        if entry.size() < LARGE_BYTES || form.only_routes || form.metadata_version.is_some() {
+            return build();
+        }
+        let lines = self.lines.get_or_init(Box::default);
+        let line = &lines[change as usize][usize::from(form.omits_managed_fields)];
+        line.get_or_init(build).clone()
     }
 }
 
 /// Builds a line of a watch stream: `{"type":...,"object":...}` and a newline.
 pub(crate) fn watch_line(kind: &str, object: &[u8]) -> Bytes {
-    [
-        b"{\"type\":\"",
-        kind.as_bytes(),
-        b"\",\"object\":",
-        object,
-        b"}\n",
-    ]
-    .concat()
-    .into()
+    line_of(kind, &[object])
+}
+
+fn line_of(kind: &str, object: &[impl AsRef<[u8]>]) -> Bytes {
+    let mut pieces: Vec<&[u8]> = Vec::with_capacity(object.len() + 4);
+    pieces.extend(["{\"type\":\"", kind, "\",\"object\":"].map(str::as_bytes));
+    pieces.extend(object.iter().map(AsRef::as_ref));
+    pieces.push(b"}\n");
+    pieces.concat().into()
 }

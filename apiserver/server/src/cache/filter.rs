@@ -10,10 +10,17 @@ pub(crate) type EntryPredicate = Arc<dyn Fn(&Entry) -> bool + Send + Sync>;
 /// Selects the objects that match all conditions that are set.
 #[derive(Clone, Default)]
 pub(crate) struct Filter {
+    /// Empty for an object that has no namespace.
     pub namespace: Option<String>,
     pub name: Option<String>,
     pub labels: Option<LabelPredicate>,
     pub fields: Option<EntryPredicate>,
+    /// The `spec.nodeName` that `fields` requires, if any. It lets the cache use its indexes.
+    pub node: Option<String>,
+    /// A label and its value that `labels` requires, if any. It lets the cache use its index of watchers.
+    pub label: Option<(String, String)>,
+    /// Whether a watch skips the changes of a Node that don't affect the routes to it.
+    pub only_routes: bool,
 }
 
 impl Filter {
@@ -31,6 +38,14 @@ impl Filter {
             namespace: Some(namespace.to_owned()),
             ..Self::default()
         }
+    }
+
+    /// Returns the key of the only object that can match, if there is one.
+    pub(super) fn key(&self) -> Option<String> {
+        Some(match (self.namespace.as_deref()?, self.name.as_deref()?) {
+            ("", name) => name.to_owned(),
+            (namespace, name) => format!("{namespace}/{name}"),
+        })
     }
 
     /// Whether an object with this key could match. Selectors aren't evaluated.

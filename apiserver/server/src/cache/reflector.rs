@@ -1,5 +1,6 @@
 //! The task that writes to a watch cache: it lists the resource once, then watches the store.
 
+use super::objects::Objects;
 use super::source::Source;
 use super::watch_cache::Update;
 use super::{Decoding, Entry, WatchCache};
@@ -14,6 +15,8 @@ use tokio_util::sync::CancellationToken;
 /// The page size of the initial list. It shrinks after a timeout, so that a slow link still makes progress.
 const PAGE: i64 = 2000;
 const MIN_PAGE: i64 = 20;
+/// How many objects are decoded before other tasks get a turn.
+const DECODED_AT_ONCE: usize = 100;
 /// How often an idle cache requests a progress notification. This advances the revision in bookmarks, so that a
 /// watching client's resourceVersion isn't compacted away.
 const IDLE_PROGRESS: Duration = Duration::from_secs(30);
@@ -78,38 +81,51 @@ async fn fill(
     let end = prefix_end(&cache.prefix);
     let mut start = cache.prefix.as_bytes().to_vec();
     let (mut pinned, mut limit) = (0, PAGE);
-    let (mut objects, mut unreadable) = (BTreeMap::new(), BTreeMap::new());
-    loop {
-        let page = match store.list(&start, &end, limit, pinned).await {
-            Err(StoreError::Unavailable(_)) if limit > MIN_PAGE && !store.connectivity().is_lost() => {
+    let (mut objects, mut unreadable) = (Objects::default(), BTreeMap::new());
+    let (mut items, mut more): (Vec<Stored>, _) = (Vec::new(), true);
+    while more || !items.is_empty() {
+        let fetching = async {
+            if more {
+                Some(store.list(&start, &end, limit, pinned).await)
+            } else {
+                None
+            }
+        };
+        let decoding = async {
+            for (index, stored) in std::mem::take(&mut items).into_iter().enumerate() {
+                if index % DECODED_AT_ONCE == 0 {
+                    tokio::task::yield_now().await;
+                }
+                let Some(key) = below(&cache.prefix, &stored.key) else {
+                    continue;
+                };
+                match decode(&key, &stored, decoding) {
+                    Ok(entry) => {
+                        objects.insert(entry);
+                    }
+                    Err(defect) => {
+                        unreadable.insert(key, defect);
+                    }
+                }
+            }
+        };
+        // The store reads the next page while the previous one is decoded.
+        let page = match tokio::join!(biased; fetching, decoding).0 {
+            None => break,
+            Some(Err(StoreError::Unavailable(_))) if limit > MIN_PAGE && !store.connectivity().is_lost() => {
                 limit = (limit / 10).max(MIN_PAGE);
                 continue;
             }
-            page => page?,
+            Some(page) => page?,
         };
         source.page_listed();
         if pinned == 0 {
             pinned = page.revision;
         }
-        let more = page.count > i64::try_from(page.items.len()).unwrap_or(i64::MAX);
-        if let Some(last) = page.items.last() {
+        items = page.items;
+        more = !items.is_empty() && page.count > i64::try_from(items.len()).unwrap_or(i64::MAX);
+        if let Some(last) = items.last() {
             start = [&last.key[..], b"\0"].concat();
-        }
-        for stored in &page.items {
-            let Some(key) = below(&cache.prefix, &stored.key) else {
-                continue;
-            };
-            match decode(&key, stored, decoding) {
-                Ok(entry) => {
-                    objects.insert(key, entry);
-                }
-                Err(defect) => {
-                    unreadable.insert(key, defect);
-                }
-            }
-        }
-        if !more || page.items.is_empty() {
-            break;
         }
     }
     cache.fill(objects, unreadable, pinned);

@@ -1,12 +1,14 @@
 //! The objects of one resource and the recent changes to them.
 
+use super::history::History;
+use super::objects::{KeyRange, Objects, Snapshot};
+use super::watchers::{Watcher, Watchers};
 use super::{Change, Entry, Event, Filter};
 use crate::store::{Defect, Unreadable};
 use apiserver_core::ApiError;
 use parking_lot::RwLock;
 use std::cmp::Ordering;
-use std::collections::{BTreeMap, VecDeque};
-use std::ops::Bound;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, mpsc, watch};
@@ -15,14 +17,6 @@ use tokio::time::Instant;
 /// The queue length of one watcher: one second of events at 1,000 changes per second. A watcher whose queue is full is
 /// dropped, and its client resumes from its last resourceVersion.
 const WATCHER_QUEUE: usize = 1024;
-/// The event history keeps at least `RING_MIN` and at most `RING_MAX` events. Above the minimum, events are dropped
-/// after `RING_AGE`. The maximum and the age are upstream's (cacher/watch_cache.go).
-const RING_MIN: usize = 1000;
-const RING_MAX: usize = 102_400;
-const RING_AGE: Duration = Duration::from_secs(75);
-/// The limit for the total size of old object versions in the history. Above it, the oldest events are dropped, even
-/// below the minimum length.
-const RING_BYTES: usize = 128 << 20;
 /// Interval between progress requests while a client waits for a revision.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -105,22 +99,12 @@ pub(crate) struct WatchCache {
 
 #[derive(Default)]
 struct State {
-    objects: BTreeMap<String, Arc<Entry>>,
+    objects: Objects,
     /// The keys whose values are unreadable. Such a key is also in `objects` if an earlier value was readable.
     unreadable: BTreeMap<String, Defect>,
-    ring: VecDeque<(Instant, Arc<Event>)>,
-    ring_bytes: usize,
-    /// The event history, `ring`, contains all changes after this revision.
-    history_after: i64,
+    history: History,
     revision: i64,
-    watchers: Vec<Watcher>,
-}
-
-struct Watcher {
-    /// Whether a client opened the watch. The server's own watchers stay open while the cache is stale.
-    is_client: bool,
-    filter: Arc<Filter>,
-    queue: mpsc::Sender<(Change, Arc<Event>)>,
+    watchers: Watchers,
 }
 
 impl WatchCache {
@@ -149,7 +133,7 @@ impl WatchCache {
             let unknown = state
                 .unreadable
                 .keys()
-                .filter(|key| !state.objects.contains_key(*key));
+                .filter(|key| state.objects.get(key).is_none());
             state.objects.len() + unknown.count()
         })
     }
@@ -165,14 +149,10 @@ impl WatchCache {
 
     /// Returns the matching entries in key order, and the cache's revision.
     pub(crate) fn list(&self, filter: &Filter) -> (Vec<Arc<Entry>>, i64) {
-        self.read(|state| {
-            let matching = state
-                .range(filter, "")
-                .filter(|entry| filter.matches(entry))
-                .cloned()
-                .collect();
-            (matching, state.revision)
-        })
+        let keys = KeyRange::new(filter, "");
+        let (objects, revision) = self.read(|state| (state.objects.snapshot(filter, &keys), state.revision));
+        let matching = objects.iter().filter(|entry| filter.matches(entry));
+        (matching.cloned().collect(), revision)
     }
 
     /// Returns at most `limit` matching entries (0: all), starting at the key `start`, as they were at revision `at`
@@ -187,99 +167,93 @@ impl WatchCache {
         limit: usize,
         at: i64,
     ) -> Result<Page, CacheError> {
-        self.read(|state| {
-            state.check_readable(&self.prefix, filter)?;
-            if at != 0 && at < state.history_after {
-                return Err(CacheError::TooOld {
-                    wanted: at,
-                    oldest: state.history_after,
-                });
+        let keys = KeyRange::new(filter, start);
+        let state = self.state.read();
+        state.check_readable(&self.prefix, filter)?;
+        if at != 0 && !state.history.covers(at, filter) {
+            return Err(state.too_old(at));
+        }
+        if at > state.revision {
+            return Err(CacheError::Behind {
+                wanted: at,
+                current: state.revision,
+            });
+        }
+        let revision = if at == 0 { state.revision } else { at };
+        let present = state.objects.snapshot(filter, &keys);
+        let since: Vec<_> = state.history.after(revision, filter).cloned().collect();
+        drop(state);
+
+        // The state at `revision` of each object that has changed since, and the number of objects then.
+        let (mut before, mut count) = (BTreeMap::new(), present.len);
+        for event in since.iter().rev() {
+            if let Some(entry) = event.entries().next().filter(|entry| keys.contains(&entry.key)) {
+                before.insert(entry.key.as_str(), event.previous.as_ref());
+                count = (count + usize::from(event.previous.is_some()))
+                    .saturating_sub(usize::from(event.current.is_some()));
             }
-            if at > state.revision {
-                return Err(CacheError::Behind {
-                    wanted: at,
-                    current: state.revision,
-                });
-            }
-            let revision = if at == 0 { state.revision } else { at };
-            let before = state.before_changes_since(revision);
-            let mut objects = state.objects_at(&before, filter, start);
-            let limit = if limit == 0 { usize::MAX } else { limit };
-            let matching = objects.by_ref().filter(|entry| filter.matches(entry));
-            let entries = matching.take(limit).cloned().collect();
-            let remaining = if filter.selects() {
-                // As upstream, the selectors aren't evaluated beyond the page, so the last page may be empty.
-                usize::from(objects.any(|entry| filter.could_match(&entry.key)))
-            } else {
-                objects.filter(|entry| filter.matches(entry)).count()
-            };
-            Ok(Page {
-                entries,
-                revision,
-                remaining,
-            })
+        }
+        let mut objects = reverted(&present, &before);
+        let limit = if limit == 0 { usize::MAX } else { limit };
+        let matching = objects.by_ref().filter(|entry| filter.matches(entry));
+        let entries: Vec<_> = matching.take(limit).cloned().collect();
+        let remaining = if filter.selects() {
+            // As upstream, the selectors aren't evaluated beyond the page, so the last page may be empty.
+            usize::from(objects.any(|entry| filter.could_match(&entry.key)))
+        } else if filter.name.is_some() {
+            objects.filter(|entry| filter.matches(entry)).count()
+        } else {
+            count.saturating_sub(entries.len())
+        };
+        Ok(Page {
+            entries,
+            revision,
+            remaining,
         })
     }
 
     /// Starts a watch. No event is lost between `initial` and the queue.
     pub(crate) fn subscribe(&self, start: Start, filter: Filter) -> Result<Subscription, CacheError> {
-        let mut state = self.state.write();
-        Self::add_watcher(&mut state, start, filter, false)
+        self.add_watcher(start, filter, false)
     }
 
     /// Like [`Self::subscribe`], but fails if the cache is stale or an unreadable value could match.
     pub(crate) fn subscribe_client(&self, start: Start, filter: Filter) -> Result<Subscription, CacheError> {
-        let mut state = self.state.write();
-        if self.is_stale() {
-            return Err(CacheError::Stale);
-        }
-        state.check_readable(&self.prefix, &filter)?;
-        Self::add_watcher(&mut state, start, filter, true)
+        self.add_watcher(start, filter, true)
     }
 
-    fn add_watcher(
-        state: &mut State,
-        start: Start,
-        filter: Filter,
-        is_client: bool,
-    ) -> Result<Subscription, CacheError> {
-        let filter = Arc::new(filter);
-        let initial = match start {
-            Start::Snapshot => state
-                .range(&filter, "")
-                .filter(|entry| filter.matches(entry))
-                .map(|entry| (Change::Added, Arc::new(Event::initial(Arc::clone(entry)))))
-                .collect(),
-            Start::After(revision) => {
-                if revision < state.history_after {
-                    return Err(CacheError::TooOld {
-                        wanted: revision,
-                        oldest: state.history_after,
-                    });
-                }
-                let first = state
-                    .ring
-                    .partition_point(|(_, event)| event.revision <= revision);
-                state
-                    .ring
-                    .range(first..)
-                    .filter_map(|(_, event)| Some((event.change_for(&filter)?, Arc::clone(event))))
-                    .collect()
-            }
-        };
+    fn add_watcher(&self, start: Start, filter: Filter, is_client: bool) -> Result<Subscription, CacheError> {
         let (sender, queue) = mpsc::channel(WATCHER_QUEUE);
-        // Closed watchers are also removed here, because otherwise they would leak for a resource that never changes.
-        if state.watchers.len() == state.watchers.capacity() {
-            state.watchers.retain(|watcher| !watcher.queue.is_closed());
+        let mut state = self.state.write();
+        if is_client {
+            if self.is_stale() {
+                return Err(CacheError::Stale);
+            }
+            state.check_readable(&self.prefix, &filter)?;
         }
-        state.watchers.push(Watcher {
+        let (objects, missed) = match start {
+            Start::Snapshot => (
+                state.objects.snapshot(&filter, &KeyRange::new(&filter, "")),
+                Vec::new(),
+            ),
+            Start::After(revision) => (Snapshot::default(), state.events_after(revision, &filter)?),
+        };
+        state.watchers.add(Watcher {
             is_client,
-            filter,
+            filter: filter.clone(),
             queue: sender,
         });
+        let revision = state.revision;
+        drop(state);
+
+        let existing = objects.iter().filter(|entry| filter.matches(entry));
+        let existing = existing.map(|entry| (Change::Added, Arc::new(Event::initial(Arc::clone(entry)))));
+        let missed = missed
+            .into_iter()
+            .filter_map(|event| Some((event.change_for(&filter)?, event)));
         Ok(Subscription {
-            initial,
-            revision: state.revision,
+            initial: existing.chain(missed).collect(),
+            revision,
             queue,
         })
     }
@@ -313,21 +287,16 @@ impl WatchCache {
     }
 
     /// Replaces the contents with a new list. The history is cleared and all watches end, so their clients list again.
-    pub(super) fn fill(
-        &self,
-        objects: BTreeMap<String, Arc<Entry>>,
-        unreadable: BTreeMap<String, Defect>,
-        revision: i64,
-    ) {
-        let mut state = self.state.write();
-        *state = State {
+    pub(super) fn fill(&self, objects: Objects, unreadable: BTreeMap<String, Defect>, revision: i64) {
+        let mut filled = State {
             objects,
             unreadable,
-            history_after: revision,
             revision,
             ..State::default()
         };
-        drop(state);
+        filled.history.begin_after(revision);
+        // The former contents are freed after the lock has been released.
+        let _former = std::mem::replace(&mut *self.state.write(), filled);
         self.revision.send_replace(revision);
     }
 
@@ -348,26 +317,20 @@ impl WatchCache {
             if state.unreadable.remove(&key).is_some() {
                 // The key's previous value was unreadable, so the event history has a gap. Clients that watch from an
                 // older revision must list again.
-                state.history_after = changed_at;
+                state.history.begin_after(changed_at);
             }
             let previous = match &current {
-                Some(entry) => state.objects.insert(key, Arc::clone(entry)),
+                Some(entry) => state.objects.insert(Arc::clone(entry)),
                 None => state.objects.remove(&key),
             };
             if current.is_none() && previous.is_none() {
                 continue;
             }
             let event = Arc::new(Event::new(changed_at, current, previous));
-            state.remember(now, Arc::clone(&event));
-            state
-                .watchers
-                .retain(|watcher| match event.change_for(&watcher.filter) {
-                    // If the queue is full, the watcher is too slow. If it is closed, the watcher is gone. Both end
-                    // the watch.
-                    Some(change) => watcher.queue.try_send((change, Arc::clone(&event))).is_ok(),
-                    None => !watcher.queue.is_closed(),
-                });
+            state.watchers.send(&event);
+            state.history.push(now, event);
         }
+        state.history.trim(now);
         state.revision = state.revision.max(revision);
         let revision = state.revision;
         drop(state);
@@ -398,7 +361,7 @@ impl WatchCache {
 
     /// Ends all watches, at shutdown.
     pub(super) fn close(&self) {
-        self.state.write().watchers.clear();
+        self.state.write().watchers = Watchers::default();
     }
 
     fn read<T>(&self, look: impl FnOnce(&State) -> T) -> T {
@@ -414,85 +377,47 @@ impl State {
         }
     }
 
-    /// For each object that has changed since `revision`, returns its state at that revision, or `None` if it didn't
-    /// exist then.
-    fn before_changes_since(&self, revision: i64) -> BTreeMap<&str, Option<&Arc<Entry>>> {
-        let first = self.ring.partition_point(|(_, event)| event.revision <= revision);
-        let mut before = BTreeMap::new();
-        for (_, event) in self.ring.range(first..) {
-            let changed = event.current.as_ref().or(event.previous.as_ref());
-            if let Some(entry) = changed {
-                before
-                    .entry(entry.key.as_str())
-                    .or_insert(event.previous.as_ref());
-            }
+    fn too_old(&self, wanted: i64) -> CacheError {
+        let oldest = self.history.complete_after();
+        CacheError::TooOld { wanted, oldest }
+    }
+
+    /// Returns the events after `revision` that may concern `filter`.
+    fn events_after(&self, revision: i64, filter: &Filter) -> Result<Vec<Arc<Event>>, CacheError> {
+        // The watch of one object needs no history if that object hasn't changed.
+        let only = filter.key().and_then(|key| self.objects.get(&key));
+        if revision >= self.history.seen_after() && only.is_some_and(|entry| entry.revision <= revision) {
+            return Ok(Vec::new());
         }
-        before
+        if !self.history.covers(revision, filter) {
+            return Err(self.too_old(revision));
+        }
+        Ok(self.history.after(revision, filter).cloned().collect())
     }
+}
 
-    /// Iterates over the objects from `start` on in key order, with the states in `before` replacing the current ones.
-    fn objects_at<'a>(
-        &'a self,
-        before: &'a BTreeMap<&str, Option<&'a Arc<Entry>>>,
-        filter: &Filter,
-        start: &'a str,
-    ) -> impl Iterator<Item = &'a Arc<Entry>> {
-        let mut present = self.range(filter, start).peekable();
-        let mut past = before.range(start..).peekable();
-        std::iter::from_fn(move || {
-            let order = match (present.peek(), past.peek()) {
-                (None, None) => return None,
-                (Some(_), None) => Ordering::Less,
-                (None, Some(_)) => Ordering::Greater,
-                (Some(entry), Some((key, _))) => entry.key.as_str().cmp(key),
-            };
-            if order.is_le() {
-                let entry = present.next();
-                if order.is_lt() {
-                    return Some(entry);
-                }
-            }
-            past.next().map(|(_, entry)| *entry)
-        })
-        .flatten()
-    }
-
-    /// Iterates over the key range that `filter` can match, starting at the key `start`.
-    fn range(&self, filter: &Filter, start: &str) -> impl Iterator<Item = &Arc<Entry>> + use<'_> {
-        let (lower, upper) = match (&filter.namespace, &filter.name) {
-            (None, _) => (start.to_owned(), Bound::Unbounded),
-            (Some(namespace), Some(name)) => {
-                let key = format!("{namespace}/{name}");
-                (key.clone(), Bound::Included(key))
-            }
-            // '0' is the byte after '/', so this range covers exactly one namespace.
-            (Some(namespace), None) => {
-                let end = format!("{namespace}0");
-                let lower = format!("{namespace}/").max(start.to_owned()).min(end.clone());
-                (lower, Bound::Excluded(end))
-            }
+/// Iterates over the objects in key order, with the states in `before` replacing the present ones.
+fn reverted<'a>(
+    present: &'a Snapshot,
+    before: &'a BTreeMap<&str, Option<&'a Arc<Entry>>>,
+) -> impl Iterator<Item = &'a Arc<Entry>> {
+    let (mut present, mut past) = (present.iter().peekable(), before.iter().peekable());
+    std::iter::from_fn(move || {
+        let order = match (present.peek(), past.peek()) {
+            (None, None) => return None,
+            (Some(_), None) => Ordering::Less,
+            (None, Some(_)) => Ordering::Greater,
+            (Some(entry), Some((key, _))) => entry.key.as_str().cmp(key),
         };
-        self.objects
-            .range::<String, _>((Bound::Included(lower), upper))
-            .map(|(_, entry)| entry)
-    }
-
-    fn remember(&mut self, now: Instant, event: Arc<Event>) {
-        let size = |event: &Event| event.previous.as_ref().map_or(0, |entry| entry.json.len());
-        self.ring_bytes += size(&event);
-        self.ring.push_back((now, event));
-        while let Some((at, oldest)) = self.ring.front() {
-            let is_full = self.ring.len() > RING_MAX || self.ring_bytes > RING_BYTES;
-            let is_old = self.ring.len() > RING_MIN && now.duration_since(*at) >= RING_AGE;
-            // All events of a revision are dropped together. Otherwise a watch could start with only some of them.
-            if !is_full && !is_old && oldest.revision > self.history_after {
-                break;
+        if order.is_le() {
+            let entry = present.next();
+            if order.is_lt() {
+                return Some(entry);
             }
-            self.history_after = self.history_after.max(oldest.revision);
-            self.ring_bytes -= size(oldest);
-            self.ring.pop_front();
         }
-    }
+        past.next().map(|(_, entry)| *entry)
+    })
+    .flatten()
 }
 
 #[cfg(test)]

@@ -48,7 +48,7 @@ pub(crate) async fn get(state: &State, resource: &Resource, call: &Call) -> Resu
             })?;
             let entry = cache.get(key).ok_or_else(missing)?;
             if is_plain(call, resource) {
-                let json = entry.json.clone();
+                let json = entry.json();
                 return Ok(bytes_response(StatusCode::OK, Encoding::Json.media_type(), json));
             }
             entry.value()
@@ -59,7 +59,7 @@ pub(crate) async fn get(state: &State, resource: &Resource, call: &Call) -> Resu
 }
 
 /// Whether the stored JSON can be sent without conversion or re-encoding.
-pub(super) fn is_plain(call: &Call, resource: &Resource) -> bool {
+fn is_plain(call: &Call, resource: &Resource) -> bool {
     call.accepted.view == View::Object
         && call.accepted.encoding == Encoding::Json
         && !resource.needs_conversion()

@@ -2,6 +2,8 @@
 
 use super::chunk::Chunks;
 use super::list::Listed;
+use super::selection::form;
+use crate::cache::{Entry, Form};
 use crate::call::{Call, table, table_options};
 use crate::http::{Compressible, Encoding, Response, View, bytes_response, encode, full, stream_body};
 use crate::in_flight::{Charge, Transfer};
@@ -10,6 +12,7 @@ use crate::state::State;
 use apiserver_core::table::{TableOptions, partial_list, partial_object};
 use apiserver_core::{ApiError, GroupVersionKind, Resource, tree};
 use bytes::Bytes;
+use futures::StreamExt as _;
 use http::StatusCode;
 use kubeschema::protobuf;
 use kubeview::View as _;
@@ -21,6 +24,8 @@ use std::sync::Arc;
 const STREAM_FROM_BYTES: usize = 128 << 10;
 /// The memory overhead of a streamed list: one chunk and the compressor's state.
 const STREAM_BYTES: usize = 512 << 10;
+/// How many items are encoded as protobuf before other tasks get a turn.
+const ENCODED_AT_ONCE: usize = 64;
 
 pub(super) async fn respond(
     state: &State,
@@ -31,12 +36,9 @@ pub(super) async fn respond(
     let transfer = Transfer::from_extensions(&call.parts.extensions)?;
     let shape = Shape::from_call(call)?;
     let head = shape.empty_list(resource, listed.metadata());
-    let mut items: Vec<Bytes> = listed
-        .entries
-        .into_iter()
-        .map(|entry| entry.json.clone())
-        .collect();
-    let size: usize = items.iter().map(Bytes::len).sum();
+    let form = form(call, resource);
+    let mut items: Vec<Item> = listed.entries.into_iter().map(Item::Stored).collect();
+    let (size, mut copies) = sizes(&items);
     let reserve = |bytes| {
         (size >= STREAM_FROM_BYTES)
             .then(|| transfer.reserve(bytes))
@@ -46,16 +48,18 @@ pub(super) async fn respond(
         // All items are converted before the status line is sent, because the conversion webhook may fail. The reserved
         // memory covers the copies of the items in the webhook's request and response.
         let _copies = reserve(size * 4)?;
-        let values = items.iter().map(parse).collect();
+        let values = items.iter().map(|item| item.value(form)).collect();
         let converted = all_to_served_version(state, values, resource).await?;
         items = converted
             .into_iter()
-            .map(|item| item.to_string().into())
+            .map(|item| Item::Converted(item.to_string().into()))
             .collect();
+        copies = sizes(&items).1;
     }
     let mut format = Format {
         resource: Arc::clone(resource),
         shape,
+        form,
         encoding: call.accepted.encoding,
         type_fields: format!(
             r#"{{"kind":"{}","apiVersion":"{}","#,
@@ -63,11 +67,9 @@ pub(super) async fn respond(
             resource.api_version()
         ),
     };
-    // Items from the store or from a webhook aren't shared with the cache.
-    let copies: usize = items.iter().filter(|item| item.is_unique()).map(Bytes::len).sum();
     let charge = reserve(STREAM_BYTES + size_of_val(&*items) + copies)?;
     if format.encoding == Encoding::Protobuf {
-        match format.protobuf(&head, &items) {
+        match format.protobuf(&head, &items).await {
             Some(message) => {
                 return Ok(bytes_response(
                     StatusCode::OK,
@@ -83,14 +85,39 @@ pub(super) async fn respond(
     if size < STREAM_FROM_BYTES {
         *response.body_mut() = full(body.collect::<Vec<_>>().concat());
     } else {
-        *response.body_mut() = stream_body(futures::stream::iter(body.map(Ok)));
+        // Other tasks get a turn after each chunk, however fast the client reads.
+        *response.body_mut() = stream_body(futures::stream::iter(body).then(|chunk| async {
+            tokio::task::yield_now().await;
+            Ok(chunk)
+        }));
         response.extensions_mut().insert(Compressible);
     }
     Ok(response)
 }
 
-fn parse(item: &Bytes) -> Value {
-    kubeschema::json::parse(item).expect("the item was parsed when it was read from the store")
+enum Item {
+    Stored(Arc<Entry>),
+    /// The JSON that a conversion webhook has returned.
+    Converted(Box<str>),
+}
+
+impl Item {
+    fn value(&self, form: Form) -> Value {
+        let value = match self {
+            Self::Stored(entry) => kubeschema::json::parse(&entry.json_as(form, entry.revision)),
+            Self::Converted(json) => kubeschema::json::parse(json.as_bytes()),
+        };
+        value.expect("the item was checked when it was read from the store")
+    }
+}
+
+/// Returns the size of all items, and of those that aren't shared with the cache.
+fn sizes(items: &[Item]) -> (usize, usize) {
+    items.iter().fold((0, 0), |(all, copies), item| match item {
+        Item::Stored(entry) if Arc::strong_count(entry) > 1 => (all + entry.size(), copies),
+        Item::Stored(entry) => (all + entry.size(), copies + entry.size()),
+        Item::Converted(json) => (all + json.len(), copies + json.len()),
+    })
 }
 
 #[derive(Clone, Copy)]
@@ -130,6 +157,7 @@ impl Shape {
 struct Format {
     resource: Arc<Resource>,
     shape: Shape,
+    form: Form,
     encoding: Encoding,
     /// The beginning of a stored object: `{"kind":"Pod","apiVersion":"v1",`.
     type_fields: String,
@@ -140,8 +168,22 @@ impl Format {
         self.resource.needs_conversion() && !self.resource.has_conversion_webhook()
     }
 
-    fn value(&self, item: &Bytes) -> Value {
-        let mut object = parse(item);
+    /// The form in which the cache's bytes are the list's items, apart from their type. A conversion may change the
+    /// metadata, so it needs the whole object.
+    fn final_form(&self) -> Option<Form> {
+        let metadata_version = match self.shape {
+            Shape::Objects => None,
+            Shape::Metadata(version) => Some(version),
+            Shape::Table(_) => return None,
+        };
+        (!self.needs_conversion()).then_some(Form {
+            metadata_version,
+            ..self.form
+        })
+    }
+
+    fn value(&self, item: &Item) -> Value {
+        let mut object = item.value(self.final_form().unwrap_or(self.form));
         if self.needs_conversion() {
             object = convert(object, &self.resource);
         }
@@ -188,20 +230,33 @@ impl Format {
     }
 
     /// Encodes an item. Cached JSON is sent without a copy.
-    fn push_item(&self, item: Bytes, chunks: &mut Chunks) {
-        match (self.encoding, self.shape) {
-            (Encoding::Yaml, _) => chunks.push(yaml(&Value::Array(vec![self.value(&item)]))),
-            (Encoding::PrettyJson, _) => {
-                chunks.push(format!("\n{:#}", self.value(&item)).replace('\n', "\n    "))
+    fn push_item(&self, item: &Item, chunks: &mut Chunks) {
+        match (self.encoding, item, self.final_form()) {
+            (Encoding::Yaml, ..) => chunks.push(yaml(&Value::Array(vec![self.value(item)]))),
+            (Encoding::PrettyJson, ..) => {
+                chunks.push(format!("\n{:#}", self.value(item)).replace('\n', "\n    "))
             }
-            (_, Shape::Objects) if self.resource.custom && !self.needs_conversion() => chunks.push(item),
-            (_, Shape::Objects)
-                if !self.needs_conversion() && item.starts_with(self.type_fields.as_bytes()) =>
+            (_, Item::Stored(entry), Some(form))
+                if self.resource.custom || form.metadata_version.is_some() =>
             {
-                chunks.push("{");
-                chunks.push(item.slice(self.type_fields.len()..));
+                entry.write(form, entry.revision, |piece| chunks.push(piece));
             }
-            _ => chunks.push(self.value(&item).to_string()),
+            (_, Item::Stored(entry), Some(form)) => {
+                let mut pieces = Vec::with_capacity(8);
+                entry.write(form, entry.revision, |piece| pieces.push(piece));
+                match pieces.first_mut() {
+                    Some(first) if first.starts_with(self.type_fields.as_bytes()) => {
+                        *first = first.slice(self.type_fields.len()..);
+                        chunks.push("{");
+                        pieces.into_iter().for_each(|piece| chunks.push(piece));
+                    }
+                    _ => chunks.push(self.value(item).to_string()),
+                }
+            }
+            (_, Item::Converted(json), Some(form)) if form.metadata_version.is_none() => {
+                chunks.push(json.to_string())
+            }
+            _ => chunks.push(self.value(item).to_string()),
         }
     }
 
@@ -217,17 +272,21 @@ impl Format {
 
     /// Encodes the whole list as protobuf, which can't be streamed because its length comes first. Returns `None` for a
     /// kind without a protobuf form.
-    fn protobuf(&self, head: &Value, items: &[Bytes]) -> Option<Vec<u8>> {
+    async fn protobuf(&self, head: &Value, items: &[Item]) -> Option<Vec<u8>> {
         let kind =
             GroupVersionKind::from_api_version(TypeMeta::new(head).api_version(), TypeMeta::new(head).kind());
-        let lists_of_one = items
-            .iter()
-            .map(|item| json!({self.shape.field(): [self.value(item)]}));
         // Concatenating protobuf messages merges their repeated fields, so each item is encoded as a list of one.
         let mut message = Vec::new();
-        for part in std::iter::once(head.clone()).chain(lists_of_one) {
+        for index in 0..=items.len() {
+            let part = match index.checked_sub(1) {
+                None => head.clone(),
+                Some(item) => json!({self.shape.field(): [self.value(&items[item])]}),
+            };
             let sealed = protobuf::encode_as(&kind, &part).ok()?;
             message.extend_from_slice(protobuf::open(&sealed).ok()?.raw);
+            if (index + 1) % ENCODED_AT_ONCE == 0 {
+                tokio::task::yield_now().await;
+            }
         }
         Some(protobuf::seal(&kind, &message))
     }
@@ -244,7 +303,7 @@ fn yaml(value: &Value) -> String {
 
 struct ListBody {
     format: Format,
-    items: std::iter::Enumerate<std::vec::IntoIter<Bytes>>,
+    items: std::iter::Enumerate<std::vec::IntoIter<Item>>,
     chunks: Chunks,
     /// The text after the last item. It is empty once it has been moved to `chunks`.
     closing: &'static str,
@@ -252,7 +311,7 @@ struct ListBody {
 }
 
 impl ListBody {
-    fn new(format: Format, head: Value, items: Vec<Bytes>, charge: Option<Charge>) -> Self {
+    fn new(format: Format, head: Value, items: Vec<Item>, charge: Option<Charge>) -> Self {
         let mut chunks = Chunks::default();
         chunks.push(format.opening(head, items.is_empty()));
         Self {
@@ -277,7 +336,7 @@ impl Iterator for ListBody {
             if index > 0 && self.format.encoding != Encoding::Yaml {
                 self.chunks.push(",");
             }
-            self.format.push_item(item, &mut self.chunks);
+            self.format.push_item(&item, &mut self.chunks);
         }
         self.chunks.pop()
     }

@@ -1,7 +1,9 @@
-//! Turns the selectors of a request into a filter for cached entries.
+//! Reads from a request which cached entries the client wants, and which parts of them.
 
-use crate::cache::{Entry, EntryPredicate, Filter, LabelPredicate};
+use crate::cache::{Entry, EntryPredicate, Filter, Form, LabelPredicate, NODE_NAME};
+use crate::call::Call;
 use apiserver_core::field_selector::{FieldRequirement, FieldSelector};
+use apiserver_core::label_selector::Operator;
 use apiserver_core::options::ListOptions;
 use apiserver_core::{ApiError, Resource};
 use std::collections::BTreeMap;
@@ -19,7 +21,26 @@ pub(crate) fn filter(
     options: &ListOptions,
 ) -> Result<Filter, ApiError> {
     resource.field_rule.check(&options.field_selector)?;
-    let in_namespace = resource.namespaced && !namespace.is_empty();
+    let given = |text: &str| (!text.is_empty()).then(|| text.to_owned());
+    let exact = |field| options.field_selector.exact(field).and_then(given);
+    let name = given(name).or_else(|| exact("metadata.name"));
+    let namespace = if resource.namespaced {
+        given(namespace).or_else(|| exact("metadata.namespace"))
+    } else {
+        name.as_ref().map(|_| String::new())
+    };
+    let label = options
+        .label_selector
+        .requirements
+        .iter()
+        .find_map(
+            |requirement| match (requirement.operator, requirement.values.as_slice()) {
+                (Operator::Equals | Operator::DoubleEquals | Operator::In, [value]) => {
+                    Some((requirement.key.clone(), value.clone()))
+                }
+                _ => None,
+            },
+        );
     let labels = (!options.label_selector.is_empty()).then(|| {
         let selector = options.label_selector.clone();
         let predicate: LabelPredicate = Arc::new(move |labels: &BTreeMap<String, String>| {
@@ -40,13 +61,17 @@ pub(crate) fn filter(
             )
         })
         .collect();
+    let node = requirements
+        .iter()
+        .find(|(field, _, negated)| field == NODE_NAME && !negated);
+    let node = node.and_then(|(_, node, _)| given(node));
     let fields = (!requirements.is_empty()).then(|| {
         let predicate: EntryPredicate = Arc::new(move |entry: &Entry| {
             requirements.iter().all(|(field, wanted, negated)| {
                 let actual = match field.as_str() {
                     "metadata.name" => entry.name.as_str(),
                     "metadata.namespace" => entry.namespace.as_str(),
-                    field => entry.fields.get(field).map_or("", String::as_str),
+                    field => entry.fields.get(field).unwrap_or_default(),
                 };
                 (actual == wanted) != *negated
             })
@@ -54,11 +79,25 @@ pub(crate) fn filter(
         predicate
     });
     Ok(Filter {
-        namespace: in_namespace.then(|| namespace.to_owned()),
-        name: (!name.is_empty()).then(|| name.to_owned()),
+        namespace,
+        name,
         labels,
         fields,
+        node,
+        label,
+        only_routes: false,
     })
+}
+
+/// Reads the headers with which Trireme's own clients ask for less of each object. Unknown values are ignored, as other
+/// servers ignore the headers.
+pub(super) fn form(call: &Call, resource: &Resource) -> Form {
+    let is_node = resource.gvr.group.is_empty() && resource.gvr.resource == "nodes";
+    Form {
+        omits_managed_fields: call.header("trireme-omit") == "managedFields",
+        only_routes: is_node && call.header("trireme-view") == "node-routes",
+        metadata_version: None,
+    }
 }
 
 /// Returns the field requirements that can only be evaluated after the conversion webhook, because cached entries have

@@ -1,9 +1,8 @@
 //! Streams the changes of a resource to a client (WATCH), with bookmarks.
 
 use super::chunk::Chunks;
-use super::get::is_plain;
-use super::selection::{after_conversion, filter};
-use crate::cache::{Change, Entry, Event, Filter, Start, Subscription, WatchCache, watch_line};
+use super::selection::{after_conversion, filter, form};
+use crate::cache::{Change, Entry, Event, Filter, Form, Start, Subscription, WatchCache, watch_line};
 use crate::call::{Call, table_of_one, table_options};
 use crate::http::{Encoding, Response, View, stream_body};
 use crate::in_flight::{Charge, Transfer};
@@ -18,11 +17,12 @@ use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, StatusCode};
 use serde_json::{Value, json};
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc::error::TryRecvError;
 use tokio::sync::mpsc::{self};
-use tokio::time::Instant;
+use tokio::time::{Instant, Sleep};
 use tokio_util::sync::CancellationToken;
 
 /// A watch without `timeoutSeconds` ends after a random time between this duration and twice this duration, as with
@@ -33,6 +33,10 @@ const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
 const BOOKMARK_BEFORE_END: Duration = Duration::from_secs(2);
 /// The cap for `timeoutSeconds`. Clients send the largest integer for "no limit", which would overflow the clock.
 const MAX_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
+/// With the value `now`, this header asks for a bookmark as soon as the watch has sent every change that the store had
+/// made before the request. The response repeats the header if the bookmark's revision is at least the store's.
+/// That needs exact progress notifications.
+const BOOKMARK_HEADER: &str = "trireme-bookmark";
 
 pub(crate) async fn watch(
     state: &Arc<State>,
@@ -43,10 +47,13 @@ pub(crate) async fn watch(
     if call.info.deprecated_watch {
         options.watch = true;
     }
-    let filter = filter(resource, &call.info.namespace, &call.info.name, &options)?;
+    let form = form(&call, resource);
+    let mut filter = filter(resource, &call.info.namespace, &call.info.name, &options)?;
+    filter.only_routes = form.only_routes;
     let cache = state.cache_of(resource);
     let from = for_watch(&options.resource_version)?;
-    let opened = open(state, &cache, from, &options, filter.clone()).await;
+    let bookmark_now = call.header(BOOKMARK_HEADER) == "now";
+    let opened = open(state, &cache, from, &options, filter.clone(), bookmark_now).await;
     let encoding = call.accepted.encoding;
     let (subscription, skip_to) = match opened {
         Ok(opened) => opened,
@@ -71,10 +78,12 @@ pub(crate) async fn watch(
         events: subscription.initial.into_iter(),
         end_bookmark: (options.send_initial_events == Some(true) && options.allow_watch_bookmarks)
             .then_some(subscription.revision),
+        bookmark: bookmark_now.then_some(subscription.revision.max(skip_to)),
     };
     let view = WatchView {
         state: Arc::clone(state),
-        plain: is_plain(&call, resource),
+        form,
+        final_form: final_form(&call, resource, form),
         selector: after_conversion(resource, &options),
         resource: Arc::clone(resource),
         call,
@@ -94,17 +103,39 @@ pub(crate) async fn watch(
         next_bookmark: options
             .allow_watch_bookmarks
             .then(|| now + BOOKMARK_INTERVAL.min(bookmark_at(timeout))),
-        cancel: state.cancel.clone(),
+        timer: Box::pin(tokio::time::sleep_until(now + timeout)),
+        // Each wait locks its token, so watches don't share one.
+        cancel: state.cancel.child_token(),
         ended: false,
     };
     // The first events are encoded before the response starts, so that an error in them sets the HTTP status.
     stream.encode_ready().await?;
-    Ok(response(
+    let mut response = response(
         futures::stream::unfold(stream, |mut stream| async move {
             stream.next_chunk().await.map(|chunk| (Ok(chunk), stream))
         }),
         encoding,
-    ))
+    );
+    if bookmark_now && state.store.supports_progress().await {
+        response
+            .headers_mut()
+            .insert(BOOKMARK_HEADER, HeaderValue::from_static("now"));
+    }
+    Ok(response)
+}
+
+/// Returns the form in which the cache's bytes can be sent without conversion or re-encoding, if there is one.
+fn final_form(call: &Call, resource: &Resource, form: Form) -> Option<Form> {
+    let metadata_version = match call.accepted.view {
+        View::Object => None,
+        View::PartialMetadata(version) => Some(version),
+        View::Table(_) | View::Discovery(_) => return None,
+    };
+    let is_converted = resource.needs_conversion() || resource.has_conversion_webhook();
+    (call.accepted.encoding == Encoding::Json && !is_converted).then_some(Form {
+        metadata_version,
+        ..form
+    })
 }
 
 fn bookmark_at(timeout: Duration) -> Duration {
@@ -135,17 +166,15 @@ async fn open(
     from: WatchFrom,
     options: &ListOptions,
     filter: Filter,
+    bookmark_now: bool,
 ) -> Result<(Subscription, i64), ApiError> {
     state.caches.serving(cache).await?;
-    match (from, options.send_initial_events) {
-        (WatchFrom::MostRecent, _) => {
-            state.caches.fresh(cache).await?;
-        }
-        (WatchFrom::After(revision), Some(true)) => {
-            let revision = i64::try_from(revision).unwrap_or(i64::MAX);
-            cache.wait_until(revision, state.caches.wait_timeout()).await?;
-        }
-        _ => {}
+    if bookmark_now || matches!(from, WatchFrom::MostRecent) {
+        state.caches.fresh(cache).await?;
+    }
+    if let (WatchFrom::After(revision), Some(true)) = (from, options.send_initial_events) {
+        let revision = i64::try_from(revision).unwrap_or(i64::MAX);
+        cache.wait_until(revision, state.caches.wait_timeout()).await?;
     }
     let start = match (from, options.send_initial_events) {
         (WatchFrom::After(revision), None | Some(false)) => {
@@ -164,7 +193,8 @@ async fn open(
 /// Converts and encodes events for one client.
 struct WatchView {
     state: Arc<State>,
-    plain: bool,
+    form: Form,
+    final_form: Option<Form>,
     /// The field requirements that can only be evaluated after the conversion webhook.
     selector: FieldSelector,
     resource: Arc<Resource>,
@@ -191,10 +221,10 @@ impl WatchView {
     }
 
     async fn line(&mut self, change: Change, event: &Event) -> Result<Bytes, ApiError> {
-        if self.plain {
-            return Ok(event.line(change));
+        if let Some(form) = self.final_form {
+            return Ok(event.line(change, form));
         }
-        let value = kubeschema::json::parse(&event.object(change)).map_err(ApiError::internal)?;
+        let value = kubeschema::json::parse(&event.object(change, self.form)).map_err(ApiError::internal)?;
         let value = to_served_version(&self.state, value, &self.resource).await?;
         let object = self.view_of(value)?;
         Ok(self.encode(change.name(), &object))
@@ -259,6 +289,8 @@ struct Initial {
     events: std::vec::IntoIter<(Change, Arc<Event>)>,
     /// The revision of the bookmark that marks the end of the initial events, if the client wants one.
     end_bookmark: Option<i64>,
+    /// The revision of the bookmark that the client has asked for with [`BOOKMARK_HEADER`].
+    bookmark: Option<i64>,
     _charge: Charge,
 }
 
@@ -277,6 +309,8 @@ struct WatchStream {
     seen: i64,
     deadline: Instant,
     next_bookmark: Option<Instant>,
+    /// Fires at the next bookmark, or else at the deadline. Events don't touch it.
+    timer: Pin<Box<Sleep>>,
     cancel: CancellationToken,
     ended: bool,
 }
@@ -320,8 +354,13 @@ impl WatchStream {
         if let Some(event) = self.initial.as_mut().and_then(|initial| initial.events.next()) {
             return Ok(event);
         }
-        if let Some(revision) = self.initial.take().and_then(|initial| initial.end_bookmark) {
-            self.lines.push(self.view.bookmark(revision, true));
+        if let Some(initial) = self.initial.take() {
+            if let Some(revision) = initial.end_bookmark {
+                self.lines.push(self.view.bookmark(revision, true));
+            }
+            if let Some(revision) = initial.bookmark {
+                self.lines.push(self.view.bookmark(revision, false));
+            }
         }
         self.queue.try_recv()
     }
@@ -344,7 +383,10 @@ impl WatchStream {
             if self.ended {
                 return None;
             }
-            let bookmark = self.next_bookmark.unwrap_or(self.deadline);
+            let due = self.next_bookmark.unwrap_or(self.deadline);
+            if self.timer.deadline() != due {
+                self.timer.as_mut().reset(due);
+            }
             tokio::select! {
                 biased;
                 () = self.cancel.cancelled() => return None,
@@ -355,8 +397,12 @@ impl WatchStream {
                         self.fail(&error);
                     }
                 }
-                () = tokio::time::sleep_until(self.deadline) => return None,
-                () = tokio::time::sleep_until(bookmark), if self.next_bookmark.is_some() => self.add_bookmark(),
+                () = &mut self.timer => {
+                    if self.next_bookmark.is_none() || Instant::now() >= self.deadline {
+                        return None;
+                    }
+                    self.add_bookmark();
+                }
             }
         }
     }

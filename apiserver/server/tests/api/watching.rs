@@ -161,3 +161,47 @@ async fn a_browser_watches_over_a_websocket() {
         );
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_can_ask_for_a_current_bookmark_and_for_objects_without_managed_fields() {
+    let cluster = Cluster::start().await;
+    let client = cluster.client();
+    let revision = |object: &Value| -> i64 {
+        let text = object["metadata"]["resourceVersion"].as_str();
+        text.expect("a resourceVersion").parse().expect("a number")
+    };
+    let before = revision(&client.get(MAPS).await.1);
+    let mut map = client
+        .create(
+            &format!("{MAPS}?fieldManager=test"),
+            json!({"metadata": {"name": "a"}, "data": {"k": "v"}}),
+        )
+        .await;
+    let metadata = map["metadata"].as_object_mut().expect("metadata");
+    assert!(metadata.remove("managedFields").is_some());
+    let secrets = "/api/v1/namespaces/default/secrets";
+    let other = client.create(secrets, json!({"metadata": {"name": "s"}})).await;
+    let headers = [("trireme-omit", "managedFields"), ("trireme-bookmark", "now")];
+    let only = format!("{MAPS}?fieldSelector=metadata.name%3Da");
+
+    let path = format!("{only}&watch=1&timeoutSeconds=1&resourceVersion={before}");
+    let (_, echoed, body) = client.send(Method::GET, &path, &headers, Bytes::new()).await;
+    let events = serde_json::Deserializer::from_slice(&body).into_iter::<Value>();
+    let events: Vec<_> = events.map(|event| event.expect("an event")).collect();
+    assert_eq!(events[0], json!({"type": "ADDED", "object": map}));
+    assert_eq!((events.len(), &events[1]["type"]), (2, &json!("BOOKMARK")));
+    // With an etcd that lacks exact progress notifications, a cache's revision only follows its own resource.
+    let newest = if echoed.contains_key("trireme-bookmark") {
+        &other
+    } else {
+        &map
+    };
+    assert!(revision(&events[1]["object"]) >= revision(newest));
+
+    let (_, _, body) = client.send(Method::GET, &only, &headers, Bytes::new()).await;
+    let list: Value = serde_json::from_slice(&body).expect("a list");
+    assert_eq!(
+        list["items"],
+        json!([{"metadata": map["metadata"], "data": {"k": "v"}}])
+    );
+}

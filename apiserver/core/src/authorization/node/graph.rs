@@ -23,6 +23,8 @@ pub struct NodeGraph {
     pods: BTreeMap<(String, String), PodRefs>,
     by_node: BTreeMap<String, BTreeSet<(String, String)>>,
     volumes: BTreeMap<String, Volume>,
+    /// The names of the volumes that need each Secret.
+    volumes_by_secret: BTreeMap<(String, String), BTreeSet<String>>,
     attachments: BTreeMap<String, String>,
     slices: BTreeMap<String, String>,
 }
@@ -35,6 +37,26 @@ struct Volume {
 }
 
 impl NodeGraph {
+    /// The dotted paths that [`Self::upsert_pod`] reads. A path applies to each item of a list on its way.
+    pub const POD_PATHS: [&str; 16] = [
+        "metadata.name",
+        "metadata.namespace",
+        "metadata.annotations",
+        "spec.nodeName",
+        "spec.serviceAccountName",
+        "spec.imagePullSecrets",
+        "spec.resourceClaims",
+        "spec.volumes",
+        "spec.containers.env.valueFrom",
+        "spec.containers.envFrom",
+        "spec.initContainers.env.valueFrom",
+        "spec.initContainers.envFrom",
+        "spec.ephemeralContainers.env.valueFrom",
+        "spec.ephemeralContainers.envFrom",
+        "status.resourceClaimStatuses",
+        "status.extendedResourceClaimStatus",
+    ];
+
     /// Adds or updates a pod. A pod that isn't bound to a node grants no access.
     pub fn upsert_pod(&mut self, pod: &Value) {
         let key = (tree::namespace(pod).to_owned(), tree::name(pod).to_owned());
@@ -66,7 +88,7 @@ impl NodeGraph {
         let (claim, csi) = (spec.claim_ref(), spec.csi());
         // Several in-tree volume sources have a `secretRef` field, so read each source as if it were an RBD source.
         let sources = spec.raw().and_then(Value::as_object).into_iter().flatten();
-        let secrets = sources
+        let secrets: BTreeSet<_> = sources
             .map(|(_, source)| RBDPersistentVolumeSource::new(source).secret_ref())
             .chain([
                 csi.node_publish_secret_ref(),
@@ -80,12 +102,26 @@ impl NodeGraph {
             })
             .collect();
         let claim = (claim.namespace().to_owned(), claim.name().to_owned());
-        self.volumes
-            .insert(tree::name(volume).to_owned(), Volume { claim, secrets });
+        let name = tree::name(volume);
+        self.remove_volume(name);
+        for secret in &secrets {
+            self.volumes_by_secret
+                .entry(secret.clone())
+                .or_default()
+                .insert(name.to_owned());
+        }
+        self.volumes.insert(name.to_owned(), Volume { claim, secrets });
     }
 
     pub fn remove_volume(&mut self, name: &str) {
-        self.volumes.remove(name);
+        for secret in self.volumes.remove(name).unwrap_or_default().secrets {
+            if let Some(volumes) = self.volumes_by_secret.get_mut(&secret) {
+                volumes.remove(name);
+                if volumes.is_empty() {
+                    self.volumes_by_secret.remove(&secret);
+                }
+            }
+        }
     }
 
     pub fn upsert_attachment(&mut self, attachment: &Value) {
@@ -121,11 +157,9 @@ impl NodeGraph {
 
     pub fn pods_use_secret(&self, node: &str, namespace: &str, name: &str) -> bool {
         let wanted = (namespace.to_owned(), name.to_owned());
+        let mut volumes = self.volumes_by_secret.get(&wanted).into_iter().flatten();
         self.pods_use(node, Kind::Secret, namespace, name)
-            || self
-                .volumes
-                .values()
-                .any(|v| v.secrets.contains(&wanted) && self.claim_used(node, &v.claim))
+            || volumes.any(|volume| self.pods_use_volume(node, volume))
     }
 
     pub fn pods_use_volume(&self, node: &str, name: &str) -> bool {

@@ -1,15 +1,15 @@
-use super::{CacheError, RING_BYTES, Start, Update, WATCHER_QUEUE, WatchCache};
-use crate::cache::{Change, Decoding, Entry, Filter, stored_bytes};
-use serde_json::json;
+use super::{CacheError, Objects, Start, Update, WATCHER_QUEUE, WatchCache};
+use crate::cache::history::MAX_BYTES;
+use crate::cache::{Change, Decoding, Entry, Filter, Form, stored_bytes};
+use apiserver_core::field_selector::FieldRule;
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 fn entry(name: &str, tier: &str, revision: i64) -> Entry {
-    let decoding = Decoding {
-        fields: Arc::new(|_| BTreeMap::new()),
-        crd: None,
-    };
+    let decoding = Decoding::new(FieldRule::built_in("", "configmaps", true), None);
     let object = json!({"kind": "ConfigMap", "apiVersion": "v1",
             "metadata": {"name": name, "namespace": "ns", "labels": {"tier": tier}}});
     Entry::decode(format!("ns/{name}"), &stored_bytes(&object), revision, &decoding).expect("an object")
@@ -35,7 +35,7 @@ fn front() -> Filter {
 
 fn filled() -> WatchCache {
     let cache = WatchCache::new("/registry/configmaps/".to_owned());
-    cache.fill(BTreeMap::new(), BTreeMap::new(), 10);
+    cache.fill(Objects::default(), BTreeMap::new(), 10);
     cache
 }
 
@@ -162,7 +162,7 @@ async fn a_reader_waits_for_its_revision_and_not_for_ever() {
 #[tokio::test]
 async fn the_history_of_large_objects_is_bounded_in_bytes() {
     let cache = filled();
-    let large = Arc::new(entry("a", &"x".repeat(RING_BYTES / 128), 11));
+    let large = Arc::new(entry("a", &"x".repeat(MAX_BYTES / 128), 11));
     for revision in 11..=200 {
         cache.apply(
             vec![("ns/a".to_owned(), revision, Update::Put(Arc::clone(&large)))],
@@ -177,5 +177,194 @@ async fn the_history_of_large_objects_is_bounded_in_bytes() {
             .initial
             .len(),
         100
+    );
+}
+
+fn store(cache: &WatchCache, plural: &str, key: &str, object: &Value) {
+    let (decoding, revision) = (
+        Decoding::new(FieldRule::built_in("", plural, true), None),
+        cache.revision() + 1,
+    );
+    let entry = Entry::decode(key.to_owned(), &stored_bytes(object), revision, &decoding).expect("an object");
+    cache.apply(
+        vec![(key.to_owned(), revision, Update::Put(Arc::new(entry)))],
+        revision,
+    );
+}
+
+/// Stores a pod whose label `app` is its name.
+fn put_pod(cache: &WatchCache, namespace: &str, name: &str, node: &str) {
+    let pod = json!({"metadata": {"namespace": namespace, "name": name, "labels": {"app": name}},
+        "spec": {"nodeName": node}});
+    store(cache, "pods", &format!("{namespace}/{name}"), &pod);
+}
+
+/// Selects the pods of a node, and counts the pods that it is asked about.
+fn on_node(node: &str, visits: &Arc<AtomicUsize>) -> Filter {
+    let (wanted, visits) = (node.to_owned(), Arc::clone(visits));
+    Filter {
+        node: Some(node.to_owned()),
+        fields: Some(Arc::new(move |entry| {
+            visits.fetch_add(1, Relaxed);
+            entry.node() == Some(wanted.as_str())
+        })),
+        ..Filter::default()
+    }
+}
+
+#[tokio::test]
+async fn an_event_visits_only_the_watchers_that_it_concerns() {
+    let (cache, visits) = (filled(), Arc::new(AtomicUsize::new(0)));
+    let mut watches = Vec::new();
+    for number in 0..500 {
+        let (name, counter) = (format!("p{number}"), Arc::clone(&visits));
+        let by_name = Filter {
+            name: Some(name.clone()),
+            ..Filter::namespace("ns")
+        };
+        let by_label = Filter {
+            label: Some(("app".to_owned(), name.clone())),
+            labels: Some(Arc::new(move |labels| {
+                counter.fetch_add(1, Relaxed);
+                labels.get("app") == Some(&name)
+            })),
+            ..Filter::default()
+        };
+        let filters = [on_node(&format!("n{number}"), &visits), by_name, by_label];
+        watches.push(filters.map(|filter| cache.subscribe(Start::Snapshot, filter).expect("a watch").queue));
+    }
+    put_pod(&cache, "ns", "p7", "n7");
+    assert_eq!(visits.load(Relaxed), 2);
+    put_pod(&cache, "ns", "p7", "n8");
+    let mut seen = Vec::new();
+    for (number, queues) in watches.iter_mut().enumerate() {
+        for queue in queues {
+            while let Ok((change, _)) = queue.try_recv() {
+                seen.push(format!("{number} {}", change.name()));
+            }
+        }
+    }
+    let expected = [
+        "7 ADDED",
+        "7 DELETED",
+        "7 ADDED",
+        "7 MODIFIED",
+        "7 ADDED",
+        "7 MODIFIED",
+        "8 ADDED",
+    ];
+    assert_eq!(seen, expected);
+}
+
+#[tokio::test]
+async fn lists_of_many_objects_are_exact_and_visit_only_their_node() {
+    let (cache, visits) = (filled(), Arc::new(AtomicUsize::new(0)));
+    let mut model = BTreeMap::new();
+    for step in 0..6000 {
+        let number = step * 7919 % 3000;
+        let (namespace, name) = (["a", "a-b", "b"][number % 3], format!("p{number}"));
+        let (key, node) = (format!("{namespace}/{name}"), format!("n{}", step % 70));
+        if step >= 3000 && (namespace == "a-b" || number % 5 == 0) {
+            let revision = cache.revision() + 1;
+            model.remove(&key);
+            cache.apply(vec![(key, revision, Update::Delete)], revision);
+        } else {
+            put_pod(&cache, namespace, &name, &node);
+            model.insert(key, node);
+        }
+    }
+    assert_eq!(cache.len(), model.len());
+    let keys = |entries: &[Arc<Entry>]| entries.iter().map(|entry| entry.key.clone()).collect::<Vec<_>>();
+    for prefix in ["", "a/", "a-b/", "b/", "c/"] {
+        let filter = prefix
+            .strip_suffix('/')
+            .map(Filter::namespace)
+            .unwrap_or_default();
+        for start in ["", "a/p2", "b/p1502", "z"] {
+            let expected = model
+                .keys()
+                .filter(|key| key.starts_with(prefix) && key.as_str() >= start);
+            let expected: Vec<_> = expected.cloned().collect();
+            let page = cache.page(&filter, start, 600, 0).expect("a page");
+            assert_eq!(
+                keys(&page.entries),
+                expected[..expected.len().min(600)],
+                "{prefix} {start}"
+            );
+            assert_eq!(
+                page.remaining,
+                expected.len().saturating_sub(600),
+                "{prefix} {start}"
+            );
+        }
+    }
+    let of_node = model.iter().filter(|(_, node)| *node == "n3");
+    let of_node: Vec<_> = of_node.map(|(key, _)| key.clone()).collect();
+    assert_eq!(keys(&cache.list(&on_node("n3", &visits)).0), of_node);
+    assert_eq!(visits.load(Relaxed), of_node.len());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_quiet_node_or_object_resumes_after_the_history_has_moved_on() {
+    let (cache, visits) = (filled(), Arc::new(AtomicUsize::new(0)));
+    put_pod(&cache, "ns", "quiet", "quiet");
+    put_pod(&cache, "ns", "missed", "missed");
+    for _ in 0..1100 {
+        put_pod(&cache, "ns", "busy", "busy");
+    }
+    tokio::time::advance(Duration::from_secs(100)).await;
+    put_pod(&cache, "ns", "late", "quiet");
+    let resume = |revision, filter| {
+        let subscription = cache.subscribe(Start::After(revision), filter);
+        subscription.ok().map(|subscription| subscription.initial.len())
+    };
+    let named = |name: &str| Filter {
+        name: Some(name.to_owned()),
+        ..Filter::namespace("ns")
+    };
+    assert_eq!(resume(11, Filter::default()), None);
+    assert_eq!(resume(11, on_node("quiet", &visits)), Some(1));
+    assert_eq!(resume(11, named("quiet")), Some(0));
+    assert_eq!(resume(11, on_node("missed", &visits)), None);
+    assert_eq!(resume(11, named("missed")), None);
+    assert_eq!(resume(9, on_node("empty", &visits)), None);
+}
+
+#[tokio::test]
+async fn a_watch_of_routes_skips_other_changes_of_a_node() {
+    let cache = filled();
+    let filter = Filter {
+        only_routes: true,
+        ..Filter::default()
+    };
+    let mut watch = cache.subscribe(Start::Snapshot, filter.clone()).expect("a watch");
+    for (phase, key) in [("a", "1"), ("b", "1"), ("b", "2")] {
+        let annotations = json!({"trireme.io/wireguard-public-key": key, "other": phase});
+        let node = json!({"metadata": {"name": "n", "annotations": annotations},
+            "spec": {"podCIDRs": ["10.0.0.0/24"]}, "status": {"phase": phase}});
+        store(&cache, "nodes", "n", &node);
+    }
+    assert_eq!(watch.queue.try_recv().expect("an event").0, Change::Added);
+    let (change, event) = watch.queue.try_recv().expect("an event");
+    let line = event.line(
+        change,
+        Form {
+            only_routes: true,
+            ..Form::default()
+        },
+    );
+    let metadata = json!({"name": "n", "resourceVersion": "13", "annotations": {"trireme.io/wireguard-public-key": "2"}});
+    let object = json!({"metadata": metadata, "spec": {"podCIDRs": ["10.0.0.0/24"]}, "status": {}});
+    assert_eq!(
+        serde_json::from_slice::<Value>(&line).expect("JSON"),
+        json!({"type": "MODIFIED", "object": object})
+    );
+    assert_eq!(
+        cache
+            .subscribe(Start::After(10), filter)
+            .expect("a watch")
+            .initial
+            .len(),
+        2
     );
 }

@@ -1,0 +1,118 @@
+//! The recent events of a cache, from which watches resume and later pages of a list are built.
+
+use super::watchers::Topic;
+use super::{Event, Filter};
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The history keeps at least `MIN_EVENTS` and at most `MAX_EVENTS`. Above the minimum, events are dropped after
+/// `MAX_AGE`. The maximum and the age are upstream's (cacher/watch_cache.go).
+const MIN_EVENTS: usize = 1000;
+const MAX_EVENTS: usize = 102_400;
+const MAX_AGE: Duration = Duration::from_secs(75);
+/// The limit for the total size of old object versions. Above it, the oldest events are dropped, even below the minimum
+/// length.
+pub(super) const MAX_BYTES: usize = 128 << 20;
+/// The approximate size of an event and its entry, without the JSON.
+const EVENT_BYTES: usize = 768;
+/// For how many nodes the newest dropped event is remembered.
+const MAX_NODES: usize = 65_536;
+
+struct Record {
+    at: Instant,
+    /// The topics of the object's node before and after the event. They let a node's watch skip other events quickly.
+    nodes: [Option<u64>; 2],
+    event: Arc<Event>,
+}
+
+impl Record {
+    fn size(&self) -> usize {
+        EVENT_BYTES + self.event.previous.as_ref().map_or(0, |entry| entry.size())
+    }
+}
+
+#[derive(Default)]
+pub(super) struct History {
+    records: VecDeque<Record>,
+    bytes: usize,
+    /// The history contains all changes after this revision.
+    complete_after: i64,
+    /// The cache has seen all changes after this revision, and `dropped_by_node` covers them.
+    seen_after: i64,
+    /// The revision of the newest dropped event, by the topic of its node.
+    dropped_by_node: BTreeMap<u64, i64>,
+}
+
+impl History {
+    pub(super) fn complete_after(&self) -> i64 {
+        self.complete_after
+    }
+
+    pub(super) fn seen_after(&self) -> i64 {
+        self.seen_after
+    }
+
+    /// Records that changes up to `revision` are unknown.
+    pub(super) fn begin_after(&mut self, revision: i64) {
+        (self.complete_after, self.seen_after) = (revision, revision);
+    }
+
+    /// Whether the history has all changes after `revision` that concern `filter`. So the watch of a quiet node resumes
+    /// however much has happened on other nodes.
+    pub(super) fn covers(&self, revision: i64, filter: &Filter) -> bool {
+        let of_node = |node: &String| {
+            let dropped = self.dropped_by_node.get(&Topic::Node(node).id());
+            revision >= self.seen_after && dropped.is_none_or(|dropped| *dropped <= revision)
+        };
+        revision >= self.complete_after || filter.node.as_ref().is_some_and(of_node)
+    }
+
+    /// Iterates over the events after `revision`. If `filter` names a node, those of other nodes are left out.
+    pub(super) fn after(
+        &self,
+        revision: i64,
+        filter: &Filter,
+    ) -> impl Iterator<Item = &Arc<Event>> + use<'_> {
+        let node = filter.node.as_ref().map(|node| Topic::Node(node).id());
+        let first = self
+            .records
+            .partition_point(|record| record.event.revision <= revision);
+        self.records
+            .range(first..)
+            .filter(move |record| node.is_none() || record.nodes.contains(&node))
+            .map(|record| &record.event)
+    }
+
+    pub(super) fn push(&mut self, at: Instant, event: Arc<Event>) {
+        let nodes =
+            [&event.previous, &event.current].map(|entry| Some(Topic::Node(entry.as_ref()?.node()?).id()));
+        let record = Record { at, nodes, event };
+        self.bytes += record.size();
+        self.records.push_back(record);
+    }
+
+    /// Drops the events that are too old or too many.
+    pub(super) fn trim(&mut self, now: Instant) {
+        while let Some(oldest) = self.records.front() {
+            let revision = oldest.event.revision;
+            let is_full = self.records.len() > MAX_EVENTS || self.bytes > MAX_BYTES;
+            let is_old = self.records.len() > MIN_EVENTS && now.duration_since(oldest.at) >= MAX_AGE;
+            // All events of a revision are dropped together. Otherwise a watch could start with only some of them.
+            if !is_full && !is_old && revision > self.complete_after {
+                break;
+            }
+            self.complete_after = self.complete_after.max(revision);
+            self.bytes -= oldest.size();
+            for node in oldest.nodes.into_iter().flatten() {
+                self.dropped_by_node.insert(node, revision);
+            }
+            self.records.pop_front();
+        }
+        if self.dropped_by_node.len() > MAX_NODES {
+            self.dropped_by_node.clear();
+            self.seen_after = self.complete_after;
+        }
+    }
+}

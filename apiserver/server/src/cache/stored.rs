@@ -1,0 +1,80 @@
+//! The bytes of an object in the store.
+
+use bytes::Bytes;
+use serde_json::{Map, Value};
+
+const METADATA: &[u8] = b"\"metadata\":{";
+/// How many leading bytes are searched for `metadata`. Only the short `kind` and `apiVersion` come before it.
+const SEARCH: usize = 512;
+
+/// Serializes an object for the store: `kind`, `apiVersion` and `metadata` first, without the resourceVersion.
+pub(crate) fn stored_bytes(value: &Value) -> Vec<u8> {
+    match value.pointer("/metadata/resourceVersion") {
+        None => ordered_bytes(value),
+        Some(_) => {
+            let mut value = value.clone();
+            if let Some(metadata) = value.get_mut("metadata").and_then(Value::as_object_mut) {
+                metadata.remove("resourceVersion");
+            }
+            ordered_bytes(&value)
+        }
+    }
+}
+
+fn ordered_bytes(value: &Value) -> Vec<u8> {
+    let empty = Map::new();
+    let object = value.as_object().unwrap_or(&empty);
+    let mut bytes = Vec::with_capacity(1024);
+    let mut first = true;
+    let mut field = |key: &str, value: &Value| {
+        bytes.push(if first { b'{' } else { b',' });
+        first = false;
+        serde_json::to_writer(&mut bytes, key).expect("writing to memory");
+        bytes.push(b':');
+        serde_json::to_writer(&mut bytes, value).expect("a JSON tree has string keys only");
+    };
+    const FIRST: [&str; 3] = ["kind", "apiVersion", "metadata"];
+    for key in FIRST {
+        if let Some(value) = object.get(key) {
+            field(key, value);
+        }
+    }
+    for (key, value) in object.iter().filter(|(key, _)| !FIRST.contains(&key.as_str())) {
+        field(key, value);
+    }
+    if first {
+        return b"{}".to_vec();
+    }
+    bytes.push(b'}');
+    bytes
+}
+
+/// Adds the resourceVersion to stored bytes without decoding them.
+pub(crate) fn with_resource_version(stored: &[u8], revision: i64) -> Bytes {
+    let head = &stored[..stored.len().min(SEARCH)];
+    // kind and apiVersion are plain names, so the first match is the object's own metadata.
+    let Some(at) = head.windows(METADATA.len()).position(|window| window == METADATA) else {
+        return Bytes::copy_from_slice(stored);
+    };
+    let at = at + METADATA.len();
+    let separator = if stored.get(at) == Some(&b'}') { "" } else { "," };
+    let text = format!("\"resourceVersion\":\"{revision}\"{separator}");
+    [&stored[..at], text.as_bytes(), &stored[at..]].concat().into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{stored_bytes, with_resource_version};
+    use serde_json::{Value, json};
+
+    #[test]
+    fn the_resource_version_is_added_to_the_objects_own_metadata() {
+        let object = json!({"apiVersion": "v1", "data": {"x": "\"metadata\":{"}, "kind": "ConfigMap",
+            "metadata": {"name": "a", "resourceVersion": "9"}});
+        let stored = stored_bytes(&object);
+        assert!(stored.starts_with(br#"{"kind":"ConfigMap","apiVersion":"v1","metadata":{"name""#));
+        let shown: Value = serde_json::from_slice(&with_resource_version(&stored, 12)).expect("JSON");
+        assert_eq!(shown["metadata"], json!({"name": "a", "resourceVersion": "12"}));
+        assert_eq!(shown["data"], object["data"]);
+    }
+}

@@ -1,0 +1,111 @@
+//! The open watches of a cache, indexed so that an event visits only those that it may concern.
+
+use super::{Change, Event, Filter};
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::Arc;
+use tokio::sync::mpsc;
+
+pub(super) struct Watcher {
+    /// Whether a client opened the watch. The server's own watchers stay open while the cache is stale.
+    pub is_client: bool,
+    pub filter: Filter,
+    pub queue: mpsc::Sender<(Change, Arc<Event>)>,
+}
+
+/// What all objects have in common that a watcher can match. The options are the namespace.
+#[derive(Hash)]
+pub(super) enum Topic<'a> {
+    Name(Option<&'a str>, &'a str),
+    Node(&'a str),
+    Label(Option<&'a str>, &'a str, &'a str),
+    Routes,
+    All(Option<&'a str>),
+}
+
+impl<'a> Topic<'a> {
+    /// Returns the narrowest topic of a filter.
+    fn of(filter: &'a Filter) -> Self {
+        let namespace = filter.namespace.as_deref();
+        match (&filter.name, &filter.node, &filter.label) {
+            (Some(name), ..) => Self::Name(namespace, name),
+            (_, Some(node), _) => Self::Node(node),
+            (.., Some((key, value))) => Self::Label(namespace, key, value),
+            _ if filter.only_routes && !filter.selects() => Self::Routes,
+            _ => Self::All(namespace),
+        }
+    }
+
+    /// Topics with the same id only cost each other time, because the filter decides about each event.
+    pub(super) fn id(&self) -> u64 {
+        let mut hasher = DefaultHasher::new();
+        self.hash(&mut hasher);
+        hasher.finish()
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Watchers {
+    by_topic: BTreeMap<u64, Vec<Watcher>>,
+    /// How many watchers may be added before the closed ones are removed.
+    until_sweep: usize,
+}
+
+impl Watchers {
+    pub(super) fn add(&mut self, watcher: Watcher) {
+        // Without this, closed watchers would leak for topics that never have an event.
+        if self.until_sweep == 0 {
+            self.retain(|watcher| !watcher.queue.is_closed());
+            self.until_sweep = self.by_topic.values().map(Vec::len).sum::<usize>() / 2 + 1;
+        }
+        self.until_sweep -= 1;
+        let topic = Topic::of(&watcher.filter).id();
+        self.by_topic.entry(topic).or_default().push(watcher);
+    }
+
+    pub(super) fn retain(&mut self, keep: impl Fn(&Watcher) -> bool) {
+        self.by_topic.retain(|_, watchers| {
+            watchers.retain(&keep);
+            !watchers.is_empty()
+        });
+    }
+
+    /// Queues an event for the watchers that it concerns, and drops those that are gone or too slow.
+    pub(super) fn send(&mut self, event: &Arc<Event>) {
+        for topic in self.topics(event) {
+            let Some(watchers) = self.by_topic.get_mut(&topic) else {
+                continue;
+            };
+            watchers.retain(|watcher| match event.change_for(&watcher.filter) {
+                Some(change) => watcher.queue.try_send((change, Arc::clone(event))).is_ok(),
+                None => !watcher.queue.is_closed(),
+            });
+            if watchers.is_empty() {
+                self.by_topic.remove(&topic);
+            }
+        }
+    }
+
+    /// Returns the topics of an event, each once.
+    fn topics(&self, event: &Event) -> Vec<u64> {
+        let mut topics = Vec::with_capacity(32);
+        for entry in event.entries() {
+            topics.extend(entry.node().map(|node| Topic::Node(node).id()));
+            for namespace in [None, Some(entry.namespace.as_str())] {
+                topics.extend([
+                    Topic::All(namespace).id(),
+                    Topic::Name(namespace, &entry.name).id(),
+                ]);
+                let labels = entry.labels.iter();
+                topics.extend(labels.map(|(key, value)| Topic::Label(namespace, key, value).id()));
+            }
+        }
+        let routes = Topic::Routes.id();
+        if self.by_topic.contains_key(&routes) && event.changes_routes() {
+            topics.push(routes);
+        }
+        topics.sort_unstable();
+        topics.dedup();
+        topics
+    }
+}
