@@ -2,12 +2,15 @@
 
 use crate::authz::INDEXED;
 use crate::background::Background;
-use crate::cache::{Change, Filter, Start};
+use crate::cache::{Change, Entry, Filter, Start};
 use crate::state::State;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
+
+/// How many objects are indexed before other tasks get a turn.
+const INDEXED_AT_ONCE: usize = 100;
 
 /// Spawns one background loop for each indexed resource.
 pub(crate) fn start_indexers(state: &Arc<State>, background: &Background<'_>) {
@@ -24,7 +27,8 @@ pub(crate) fn start_indexers(state: &Arc<State>, background: &Background<'_>) {
 /// restarts are still removed from the index.
 #[derive(Default)]
 struct Progress {
-    known: BTreeSet<(String, String)>,
+    /// The indexed version of each object, by key. It is shared with the cache.
+    known: BTreeMap<String, Arc<Entry>>,
     counted: bool,
 }
 
@@ -40,30 +44,42 @@ async fn sync_index(state: &State, group: &str, resource: &str, progress: &Mutex
             tokio::time::sleep(Duration::from_millis(100)).await;
             continue;
         };
-        let mut present = BTreeSet::new();
-        for (_, event) in &subscription.initial {
-            if let Some(entry) = &event.current {
-                state.authorizer.upsert(resource, entry);
-                present.insert((entry.namespace.clone(), entry.name.clone()));
+        let initial = std::mem::take(&mut subscription.initial).into_iter();
+        let present: Vec<_> = initial.filter_map(|(_, event)| event.current.clone()).collect();
+        // `present` is in key order.
+        known.retain(|key, entry| {
+            let exists = present.binary_search_by(|present| present.key.cmp(key)).is_ok();
+            if !exists {
+                state.authorizer.remove(resource, &entry.namespace, &entry.name);
+            }
+            exists
+        });
+        // Unchanged objects are skipped, so a task whose queue has overflowed catches up.
+        for (index, entry) in present.into_iter().enumerate() {
+            if !known
+                .get(&entry.key)
+                .is_some_and(|known| Arc::ptr_eq(known, &entry))
+            {
+                state.authorizer.upsert(resource, &entry);
+                known.insert(entry.key.clone(), entry);
+            }
+            if (index + 1) % INDEXED_AT_ONCE == 0 {
+                tokio::task::yield_now().await;
             }
         }
-        for (namespace, name) in known.difference(&present) {
-            state.authorizer.remove(resource, namespace, name);
-        }
-        *known = present;
         if !std::mem::replace(counted, true) {
             state.authorizer.count_filled();
         }
-        // The queue closes when the cache loses its history. The outer loop then subscribes again.
+        // The queue closes when it overflows or the cache loses its history. The outer loop then subscribes again.
         while let Some((change, event)) = subscription.queue.recv().await {
             match (change, &event.current, &event.previous) {
                 (Change::Deleted, _, Some(entry)) => {
                     state.authorizer.remove(resource, &entry.namespace, &entry.name);
-                    known.remove(&(entry.namespace.clone(), entry.name.clone()));
+                    known.remove(&entry.key);
                 }
                 (_, Some(entry), _) => {
                     state.authorizer.upsert(resource, entry);
-                    known.insert((entry.namespace.clone(), entry.name.clone()));
+                    known.insert(entry.key.clone(), Arc::clone(entry));
                 }
                 _ => {}
             }
