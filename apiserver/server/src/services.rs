@@ -8,7 +8,7 @@ mod repair;
 
 pub(crate) use repair::repair;
 
-use crate::cache::Filter;
+use crate::cache::{Entry, Filter, WatchCache};
 use crate::state::State;
 use crate::store::{Put, StoreError};
 use crate::writer::Writer;
@@ -20,6 +20,7 @@ use kubeview::networking_v1::ServiceCIDR;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::sync::{Arc, OnceLock};
 
 pub(super) const PORTS: &str = "/registry/ranges/servicenodeports/";
 /// How often an allocation is tried while other replicas allocate the same IPs or ports.
@@ -61,16 +62,34 @@ fn port_key(port: u16) -> String {
 
 /// The IPs and node ports that other Services use, as known from the watch caches and from conflicting reservations.
 struct Allocations {
+    addresses: Arc<WatchCache>,
+    services: Arc<WatchCache>,
+    /// The node ports in `services`. Most Services need none, so they are collected at the first question.
+    cached_ports: OnceLock<BTreeSet<u16>>,
     ips: BTreeSet<IpAddr>,
     ports: BTreeSet<u16>,
 }
 
 impl Taken for Allocations {
     fn ip(&self, ip: IpAddr) -> bool {
-        self.ips.contains(&ip)
+        self.ips.contains(&ip) || self.addresses.get(&ip.to_string()).is_some()
     }
+
     fn port(&self, port: u16) -> bool {
-        self.ports.contains(&port)
+        let cached = self.cached_ports.get_or_init(|| {
+            let filter = Filter {
+                fields: Some(Arc::new(|entry: &Entry| {
+                    entry.fields.get("spec.type") != Some("ClusterIP")
+                })),
+                ..Filter::default()
+            };
+            let services = self.services.list(&filter).0;
+            services
+                .iter()
+                .flat_map(|entry| used_ports(&entry.shared()))
+                .collect()
+        });
+        self.ports.contains(&port) || cached.contains(&port)
     }
 }
 
@@ -201,21 +220,13 @@ fn address(state: &State, ip: IpAddr, service: &Value) -> Value {
 }
 
 async fn allocations(state: &State) -> Result<Allocations, ApiError> {
-    let addresses = state.filled("networking.k8s.io", "ipaddresses").await?;
-    let ips = addresses
-        .list(&Filter::default())
-        .0
-        .iter()
-        .filter_map(|entry| entry.name.parse().ok())
-        .collect();
-    let services = state.filled("", "services").await?;
-    let ports = services
-        .list(&Filter::default())
-        .0
-        .iter()
-        .flat_map(|entry| used_ports(&entry.shared()))
-        .collect();
-    Ok(Allocations { ips, ports })
+    Ok(Allocations {
+        addresses: state.filled("networking.k8s.io", "ipaddresses").await?,
+        services: state.filled("", "services").await?,
+        cached_ports: OnceLock::new(),
+        ips: BTreeSet::new(),
+        ports: BTreeSet::new(),
+    })
 }
 
 /// All node ports of a Service.

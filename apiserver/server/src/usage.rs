@@ -3,6 +3,7 @@
 //! Nodes are scraped on demand. The first request for a node takes a second, because CPU usage is the difference
 //! between two readings. An APIService for the group, such as that of metrics-server, takes precedence.
 
+use crate::cache::{Entry, Outline};
 use crate::call::{Call, list_response, object_response};
 use crate::http::{Response, empty};
 use crate::state::{Pair, State};
@@ -15,10 +16,8 @@ use apiserver_core::{ApiError, Resource};
 use futures::StreamExt as _;
 use http::{Request, StatusCode};
 use jiff::SignedDuration;
-use kubeview::View;
-use kubeview::core_v1::Pod;
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex as AsyncMutex;
@@ -53,26 +52,28 @@ pub(crate) async fn handle(state: &State, resource: &Resource, call: &Call) -> R
     let options = ListOptions::from_query(call.query())?;
     let filter = filter(measured, &call.info.namespace, &call.info.name, &options)?;
     let entries = state.filled("", &resource.gvr.resource).await?.list(&filter).0;
-    let objects: Vec<(String, Value)> = entries
+    let on_nodes: Vec<_> = entries
         .iter()
-        .map(|entry| entry.value())
-        .map(|object| {
-            let pod = Pod::new(&object);
-            let node = if of_nodes {
-                pod.metadata().name()
-            } else {
-                pod.spec().node_name()
-            };
-            (node.to_owned(), object)
+        .filter_map(|entry| {
+            Some((
+                if of_nodes {
+                    entry.name.as_str()
+                } else {
+                    entry.node()?
+                },
+                entry,
+            ))
         })
         .collect();
-    let readings = readings(state, objects.iter().map(|(node, _)| node.as_str())).await?;
-    let metrics = objects.iter().filter_map(|(node, object)| {
-        let (last, before) = readings.get(node)?;
+    let nodes: BTreeSet<&str> = on_nodes.iter().map(|(node, _)| *node).collect();
+    let readings = readings(state, nodes.into_iter()).await?;
+    let outline = Outline::new(["metadata.name", "metadata.namespace", "metadata.labels"]);
+    let metrics = on_nodes.iter().filter_map(|(node, entry)| {
+        let (last, before) = readings.get(*node)?;
         if of_nodes {
-            last.of_node(before, object)
+            last.of_node(before, &entry.value())
         } else {
-            last.of_pod(before, object)
+            last.of_pod(before, &entry.outlined(&outline))
         }
     });
     let items: Vec<Value> = metrics.collect();
@@ -90,20 +91,21 @@ async fn readings<'a>(
     wanted: impl Iterator<Item = &'a str>,
 ) -> Result<BTreeMap<String, Pair>, ApiError> {
     let nodes = state.filled("", "nodes").await?;
-    let wanted: BTreeMap<&str, Arc<Value>> = wanted
-        .filter_map(|name| Some((name, nodes.get(name)?.shared())))
-        .collect();
+    let wanted: BTreeMap<&str, Arc<Entry>> =
+        wanted.filter_map(|name| Some((name, nodes.get(name)?))).collect();
     let slots: Vec<_> = {
         let mut known = state.readings.0.lock();
-        known.retain(|name, _| nodes.get(name).is_some());
-        let slot = |(name, node): (&str, Arc<Value>)| {
+        if known.len() > nodes.len() {
+            known.retain(|name, _| nodes.get(name).is_some());
+        }
+        let slot = |(name, node): (&str, Arc<Entry>)| {
             let slot = Arc::clone(known.entry(name.to_owned()).or_default());
             (name.to_owned(), node, slot)
         };
         wanted.into_iter().map(slot).collect()
     };
     let queries = slots.into_iter().map(|(name, node, slot)| async move {
-        match pair(state, &node, &slot).await {
+        match pair(state, &node.value(), &slot).await {
             Ok(pair) => Some((name, pair)),
             Err(error) => {
                 tracing::debug!(node = %name, %error, "failed to read the resource metrics of a node; omitting it");
