@@ -9,6 +9,7 @@ use serde_json::Value;
 use tower::BoxError;
 
 pub(crate) const FENCE: &str = "trireme-fence";
+pub(crate) const BOOKMARK: &str = "trireme-bookmark";
 
 /// A parsed request.
 #[derive(Clone, Debug)]
@@ -20,6 +21,8 @@ pub(crate) struct Call {
     pub subresource: String,
     pub kind: Option<&'static Kind>,
     pub watch: bool,
+    /// Whether a watch asks for a bookmark as soon as it has caught up.
+    pub bookmark: bool,
     pub resource_version: u64,
     /// The field selector, as pairs of a path and a value. A path that ends with `!` must have another value.
     pub fields: Vec<(String, String)>,
@@ -81,6 +84,7 @@ pub(crate) async fn read(request: Request<Body>) -> Result<Call, BoxError> {
         subresource: String::new(),
         kind: None,
         watch: false,
+        bookmark: parts.headers.contains_key(BOOKMARK),
         resource_version: 0,
         fields: Vec::new(),
         labels: Selector::default(),

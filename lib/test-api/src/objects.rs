@@ -206,6 +206,10 @@ impl Api {
         self.state().stalled.push(plural);
     }
 
+    pub(crate) fn is_stalled(&self, call: &Call) -> bool {
+        call.kind.is_some_and(|kind| self.state().stalled.contains(&kind.plural))
+    }
+
     /// All writes, one line for each. Two runs of one seed have the same history.
     pub fn history(&self) -> String {
         let state = self.state();

@@ -2,12 +2,12 @@
 
 use super::Process;
 use crate::Api;
-use crate::call::Call;
+use crate::call::{BOOKMARK, Call};
 use crate::request::ApiResponse;
 use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream;
-use http::Response;
+use http::{HeaderValue, Response};
 use http_body::Frame;
 use http_body_util::{BodyExt as _, StreamBody};
 use serde_json::json;
@@ -16,6 +16,7 @@ use std::convert::Infallible;
 use tokio::sync::watch::Receiver;
 
 pub(crate) fn watch(api: &Api, process: &Process, call: &Call) -> ApiResponse {
+    let owes_bookmark = call.bookmark && !api.is_stalled(call);
     let watcher = Watcher {
         api: api.clone(),
         process: process.clone(),
@@ -25,10 +26,15 @@ pub(crate) fn watch(api: &Api, process: &Process, call: &Call) -> ApiResponse {
         revisions: api.revisions(),
         slow: process.chance(process.faults().slow),
         ended: false,
+        owes_bookmark,
     };
     let lines = stream::unfold(watcher, Watcher::next);
     let frames = lines.map(|line| Ok::<_, Infallible>(Frame::data(line)));
-    Response::new(StreamBody::new(frames).boxed_unsync())
+    let mut response = Response::new(StreamBody::new(frames).boxed_unsync());
+    if owes_bookmark {
+        response.headers_mut().insert(BOOKMARK, HeaderValue::from_static("now"));
+    }
+    response
 }
 
 struct Watcher {
@@ -41,6 +47,7 @@ struct Watcher {
     revisions: Receiver<u64>,
     slow: bool,
     ended: bool,
+    owes_bookmark: bool,
 }
 
 impl Watcher {
@@ -59,6 +66,9 @@ impl Watcher {
                 }
                 // None of these events concern this watch, so they needn't be examined again.
                 self.sent = self.sent.max(upto);
+                if std::mem::take(&mut self.owes_bookmark) {
+                    return Some((bookmark(self.sent), self));
+                }
                 self.revisions.changed().await.ok()?;
             }
             self.wait().await;
@@ -92,6 +102,11 @@ impl Watcher {
         self.process.wait(longest).await;
         self.process.reach().await;
     }
+}
+
+fn bookmark(revision: u64) -> Bytes {
+    let object = json!({"metadata": {"resourceVersion": revision.to_string()}});
+    Bytes::from(format!("{}\n", json!({"type": "BOOKMARK", "object": object})))
 }
 
 fn gone() -> Bytes {
