@@ -4,7 +4,7 @@ mod conversion;
 
 pub(crate) use conversion::to_version;
 
-use crate::cache::stored_bytes;
+use crate::cache::{Outline, stored_bytes};
 use crate::state::State;
 use crate::store::{Stored, read_object};
 use apiserver_core::{ApiError, Resource};
@@ -118,19 +118,20 @@ pub(crate) async fn fetch_core(
 }
 
 /// Whether an object of the core group exists and passes the check. A negative result from the cache is verified
-/// against the store.
+/// against the store. Of a cached object, `passes` sees only the parts that `outline` names.
 pub(crate) async fn exists_and_passes(
     state: &State,
     resource: &str,
     namespace: &str,
     name: &str,
+    outline: &Outline,
     passes: impl Fn(&Value) -> bool,
 ) -> Result<bool, ApiError> {
     let cache = state.filled("", resource).await?;
     let resource = state.built_in("", resource)?;
     let key = resource.key(namespace, name);
     if let Some(entry) = key.strip_prefix(&cache.prefix).and_then(|key| cache.get(key))
-        && passes(&entry.value())
+        && passes(&entry.outlined(outline))
     {
         return Ok(true);
     }
