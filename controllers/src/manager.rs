@@ -5,7 +5,7 @@ use crate::invalid_writes::InvalidWrites;
 use crate::runner::{Controller, Executor, Fence, Informers, QueueMetrics, Runner};
 use futures::future::BoxFuture;
 use futures::future::{join, join_all};
-use kubeclient::{ClientError, EventRecorder, LeaderElection};
+use kubeclient::{ClientError, EventRecorder, LeaderElection, LeaseLane};
 use prometheus::Registry;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,6 +21,7 @@ pub struct ControllerManager {
     client: kube::Client,
     metrics: Option<QueueMetrics>,
     invalid_writes: InvalidWrites,
+    lease_lane: Option<LeaseLane>,
 }
 
 impl ControllerManager {
@@ -39,6 +40,16 @@ impl ControllerManager {
             client,
             metrics: None,
             invalid_writes: InvalidWrites::default(),
+            lease_lane: None,
+        }
+    }
+
+    /// Renews the leader's Lease in `lane`.
+    #[must_use]
+    pub fn with_lease_lane(self, lane: LeaseLane) -> Self {
+        Self {
+            lease_lane: Some(lane),
+            ..self
         }
     }
 
@@ -93,14 +104,16 @@ impl ControllerManager {
             }
             return;
         };
-        let election = LeaderElection::new(self.client.clone(), election, &self.env).with_check({
-            let (informers, runners) = (Arc::clone(&informers), runners.clone());
-            move |led_for| {
-                informers
-                    .degraded()
-                    .or_else(|| runners.iter().find_map(|runner| runner.degraded(led_for)))
-            }
-        });
+        let election = LeaderElection::new(self.client.clone(), election, &self.env)
+            .with_lane(self.lease_lane.clone())
+            .with_check({
+                let (informers, runners) = (Arc::clone(&informers), runners.clone());
+                move |led_for| {
+                    informers
+                        .degraded()
+                        .or_else(|| runners.iter().find_map(|runner| runner.degraded(led_for)))
+                }
+            });
         let has_led = AtomicBool::new(false);
         election
             .run(&cancel, |leadership| {

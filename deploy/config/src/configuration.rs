@@ -523,7 +523,8 @@ pub fn api_servers(options: &Agent) -> Vec<String> {
     servers
 }
 
-fn client(pki: &Pki, servers: &[String], holder: Holder) -> anyhow::Result<ClientConfig> {
+/// The settings with which `holder` connects to `servers`.
+pub fn client(pki: &Pki, servers: &[String], holder: Holder) -> anyhow::Result<ClientConfig> {
     Ok(ClientConfig {
         servers: servers.to_vec(),
         ca_pem: Some(pki.ca()?),

@@ -1,6 +1,6 @@
 //! Runs an API server, a scheduler or the controllers until they are cancelled.
 
-use crate::certificate;
+use crate::{certificate, threads};
 use anyhow::Context as _;
 use apiserver_server::MoreMetrics;
 use controllers::ControllerManager;
@@ -117,7 +117,10 @@ pub async fn scheduler(
     cancel: CancellationToken,
 ) -> anyhow::Result<()> {
     let env = Env::production();
-    let config = configuration::scheduler(&options, &env)?;
+    let mut config = configuration::scheduler(&options, &env)?;
+    let pki = Pki::new(&options.client.keys.pki);
+    let client = configuration::client(&pki, &options.client.servers, Holder::Scheduler)?;
+    config.lease_lane = Some(threads::lease_lane(&env, &client)?);
     Scheduler::new(config, env)
         .with_metrics(&metrics)?
         .run(cancel)
@@ -132,7 +135,10 @@ pub async fn controllers(
     cancel: CancellationToken,
 ) -> anyhow::Result<()> {
     let config = configuration::controllers(&options)?;
-    ControllerManager::new(config, Env::production())?
+    let env = Env::production();
+    let lane = threads::lease_lane(&env, &config.client)?;
+    ControllerManager::new(config, env)?
+        .with_lease_lane(lane)
         .with_metrics(&metrics)?
         .run(cancel)
         .await;

@@ -4,23 +4,44 @@
 //! component never delays Raft, leases or health checks in another.
 
 use anyhow::Context as _;
+use kubeclient::{ClientConfig, LeaseLane};
 use std::num::NonZero;
+use std::sync::LazyLock;
+use support::Env;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
-/// Builds a runtime for the scheduler or the controllers. It has at least two threads, so that one long task can't
-/// delay the renewal of the leader's Lease.
+/// Builds a runtime for the scheduler or the controllers.
 ///
 /// # Errors
 /// When the threads can't be started.
 pub fn runtime(name: &str) -> std::io::Result<Runtime> {
     let processors = std::thread::available_parallelism().map_or(1, NonZero::get);
+    with_threads(name, (processors / 2).max(1))
+}
+
+fn with_threads(name: &str, threads: usize) -> std::io::Result<Runtime> {
     Builder::new_multi_thread()
-        .worker_threads((processors / 2).max(2))
+        .worker_threads(threads)
         .thread_name(name)
         .enable_all()
         .build()
+}
+
+/// Returns a separate connection and a thread for the renewals of a leader's Lease. All elections of a process share
+/// that thread.
+///
+/// # Errors
+/// Fails if the thread can't be started, or the client's settings are invalid.
+pub fn lease_lane(env: &Env, client: &ClientConfig) -> anyhow::Result<LeaseLane> {
+    static ELECTIONS: LazyLock<std::io::Result<Runtime>> = LazyLock::new(|| with_threads("elections", 1));
+    let runtime = ELECTIONS.as_ref().context("failed to start the async runtime")?;
+    let _inside = runtime.enter();
+    Ok(LeaseLane {
+        client: kubeclient::client(env, client)?,
+        runtime: runtime.handle().clone(),
+    })
 }
 
 /// Runs `role` in the runtime that `build` returns. When the role ends or the future is dropped, all tasks of that

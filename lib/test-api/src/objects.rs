@@ -207,7 +207,8 @@ impl Api {
     }
 
     pub(crate) fn is_stalled(&self, call: &Call) -> bool {
-        call.kind.is_some_and(|kind| self.state().stalled.contains(&kind.plural))
+        call.kind
+            .is_some_and(|kind| self.state().stalled.contains(&kind.plural))
     }
 
     /// All writes, one line for each. Two runs of one seed have the same history.

@@ -32,7 +32,9 @@ pub(crate) fn watch(api: &Api, process: &Process, call: &Call) -> ApiResponse {
     let frames = lines.map(|line| Ok::<_, Infallible>(Frame::data(line)));
     let mut response = Response::new(StreamBody::new(frames).boxed_unsync());
     if owes_bookmark {
-        response.headers_mut().insert(BOOKMARK, HeaderValue::from_static("now"));
+        response
+            .headers_mut()
+            .insert(BOOKMARK, HeaderValue::from_static("now"));
     }
     response
 }
