@@ -8,7 +8,7 @@
 //! These rules apply to normal and build dependencies:
 //! - a crate may use only the workspace crates that [`ALLOWED`] lists for it;
 //! - a core crate uses none of [`EFFECTS`], because it consists of pure functions;
-//! - the binary contains no injected bugs and no fakes.
+//! - the binary contains no injected bugs and no other code for tests.
 //!
 //! Within a crate, there is no cycle between the top-level modules.
 
@@ -276,8 +276,8 @@ fn broken_rule(user: Member<'_>, used: Member<'_>, is_for_tests: bool) -> Option
     (!is_allowed).then_some(rule)
 }
 
-/// Checks that the binary has no injected bugs or fakes. They are behind the feature `simulation`, or in crates whose
-/// names begin with `test-`.
+/// Checks that the binary has no injected bugs or other code for tests. That is behind the feature `simulation`, or in
+/// crates whose names begin with `test-`.
 fn check_release(root: &Path) -> anyhow::Result<()> {
     let mut tree = shell::cargo(root);
     tree.args([

@@ -209,6 +209,8 @@ pub struct ContainerConfig {
     pub resources: LinuxResources,
     pub namespaces: Namespaces,
     pub security: SecurityContext,
+    /// Whether the pod expects the container to exit. Only a simulated runtime reads this.
+    pub runs_to_completion: bool,
 }
 
 #[cfg(test)]

@@ -12,6 +12,8 @@ use nodeagent_core::{CgroupDriver, Family, NodeResources, Thresholds};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 use support::tls::Identity;
 
@@ -98,6 +100,17 @@ pub struct NodeAgentConfig {
     pub registries: RegistrySources,
     /// Set if a third-party CNI plugin, such as Calico, provides the pod network instead of this agent.
     pub network_plugin: Option<NetworkPlugin>,
+    /// Set if the node runs no containers.
+    pub(crate) simulated: Option<SimulatedNode>,
+}
+
+/// What the endpoints of a simulated node need.
+#[derive(Debug, Clone)]
+pub(crate) struct SimulatedNode {
+    /// The certificate of the HTTPS endpoints. The agent requests none.
+    pub serving: Identity,
+    /// The bytes that the node has received from API servers.
+    pub received: Arc<AtomicU64>,
 }
 
 /// A container runtime that is installed on the machine, and that the agent doesn't start or stop.
@@ -192,6 +205,7 @@ impl NodeAgentConfig {
             external_runtime: None,
             registries: RegistrySources::default(),
             network_plugin: None,
+            simulated: None,
         }
     }
 

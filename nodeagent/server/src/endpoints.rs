@@ -14,6 +14,7 @@ mod port_forward;
 mod remote_command;
 mod response;
 mod router;
+mod simulated;
 mod statistics;
 mod upgrade;
 
@@ -64,9 +65,10 @@ pub(crate) async fn serve(
         }
     };
     let mut tasks = JoinSet::new();
-    let tls = match context.config.ca_pem.clone() {
-        None => None,
-        Some(ca_pem) => {
+    let tls = match (context.config.ca_pem.clone(), &context.config.simulated) {
+        (None, _) => None,
+        (Some(ca_pem), Some(node)) => Some(ServerTls::new(&node.serving, Some(&ca_pem), false)?),
+        (Some(ca_pem), None) => {
             let certificates = Certificates::new(&context.config, &context.env, Purpose::Serving);
             let kept = certificates.load();
             let identity = match &kept {

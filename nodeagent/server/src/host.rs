@@ -1,6 +1,6 @@
 //! Abstracts the machine: files, mounts, cgroups, routes and namespaces.
 //!
-//! [`LinuxHost`] is the real implementation. [`FakeHost`] keeps everything in memory, for simulations and tests.
+//! [`LinuxHost`] is the real implementation. [`FakeHost`] keeps everything in memory, for simulated nodes and tests.
 
 mod atomic_files;
 mod cgroups;
@@ -8,7 +8,6 @@ pub(crate) mod command;
 mod directories;
 mod disks;
 mod empty_dir;
-#[cfg(feature = "simulation")]
 mod fake;
 mod linux;
 mod mounts;
@@ -20,7 +19,6 @@ mod sub_path;
 mod tree;
 
 pub use cgroups::CgroupStatistics;
-#[cfg(feature = "simulation")]
 pub use fake::FakeHost;
 pub use linux::LinuxHost;
 pub use network::{RouteTable, RoutesSet, remove_network};

@@ -42,6 +42,7 @@ mod rule_states;
 mod runtime;
 mod service_proxy;
 mod shutdown;
+mod simulated;
 mod tasks;
 mod tls;
 mod unix_server;
@@ -69,6 +70,7 @@ pub use runtime::{
     ContainerUsage, CriRuntime, ExecOutput, ImageInfo, PodSummary, Runtime, RuntimeError, RuntimeHealth,
     StreamOptions,
 };
+pub use simulated::{SIMULATED_LABEL, Simulation};
 #[cfg(feature = "simulation")]
 pub use {
     host::FakeHost,

@@ -1,19 +1,19 @@
 //! Abstracts the container runtime with a trait whose methods mirror the CRI's calls.
 //!
 //! Two implementations: [`CriRuntime`] speaks to containerd or another runtime, [`FakeRuntime`] keeps everything in
-//! memory and behaves deterministically for a given seed, for simulations and tests.
+//! memory and behaves deterministically for a given seed, for simulated nodes and tests.
 
 mod convert;
 mod cri;
 pub(crate) mod ctr;
 pub(crate) mod external;
-#[cfg(feature = "simulation")]
 mod fake;
 mod measured;
 
 pub use cri::CriRuntime;
 #[cfg(feature = "simulation")]
-pub use fake::{FakeBehaviour, FakeRuntime};
+pub use fake::FakeBehaviour;
+pub use fake::FakeRuntime;
 
 use crate::host::DiskUsage;
 use async_trait::async_trait;

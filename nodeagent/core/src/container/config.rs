@@ -10,7 +10,7 @@ use super::{ConfigError, QosClass};
 use crate::cgroup_driver::CgroupDriver;
 use crate::limits::{Budget, TooLarge};
 use crate::name_resolution::{ResolvConf, hostname};
-use crate::pod_model::{ContainerKind, PodContainer, PodModel, is_critical, is_read_only};
+use crate::pod_model::{ContainerKind, PodContainer, PodModel, RestartPolicy, is_critical, is_read_only};
 use crate::runtime_spec::{
     ContainerConfig, Device, LinuxResources, Mount, MountPropagation, NamespaceMode, Namespaces, PortMapping,
     SandboxConfig, SecurityProfile, annotation, label,
@@ -185,6 +185,11 @@ pub fn container_config(
         resources: linux_resources(model, container, facts),
         namespaces: namespaces(model, paths.target_id.clone()),
         security: security_context(model, container, &user, pod_groups(model), &facts.masked_paths)?,
+        runs_to_completion: match container.kind {
+            ContainerKind::Init => true,
+            ContainerKind::Regular => model.restart_policy != RestartPolicy::Always,
+            ContainerKind::Sidecar | ContainerKind::Ephemeral => false,
+        },
     })
 }
 

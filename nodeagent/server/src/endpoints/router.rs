@@ -1,7 +1,9 @@
 //! Routes requests to handlers.
 
 use super::response::{self, Response};
-use super::{Endpoints, configuration, images, logs, node_logs, port_forward, remote_command, statistics};
+use super::{
+    Endpoints, configuration, images, logs, node_logs, port_forward, remote_command, simulated, statistics,
+};
 use crate::pod::{RemovalError, remove_provisioned};
 use http::{Method, Request, StatusCode};
 use hyper::body::Incoming;
@@ -55,6 +57,9 @@ pub(super) async fn handle(
     let decode = |part| percent_decode_str(part).decode_utf8_lossy().into_owned();
     let parts: Vec<String> = path.trim_matches('/').split('/').map(decode).collect();
     let parts: Vec<&str> = parts.iter().map(String::as_str).collect();
+    if let Some(response) = simulated::handle(&endpoints.context.config, &parts) {
+        return response;
+    }
     match parts.as_slice() {
         ["healthz" | "livez" | "readyz", check @ ..] => endpoints.health.handle(
             &endpoints.pods,

@@ -1,4 +1,4 @@
-//! An in-memory [`NodeHost`] for simulations and tests.
+//! An in-memory [`NodeHost`] for simulated nodes and tests.
 
 use super::network::{RouteTable, RoutesSet};
 use super::{
@@ -28,7 +28,7 @@ struct State {
     cgroups: BTreeMap<String, GroupUsage>,
     has_lost_address: bool,
     routes: BTreeMap<String, String>,
-    pod_cidr: Option<String>,
+    pod_ranges: Vec<IpNet>,
     refuse_connections: bool,
     shutting_down: bool,
     has_sockets: bool,
@@ -61,6 +61,14 @@ impl FakeHost {
         }
     }
 
+    /// Returns the node's pod CIDRs, once the agent has configured them.
+    pub(crate) fn pod_ranges(&self) -> Vec<IpNet> {
+        self.state.lock().pod_ranges.clone()
+    }
+}
+
+#[cfg(feature = "simulation")]
+impl FakeHost {
     /// Makes the agent serve real unix sockets, so that other programs can connect to it.
     #[must_use]
     pub fn with_sockets(self) -> Self {
@@ -73,7 +81,7 @@ impl FakeHost {
     }
 
     pub fn pod_cidr(&self) -> Option<String> {
-        self.state.lock().pod_cidr.clone()
+        self.pod_ranges().first().map(ToString::to_string)
     }
 
     /// Returns the paths of all files and directories that currently exist.
@@ -182,7 +190,7 @@ impl NodeHost for FakeHost {
     }
 
     async fn configure_pod_network(&self, ranges: &[IpNet], _mtu: u32) -> io::Result<()> {
-        self.state.lock().pod_cidr = ranges.first().map(ToString::to_string);
+        self.state.lock().pod_ranges = ranges.to_vec();
         Ok(())
     }
 
@@ -272,7 +280,9 @@ impl NodeHost for FakeHost {
 
     async fn list_directory(&self, path: &Path) -> io::Result<Vec<String>> {
         let state = self.state.lock();
-        let below = state.files.keys().filter_map(|file| file.strip_prefix(path).ok());
+        // Paths are ordered by their components, so a directory's files are adjacent.
+        let following = state.files.range(path.to_owned()..);
+        let below = following.map_while(|(file, _)| file.strip_prefix(path).ok());
         let names = below.filter_map(|rest| rest.components().next());
         let names: BTreeSet<String> = names
             .map(|name| name.as_os_str().to_string_lossy().into_owned())

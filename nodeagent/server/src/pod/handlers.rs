@@ -32,6 +32,7 @@ pub(super) async fn probe(
         HandlerTarget::Sleep(_) => ProbeOutcome::Success,
         HandlerTarget::TooLarge(error) => ProbeOutcome::Unknown(error.to_string()),
         HandlerTarget::NoPort(port) => ProbeOutcome::Unknown(format!("the container has no port \"{port}\"")),
+        _ if context.config.simulated.is_some() => ProbeOutcome::Success,
         _ => match timeout(limit, network_probe(context, pod_ips, target)).await {
             Ok(Ok(None)) => ProbeOutcome::Success,
             Ok(Ok(Some(warning))) => ProbeOutcome::Warning(warning),

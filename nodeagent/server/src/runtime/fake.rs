@@ -2,24 +2,31 @@
 //! causes it.
 //!
 //! The name of the image determines what a container does: `fake/exit-<code>-after-<seconds>` ends by itself, all
-//! others run until they are stopped. The state survives the agent, as with a real runtime, if the `Arc` is kept.
+//! others run until they are stopped. On a simulated node, containers that are meant to complete also do so, at once.
+//! The state survives the agent, as with a real runtime, if the `Arc` is kept.
 
 use super::{
     ContainerUsage, ExecOutput, ImageInfo, PodSummary, RegistryAuth, Result, Runtime, RuntimeError,
     RuntimeHealth, StreamOptions,
 };
+use crate::host::FakeHost;
 use async_trait::async_trait;
+use ipnet::IpNet;
 use jiff::{SignedDuration, Timestamp};
 use nodeagent_core::{
     ContainerConfig, ContainerState, LinuxResources, ObservedContainer, ObservedSandbox, PodObservation,
     SandboxConfig, annotation,
 };
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use support::WallClock;
+
+/// The user of every image on a simulated node, so that `runAsNonRoot` holds.
+const NOBODY: i64 = 65534;
 
 /// How the fake runtime misbehaves.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -46,26 +53,36 @@ struct FakePod {
 struct State {
     behaviour: FakeBehaviour,
     next_id: u64,
+    /// The offset in the pod CIDR at which the search for a free address begins.
     next_ip: u32,
     pods: BTreeMap<String, FakePod>,
     /// The scripted exit time and exit code of each container, by ID.
     ends: BTreeMap<String, (Timestamp, i32)>,
+    /// The containers that will succeed as soon as they are started, by ID.
+    completing: BTreeSet<String>,
     /// The most recent configuration of each container, by name.
+    #[cfg(feature = "simulation")]
     configurations: BTreeMap<String, ContainerConfig>,
 }
 
 pub struct FakeRuntime {
     clock: Arc<dyn WallClock>,
-    /// The first three octets of pod addresses, e.g. `10.244.1`.
-    pod_prefix: String,
+    /// Returns the node's pod CIDRs, which are empty until they are known.
+    pod_ranges: Box<dyn Fn() -> Vec<IpNet> + Send + Sync>,
+    /// Whether the runtime must make the pods of real workloads succeed.
+    runs_any_pod: bool,
     state: Mutex<State>,
 }
 
+#[cfg(feature = "simulation")]
 impl FakeRuntime {
+    /// Creates a runtime whose pods get addresses that begin with the three octets `pod_prefix`, such as `10.244.1`.
     pub fn new(clock: Arc<dyn WallClock>, pod_prefix: &str) -> Self {
+        let range = format!("{pod_prefix}.0/24").parse::<IpNet>().ok();
         Self {
             clock,
-            pod_prefix: pod_prefix.to_owned(),
+            pod_ranges: Box::new(move || Vec::from_iter(range)),
+            runs_any_pod: false,
             state: Mutex::new(State::default()),
         }
     }
@@ -105,6 +122,19 @@ impl FakeRuntime {
             running.map(|c| (pod.namespace.clone(), pod.name.clone(), c.name.clone()))
         })
         .collect()
+    }
+}
+
+impl FakeRuntime {
+    /// Creates the runtime of a simulated node. Its pods get addresses from the CIDRs that the agent configures on
+    /// `host`.
+    pub(crate) fn of_simulated_node(clock: Arc<dyn WallClock>, host: Arc<FakeHost>) -> Self {
+        Self {
+            clock,
+            pod_ranges: Box::new(move || host.pod_ranges()),
+            runs_any_pod: true,
+            state: Mutex::new(State::default()),
+        }
     }
 
     fn enter(&self) -> Result<parking_lot::MutexGuard<'_, State>> {
@@ -148,6 +178,29 @@ impl State {
             .ok_or_else(|| RuntimeError::NotFound(format!("container {id}")))
     }
 
+    /// Returns one free address of each range. Like the `host-local` plugin, it goes round the range, and leaves out
+    /// the addresses of the network, the gateway and the broadcast.
+    fn addresses(&mut self, ranges: &[IpNet]) -> Option<Vec<String>> {
+        let host_bits = ranges
+            .iter()
+            .map(|range| range.max_prefix_len() - range.prefix_len());
+        let usable = (1_u32 << host_bits.min()?.min(16)).saturating_sub(3);
+        (0..usable).find_map(|_| {
+            let offset = self.next_ip % usable;
+            self.next_ip = offset + 1;
+            let address = |range: &IpNet| match range.network() {
+                IpAddr::V4(first) => Ipv4Addr::from_bits(first.to_bits() + offset + 2).to_string(),
+                IpAddr::V6(first) => {
+                    Ipv6Addr::from_bits(first.to_bits() + u128::from(offset + 2)).to_string()
+                }
+            };
+            let addresses: Vec<String> = ranges.iter().map(address).collect();
+            let mut sandboxes = self.pods.values().flat_map(|pod| &pod.observation.sandboxes);
+            let is_taken = sandboxes.any(|sandbox| sandbox.ready && sandbox.ips == addresses);
+            (!is_taken).then_some(addresses)
+        })
+    }
+
     fn id(&mut self, prefix: &str) -> String {
         self.next_id += 1;
         format!("{prefix}{:08x}", self.next_id)
@@ -177,11 +230,17 @@ fn script(image: &str) -> Option<(i32, SignedDuration)> {
 impl Runtime for FakeRuntime {
     async fn health(&self) -> Result<RuntimeHealth> {
         let _state = self.enter()?;
+        let network_ready = !(self.pod_ranges)().is_empty();
+        let message = if network_ready {
+            ""
+        } else {
+            "the node has no pod CIDR; the cluster's pod range may be used up"
+        };
         Ok(RuntimeHealth {
             name: "fake".to_owned(),
             version: "1".to_owned(),
-            network_ready: true,
-            message: String::new(),
+            network_ready,
+            message: message.to_owned(),
             handlers: BTreeMap::new(),
             strict_groups: false,
         })
@@ -220,8 +279,8 @@ impl Runtime for FakeRuntime {
         let now = self.clock.now();
         let mut state = self.enter()?;
         let id = state.id("s");
-        state.next_ip = state.next_ip % 250 + 1;
-        let ip = format!("{}.{}", self.pod_prefix, state.next_ip + 1);
+        let ips = state.addresses(&(self.pod_ranges)());
+        let ips = ips.ok_or_else(|| RuntimeError::Failed("the node has no free pod address".to_owned()))?;
         let pod = state.pods.entry(config.uid.clone()).or_insert_with(|| FakePod {
             namespace: config.namespace.clone(),
             name: config.name.clone(),
@@ -232,7 +291,7 @@ impl Runtime for FakeRuntime {
             attempt: config.attempt,
             ready: true,
             created_at: now,
-            ips: vec![ip],
+            ips,
         });
         Ok(id)
     }
@@ -311,6 +370,10 @@ impl Runtime for FakeRuntime {
                 .cloned()
                 .unwrap_or_default(),
         });
+        if self.runs_any_pod && config.runs_to_completion {
+            state.completing.insert(id.clone());
+        }
+        #[cfg(feature = "simulation")]
         state.configurations.insert(config.name.clone(), config.clone());
         Ok(id)
     }
@@ -319,10 +382,11 @@ impl Runtime for FakeRuntime {
         self.delay().await;
         let now = self.clock.now();
         let mut state = self.enter()?;
+        let completion = state.completing.remove(id).then_some((0, SignedDuration::ZERO));
         let container = state.container(id)?;
         container.state = ContainerState::Running;
         container.started_at = Some(now);
-        if let Some((code, after)) = script(&container.image) {
+        if let Some((code, after)) = script(&container.image).or(completion) {
             let at = now.checked_add(after).unwrap_or(now);
             state.ends.insert(id.to_owned(), (at, code));
         }
@@ -349,6 +413,7 @@ impl Runtime for FakeRuntime {
         for pod in state.pods.values_mut() {
             pod.observation.containers.retain(|c| c.id != id);
         }
+        state.completing.remove(id);
         Ok(())
     }
 
@@ -396,6 +461,7 @@ impl Runtime for FakeRuntime {
         Ok(Some(ImageInfo {
             id: format!("sha256:{name}"),
             tags: vec![name.to_owned()],
+            uid: self.runs_any_pod.then_some(NOBODY),
             ..ImageInfo::default()
         }))
     }
@@ -425,5 +491,64 @@ impl Runtime for FakeRuntime {
 
     async fn usage(&self) -> Result<Vec<ContainerUsage>> {
         self.enter().map(|_| Vec::new())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{FakeHost, FakeRuntime, Runtime as _};
+    use crate::host::NodeHost as _;
+    use nodeagent_core::{ContainerConfig, SandboxConfig};
+    use std::sync::Arc;
+    use support::SystemClock;
+
+    async fn runtime(ranges: &[&str]) -> FakeRuntime {
+        let host = Arc::new(FakeHost::new(1, 1 << 30));
+        let ranges = Vec::from_iter(ranges.iter().map(|range| range.parse().unwrap()));
+        host.configure_pod_network(&ranges, 1500).await.unwrap();
+        FakeRuntime::of_simulated_node(Arc::new(SystemClock), host)
+    }
+
+    fn pod(uid: &str) -> SandboxConfig {
+        SandboxConfig {
+            uid: uid.to_owned(),
+            ..SandboxConfig::default()
+        }
+    }
+
+    #[tokio::test]
+    async fn no_two_pods_have_one_address() {
+        assert!(!runtime(&[]).await.health().await.unwrap().network_ready);
+        let runtime = runtime(&["10.1.0.8/29", "fd00::/64"]).await;
+        let mut ids = Vec::new();
+        for uid in ["a", "b", "c", "d", "e"] {
+            ids.push(runtime.run_sandbox(&pod(uid)).await.unwrap());
+        }
+        assert!(runtime.run_sandbox(&pod("f")).await.is_err());
+        runtime.stop_sandbox(&ids[2]).await.unwrap();
+        runtime.run_sandbox(&pod("f")).await.unwrap();
+        let observed = runtime.observe("f").await.unwrap();
+        assert_eq!(observed.sandboxes[0].ips, ["10.1.0.12", "fd00::4"]);
+    }
+
+    #[tokio::test]
+    async fn only_containers_that_are_meant_to_complete_end() {
+        let runtime = runtime(&["10.1.0.0/24"]).await;
+        let sandbox = runtime.run_sandbox(&pod("a")).await.unwrap();
+        for (name, runs_to_completion) in [("init", true), ("server", false)] {
+            let config = ContainerConfig {
+                name: name.to_owned(),
+                runs_to_completion,
+                ..ContainerConfig::default()
+            };
+            let id = runtime
+                .create_container(&sandbox, &config, &pod("a"))
+                .await
+                .unwrap();
+            runtime.start_container(&id).await.unwrap();
+        }
+        let containers = runtime.observe("a").await.unwrap().containers;
+        let states = Vec::from_iter(containers.iter().map(|c| (c.is_running(), c.exit_code)));
+        assert_eq!(states, [(false, 0), (true, 0)]);
     }
 }
