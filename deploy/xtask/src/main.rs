@@ -15,6 +15,7 @@ mod package;
 mod paths;
 mod platform;
 mod rocksdb;
+mod scale;
 mod setup;
 mod shell;
 mod sweep;
@@ -36,6 +37,8 @@ tasks:
   test [--quick]   run the tests; the quick ones need no root
   prove            inject every known bug into the simulations, which must find it
   sweep [--seed N] send boundary values for every field and parameter to the release binary; needs root
+  scale --binary FILE  measure a cluster with simulated nodes under churn and faults; needs root;
+                   [--nodes 1000] [--pods 30000] [--rate 20] [--seconds 300] [--patience 1800]
   fuzz [--seconds N] [TARGET...]  fuzz the parsers, for 600 seconds each by default
   vm [SCENARIO...] test the package on Debian machines under QEMU; [--binary FILE] [--previous FILE]; needs root
   fix              format the code and apply the suggestions of lints
@@ -64,6 +67,7 @@ fn main() -> anyhow::Result<()> {
         ["prove"] => test::prove(root),
         ["sweep"] => sweep::run(root, "1"),
         ["sweep", "--seed", seed] => sweep::run(root, seed),
+        ["scale", rest @ ..] => scale::run(rest),
         ["fuzz", rest @ ..] => fuzz::run(root, rest),
         ["vm", rest @ ..] => vm::run(root, rest),
         ["bench"] => bench::run(root, false),

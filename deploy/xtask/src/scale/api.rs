@@ -1,0 +1,96 @@
+//! Requests to the API through `kubectl proxy`, so that no process is started for each of them.
+
+use anyhow::{Context as _, bail};
+use serde_json::Value;
+use std::io::{self, BufRead as _, BufReader, Write as _};
+use std::net::TcpStream;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+pub const JSON: &str = "application/json";
+const TIMEOUT: Duration = Duration::from_secs(120);
+
+pub struct Api {
+    proxy: Child,
+    address: String,
+}
+
+impl Api {
+    pub fn open(kubeconfig: &Path) -> anyhow::Result<Self> {
+        let mut command = Command::new("kubectl");
+        command
+            .args(["proxy", "--port=0"])
+            .env("KUBECONFIG", kubeconfig)
+            .stdout(Stdio::piped());
+        let mut api = Self {
+            proxy: command.spawn().context("failed to start kubectl proxy")?,
+            address: String::new(),
+        };
+        let mut line = String::new();
+        BufReader::new(api.proxy.stdout.as_mut().context("kubectl has no output")?).read_line(&mut line)?;
+        api.address = line
+            .split_whitespace()
+            .last()
+            .context("kubectl proxy printed no address")?
+            .to_owned();
+        Ok(api)
+    }
+
+    pub fn text(&self, path: &str) -> anyhow::Result<String> {
+        Ok(io::read_to_string(self.request("GET", path, "*/*", "")?)?)
+    }
+
+    pub fn get(&self, path: &str, accept: &str) -> anyhow::Result<Value> {
+        Ok(serde_json::from_str(&io::read_to_string(
+            self.request("GET", path, accept, "")?,
+        )?)?)
+    }
+
+    pub fn send(&self, method: &str, path: &str, body: &Value) -> anyhow::Result<()> {
+        io::copy(
+            &mut self.request(method, path, JSON, &body.to_string())?,
+            &mut io::sink(),
+        )?;
+        Ok(())
+    }
+
+    /// Returns the body of a successful response. With HTTP/1.0 it has no chunks, and ends with the connection.
+    pub fn request(
+        &self,
+        method: &str,
+        path: &str,
+        accept: &str,
+        body: &str,
+    ) -> anyhow::Result<BufReader<TcpStream>> {
+        let mut stream = TcpStream::connect(&self.address)?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
+        let kind = if method == "PATCH" {
+            "application/merge-patch+json"
+        } else {
+            JSON
+        };
+        let request = format!(
+            "{method} {path} HTTP/1.0\r\nHost: {}\r\nAccept: {accept}\r\nContent-Type: {kind}\r\nContent-Length: {}\r\n\r\n{body}",
+            self.address,
+            body.len()
+        );
+        stream.write_all(request.as_bytes())?;
+        let (mut response, mut head) = (BufReader::new(stream), String::new());
+        while !head.ends_with("\r\n\r\n") && response.read_line(&mut head)? > 0 {}
+        let status = head.split_whitespace().nth(1).unwrap_or("no response");
+        if !status.starts_with('2') {
+            bail!(
+                "{method} {path}: {status}: {}",
+                io::read_to_string(response)?.trim()
+            );
+        }
+        Ok(response)
+    }
+}
+
+impl Drop for Api {
+    fn drop(&mut self) {
+        let _ended = self.proxy.kill().and_then(|()| self.proxy.wait());
+    }
+}
