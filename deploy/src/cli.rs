@@ -3,7 +3,7 @@
 use crate::{dashboard, debug, manual};
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use std::ffi::OsString;
-use trireme_config::{config_file, flags};
+use trireme_config::{config_file, flags, simulated_nodes};
 use trireme_local::minikube;
 use trireme_machines::doctor;
 use trireme_machines::given_flags::GivenFlags;
@@ -44,6 +44,8 @@ pub enum Command {
     Manual(manual::Command),
     #[command(flatten)]
     Role(flags::Command),
+    /// Run many nodes without containers in one process, to test a control plane at scale
+    SimulatedNodes(simulated_nodes::SimulatedNodes),
 }
 
 impl Cli {

@@ -19,7 +19,7 @@ use trireme_host::{output, sudo};
 use trireme_local::cluster::Cluster;
 use trireme_local::{commands, minikube};
 use trireme_machines::{bootstrap, daemon, doctor, foreground};
-use trireme_roles::member;
+use trireme_roles::{member, simulated_nodes};
 
 /// When the binary is invoked under this name, for example through a link, it runs a store member as a replacement for
 /// etcd.
@@ -50,7 +50,7 @@ fn main() -> ExitCode {
 }
 
 fn run(command: Command) -> anyhow::Result<ExitCode> {
-    if !matches!(command, Command::Role(_)) {
+    if !matches!(command, Command::Role(_) | Command::SimulatedNodes(_)) {
         output::end_with_reader();
     }
     match command {
@@ -67,5 +67,6 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Debug(command) => debug::run(&command).map(|()| ExitCode::SUCCESS),
         Command::Manual(command) => manual::run(&command, Cli::command()).map(|()| ExitCode::SUCCESS),
         Command::Role(command) => daemon::run(command),
+        Command::SimulatedNodes(options) => simulated_nodes::run(&options).map(|()| ExitCode::SUCCESS),
     }
 }

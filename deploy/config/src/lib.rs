@@ -12,4 +12,5 @@ pub mod machine;
 pub mod members;
 pub mod pki;
 pub mod saved;
+pub mod simulated_nodes;
 pub mod store;

@@ -311,11 +311,36 @@ impl Pki {
 
     /// Issues a client certificate for a node's agent.
     pub fn node_identity(&self, node: &str, now: Timestamp) -> anyhow::Result<Identity> {
+        self.of_node(node, Usage::Client, Vec::new(), now)
+    }
+
+    /// Issues a certificate for the HTTPS endpoints of a node's agent.
+    pub fn node_serving_identity(
+        &self,
+        node: &str,
+        address: IpAddr,
+        now: Timestamp,
+    ) -> anyhow::Result<Identity> {
+        self.of_node(
+            node,
+            Usage::Server,
+            vec![node.to_owned(), address.to_string()],
+            now,
+        )
+    }
+
+    fn of_node(
+        &self,
+        node: &str,
+        usage: Usage,
+        names: Vec<String>,
+        now: Timestamp,
+    ) -> anyhow::Result<Identity> {
         let request = CertificateRequest {
             common_name: format!("system:node:{node}"),
             organizations: vec!["system:nodes".to_owned()],
-            subject_alt_names: Vec::new(),
-            usage: Usage::Client,
+            subject_alt_names: names,
+            usage,
             validity: self.validity,
         };
         Ok(self.authority("ca")?.issue(&request, now)?)

@@ -8,7 +8,9 @@
 
 use crate::files;
 use anyhow::{Context as _, bail};
-use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
+use rustix::process::{
+    Pid, PidfdFlags, Resource, Signal, getrlimit, pidfd_open, pidfd_send_signal, setrlimit,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -22,6 +24,8 @@ use tokio::time::Instant;
 
 /// A log that exceeds this size is rotated to `.log.1` when its process starts.
 const LOG_LIMIT_BYTES: u64 = 32 << 20;
+/// The limit on open files that the systemd units also set.
+const OPEN_FILES: u64 = 1 << 20;
 const POLL: Duration = Duration::from_millis(20);
 
 /// Identifies a process.
@@ -139,6 +143,7 @@ impl Processes {
         files::private_directory(&self.records)?;
         files::private_directory(&self.logs)?;
         let log = self.open_log(launch.name)?;
+        allow_many_open_files();
         // setsid and nsenter both exec the next program, so the pid stays the same. `ip netns exec` isn't used, because
         // it would also change the mount namespace and hide the cgroups.
         let child = Command::new("setsid")
@@ -232,6 +237,16 @@ impl Processes {
     fn record(&self, name: &str) -> PathBuf {
         self.records.join(format!("{name}.json"))
     }
+}
+
+/// Raises the limit on open files of this process and its future children, as far as the hard limit allows. A shell's
+/// usual 1,024 are too few for a server, which has a connection to each node.
+pub fn allow_many_open_files() {
+    let mut limit = getrlimit(Resource::Nofile);
+    let most = limit.maximum.map_or(OPEN_FILES, |hard| hard.min(OPEN_FILES));
+    limit.current = limit.current.map(|current| current.max(most));
+    // After a failure, the old limit holds.
+    let _refused = setrlimit(Resource::Nofile, limit);
 }
 
 /// Terminates processes: sends SIGTERM, and SIGKILL after `patience`.

@@ -9,6 +9,7 @@ use clap::builder::{PossibleValuesParser, TypedValueParser as _};
 use clap::{Args, Parser, Subcommand};
 use std::path::PathBuf;
 use std::time::Duration;
+use trireme_config::simulated_nodes::MAX_SIMULATED_NODES;
 use trireme_machines::cli::{DEFAULT_PROFILE, Output, Target};
 
 const DISK_MEBIBYTES: std::ops::RangeInclusive<u32> = 256..=1 << 20;
@@ -71,6 +72,9 @@ pub struct Up {
     /// Number of nodes; an existing cluster grows but never shrinks [default: 1, or one in each region; `all-in-one`: 0 in addition to the server]
     #[arg(short, long, value_parser = clap::value_parser!(u8).range(1..=i64::from(profile::MAX_NODES)))]
     pub nodes: Option<u8>,
+    /// Number of additional nodes that run no containers, for tests at scale; an existing cluster grows or shrinks
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(..=i64::from(MAX_SIMULATED_NODES)))]
+    pub simulated_nodes: Option<u16>,
     /// Run servers, store members and nodes as separate machines, set up by `trireme init` and `trireme join`
     #[arg(long, value_enum)]
     pub topology: Option<profile::Topology>,

@@ -11,6 +11,7 @@ pub mod fault;
 pub mod forwarder;
 mod images;
 pub mod pause;
+mod simulators;
 mod single_process;
 
 use crate::cli::Up;
@@ -181,6 +182,7 @@ impl Cluster {
             Some(_) => self.launch_bootstrapped(&steps).await?,
         }
         trireme_machines::leaders::wait(&self.client()?, START_PATIENCE).await?;
+        self.launch_simulators(&steps).await?;
         steps.finish(&format!(
             "cluster `{}` is ready; kubectl uses it as context `{}` of {}",
             self.profile.name,
@@ -199,6 +201,7 @@ impl Cluster {
     pub fn start_again(&self, name: &str) -> anyhow::Result<()> {
         match (self.profile.machine(name), self.profile.topology) {
             (None, _) => self.start_control_plane(),
+            (Some(machine), _) if machine.role == Role::Simulator => self.start_simulator(machine),
             (Some(machine), None) => self.start_agent(machine),
             (Some(machine), Some(_)) => self.start_machine(machine, None),
         }
@@ -309,9 +312,15 @@ impl Cluster {
         let mut machines = self.profile.machines();
         machines.try_for_each(|machine| fault::heal_disk(&self.profile, &machine.name))?;
         // Stop the nodes first, because they report to the control plane while they shut down.
-        let machines = [&self.profile.nodes, &self.profile.servers, &self.profile.stores];
+        let profile = &self.profile;
+        let machines = [
+            &profile.simulators,
+            &profile.nodes,
+            &profile.servers,
+            &profile.stores,
+        ];
         for machine in machines.into_iter().flatten() {
-            if machine.role != Role::Node {
+            if machine.role.is_control_plane() {
                 // Signal all servers and store members at once. Otherwise the last ones would wait for a quorum that is
                 // gone.
                 for other in self.profile.servers.iter().chain(&self.profile.stores) {
@@ -320,7 +329,7 @@ impl Cluster {
             }
             let what = match machine.role {
                 Role::Node => "node ",
-                Role::Server | Role::Store => "",
+                Role::Server | Role::Store | Role::Simulator => "",
             };
             steps
                 .step(
@@ -399,7 +408,9 @@ pub async fn up(options: &Up) -> anyhow::Result<()> {
     if is_new && planned.is_err() {
         files::remove_directory(&directory)?;
     }
-    planned?.launch().await
+    let mut cluster = planned?;
+    cluster.retire_simulators().await?;
+    cluster.launch().await
 }
 
 /// Applies the flags of `up` to the profile, and saves it.
@@ -415,7 +426,11 @@ fn plan(mut profile: Profile, options: &Up) -> anyhow::Result<Cluster> {
     }
     let network_plugin = plan_network(&mut profile, options.cni.as_ref())?;
     plan_places(&mut profile, options)?;
+    let is_new = profile.machines().next().is_none();
     plan_machines(&mut profile, options)?;
+    if let Some(count) = options.simulated_nodes {
+        profile.simulate(count, is_new)?;
+    }
     if !options.registry_mirrors.is_empty() {
         // Agents read the mirrors at startup, so running agents keep their old ones.
         profile.registry_mirrors.clone_from(&options.registry_mirrors);

@@ -151,9 +151,14 @@ async fn overview(cluster: &Cluster) -> Option<Overview> {
 }
 
 /// Checks that a machine's store member, API server and node are healthy.
-fn is_well(machine: &Machine, address: &str, overview: Option<&Overview>) -> Result<(), String> {
+fn is_well(
+    profile: &Profile,
+    machine: &Machine,
+    address: &str,
+    overview: Option<&Overview>,
+) -> Result<(), String> {
     let overview = overview.ok_or("unknown: the cluster's API isn't running")?;
-    if machine.role != Role::Node {
+    if machine.role.is_control_plane() {
         overview.is_well(address)?;
     }
     if machine.role == Role::Store {
@@ -161,6 +166,14 @@ fn is_well(machine: &Machine, address: &str, overview: Option<&Overview>) -> Res
     }
     if let Some(reason) = overview.unknown.get(&Section::Nodes) {
         return Err(format!("unknown: {reason}"));
+    }
+    if machine.role == Role::Simulator {
+        let zone = overview.simulated_nodes.get(&profile.zone_of(machine));
+        let (ready, wanted) = (zone.map_or(0, |zone| zone.ready), profile.share_of(machine));
+        let is_ready = ready >= usize::from(wanted);
+        return is_ready
+            .then_some(())
+            .ok_or_else(|| format!("{ready} of its {wanted} simulated nodes are ready"));
     }
     let node = overview.nodes.iter().find(|node| node.name == machine.name);
     node.ok_or("it has not joined")?
@@ -186,7 +199,7 @@ async fn examine<'a>(name: &'a str, cluster: &Cluster) -> Report<'a> {
                 "paused; `trireme unpause -p {}` resumes it",
                 profile.name
             )),
-            Some(machine) => is_well(machine, &address, overview.as_ref()),
+            Some(machine) => is_well(profile, machine, &address, overview.as_ref()),
             None => api.clone(),
         };
         Component {

@@ -296,6 +296,7 @@ pub fn port(machine: &Machine) -> String {
         Role::Node => 'n',
         Role::Server => 's',
         Role::Store => 'd',
+        Role::Simulator => 'z',
     };
     format!("{kind}{}", machine.number)
 }

@@ -8,6 +8,7 @@
 //! - `profile.json` has a format version. A file with a newer version is rejected, and never rewritten.
 
 pub mod regions;
+mod simulators;
 
 use crate::profile::regions::Regions;
 use anyhow::{Context as _, bail, ensure};
@@ -29,7 +30,9 @@ const BESIDE_SWITCH: u32 = 1;
 const FOUNDED: u32 = 2;
 /// The format version of profiles with regions or store disks. It makes earlier releases reject such a profile, because
 /// those releases would start the store members without their data.
-const FORMAT: u32 = 3;
+const PLACED: u32 = 3;
+/// The format version of profiles with simulated nodes. Earlier releases would leave their processes running.
+const FORMAT: u32 = 4;
 /// The maximum number of local clusters. Each takes one slot, which is a /24 subnet of 10.200.0.0/16.
 const SLOTS: u8 = 255;
 /// Nodes have the addresses .11 to .250 of the subnet, or only up to .240 if the store has dedicated machines. The API
@@ -37,6 +40,8 @@ const SLOTS: u8 = 255;
 pub const MAX_NODES: u8 = 240;
 /// Servers have the addresses .2 to .10, and dedicated store machines .241 to .249.
 const MAX_SERVERS: u8 = 9;
+/// Simulators have the addresses .232 to .240, which nodes then can't have.
+const MAX_SIMULATORS: u8 = 9;
 
 /// The configuration of a local cluster, as stored in `profile.json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -70,6 +75,15 @@ pub struct Profile {
     /// The size of each store member's dedicated disk. With `None`, the members use the host's disk.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub store_disk_mib: Option<u32>,
+    /// Machines that each run the simulated nodes of one zone.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub simulators: Vec<Machine>,
+    /// The number of simulated nodes in all zones.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub simulated_nodes: Option<u16>,
+    /// The cluster was created with simulated nodes, and so with room for thousands in its pod range.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    large_pod_range: bool,
 }
 
 /// How API servers and store members are distributed over machines.
@@ -116,6 +130,7 @@ pub enum Role {
     Node,
     Server,
     Store,
+    Simulator,
 }
 
 impl Role {
@@ -123,11 +138,16 @@ impl Role {
         *self == Self::Node
     }
 
+    pub fn is_control_plane(self) -> bool {
+        matches!(self, Self::Server | Self::Store)
+    }
+
     /// How many machines of this role a cluster may have.
     fn most(self) -> u8 {
         match self {
             Self::Node => MAX_NODES,
             Self::Server | Self::Store => MAX_SERVERS,
+            Self::Simulator => MAX_SIMULATORS,
         }
     }
 
@@ -137,6 +157,7 @@ impl Role {
             Self::Server => 1,
             Self::Node => 10,
             Self::Store => 240,
+            Self::Simulator => 231,
         }
     }
 
@@ -145,6 +166,7 @@ impl Role {
             Self::Node => format!("{profile}-{number}"),
             Self::Server => format!("{profile}-server-{number}"),
             Self::Store => format!("{profile}-store-{number}"),
+            Self::Simulator => format!("{profile}-sim-{number}"),
         }
     }
 }
@@ -209,6 +231,9 @@ impl Profile {
             cni: Cni::default(),
             regions: None,
             store_disk_mib: None,
+            simulators: Vec::new(),
+            simulated_nodes: None,
+            large_pod_range: false,
         };
         files::private_directory(&profile.directory())?;
         profile.save()?;
@@ -237,10 +262,15 @@ impl Profile {
             .find(|number| !self.of_role(role).iter().any(|machine| machine.number == *number))
             .with_context(|| format!("a cluster can have at most {most} machines of this kind"))?;
         let name = role.name(&self.name, number);
+        let address = self.address(role.before_first_address() + number);
+        if let Some(other) = self.machines().find(|other| self.address_of(other) == address) {
+            bail!("there is no room for {name}: {} has its address", other.name);
+        }
         let machines = match role {
             Role::Node => &mut self.nodes,
             Role::Server => &mut self.servers,
             Role::Store => &mut self.stores,
+            Role::Simulator => &mut self.simulators,
         };
         machines.push(Machine {
             name: name.clone(),
@@ -255,17 +285,23 @@ impl Profile {
             Role::Node => &self.nodes,
             Role::Server => &self.servers,
             Role::Store => &self.stores,
+            Role::Simulator => &self.simulators,
         }
     }
 
-    /// Iterates over all machines: servers, then store machines, then nodes.
+    /// Iterates over all machines: servers, then store machines, nodes and simulators.
     pub fn machines(&self) -> impl Iterator<Item = &Machine> {
-        self.servers.iter().chain(&self.stores).chain(&self.nodes)
+        [&self.servers, &self.stores, &self.nodes, &self.simulators]
+            .into_iter()
+            .flatten()
     }
 
     pub fn save(&self) -> anyhow::Result<()> {
         let mut stored = self.clone();
         if self.regions.is_some() || self.store_disk_mib.is_some() {
+            stored.version = PLACED;
+        }
+        if !self.simulators.is_empty() || self.large_pod_range {
             stored.version = FORMAT;
         }
         let text = serde_json::to_string_pretty(&stored)?;
@@ -309,7 +345,7 @@ impl Profile {
         match machine.role {
             Role::Store => true,
             Role::Server => !self.topology.is_some_and(Topology::has_external_store),
-            Role::Node => false,
+            Role::Node | Role::Simulator => false,
         }
     }
 
@@ -383,16 +419,21 @@ impl Profile {
         self.address(node.role.before_first_address() + node.number)
     }
 
-    /// Returns the Service and pod CIDR flags for servers and nodes. They are empty unless the cluster is dual-stack.
+    /// Returns the Service and pod CIDR flags for servers and nodes. They are empty if the defaults apply.
     pub fn network_flags(&self) -> Vec<String> {
-        const FLAGS: [&str; 4] = [
-            "--service-cidr",
-            "10.96.0.0/16,fd00:96::/112",
-            "--pod-cidr",
-            "10.244.0.0/16,fd00:244::/48",
-        ];
-        let flags = FLAGS.iter().filter(|_| self.dual_stack);
-        flags.map(|flag| (*flag).to_owned()).collect()
+        let (pods, _) = self.pod_range();
+        let both = format!("{pods},fd00:244::/48");
+        let flags: &[&str] = match (self.dual_stack, self.large_pod_range) {
+            (true, _) => &[
+                "--service-cidr",
+                "10.96.0.0/16,fd00:96::/112",
+                "--pod-cidr",
+                &both,
+            ],
+            (false, true) => &["--pod-cidr", pods],
+            (false, false) => &[],
+        };
+        flags.iter().map(|flag| (*flag).to_owned()).collect()
     }
 
     /// Returns the `--cni` flag, or nothing for the default pod network. A single-process control plane doesn't need
@@ -561,6 +602,9 @@ mod tests {
             cni: Cni::default(),
             regions: None,
             store_disk_mib: None,
+            simulators: Vec::new(),
+            simulated_nodes: None,
+            large_pod_range: false,
         }
     }
 
@@ -596,7 +640,7 @@ mod tests {
     fn no_two_machines_share_an_address() {
         let mut profile = profile();
         profile.topology = Some(Topology::HaExternal);
-        for role in [Role::Server, Role::Store, Role::Node] {
+        for role in [Role::Server, Role::Store, Role::Node, Role::Simulator] {
             while profile.add(role).is_ok() {}
         }
         let mut addresses: Vec<_> = profile.machines().map(|m| profile.address_of(m)).collect();
@@ -616,8 +660,8 @@ mod tests {
 
     #[test]
     fn a_newer_format_is_refused() {
-        let error = Profile::parse(r#"{"version": 4, "shape": "unknown"}"#).expect_err("a newer format");
-        assert!(error.to_string().contains("format 4"), "{error}");
+        let error = Profile::parse(r#"{"version": 5, "shape": "unknown"}"#).expect_err("a newer format");
+        assert!(error.to_string().contains("format 5"), "{error}");
     }
 
     #[test]

@@ -12,6 +12,7 @@ use trireme_config::api;
 use trireme_config::configuration::API_PORT;
 use trireme_config::machine::{Part, config};
 use trireme_config::members::CLIENT_PORT;
+use trireme_config::simulated_nodes::FIRST_PORT;
 use trireme_host::output::explain;
 use trireme_host::steps::Steps;
 use trireme_host::sudo;
@@ -59,10 +60,15 @@ async fn local(name: &str, program: PathBuf, force: bool) -> anyhow::Result<()> 
         let ready = async || wait(&access, &address).await;
         replace(&cluster, &steps, CONTROL_PLANE, true, ready).await?;
     }
-    let machines = [&profile.stores, &profile.servers, &profile.nodes];
+    let machines = [
+        &profile.stores,
+        &profile.servers,
+        &profile.nodes,
+        &profile.simulators,
+    ];
     for (index, machine) in machines.into_iter().flat_map(|role| role.iter().enumerate()) {
         let address = profile.address_of(machine).to_string();
-        if machine.role != Role::Node && !force {
+        if machine.role.is_control_plane() && !force {
             steps
                 .step(
                     &format!("waiting until the cluster can lose {}", machine.name),
@@ -140,6 +146,7 @@ async fn restart(
         // children. So watch the server or agent child process instead.
         let part = match cluster.profile.topology.and(cluster.profile.machine(name)) {
             None => return Some(process),
+            Some(machine) if machine.role == Role::Simulator => return Some(process),
             Some(machine) if machine.role == Role::Node => Part::Agent,
             Some(_) => Part::Server,
         };
@@ -180,6 +187,7 @@ async fn ready(access: &Access, machine: &Machine, address: &str) -> anyhow::Res
             wait(access, &agent(address)).await
         }
         Role::Node => wait(access, &agent(address)).await,
+        Role::Simulator => wait(access, &format!("{address}:{FIRST_PORT}")).await,
     }
 }
 
@@ -190,10 +198,10 @@ fn agent(address: &str) -> String {
 /// Waits until an API server or an agent reports that it is healthy.
 async fn wait(access: &Access, server: &str) -> anyhow::Result<()> {
     let client = access.client_of(server)?;
-    let path = if server.ends_with(":10250") {
-        "/healthz"
-    } else {
+    let path = if server.ends_with(&format!(":{API_PORT}")) {
         api::READY
+    } else {
+        "/healthz"
     };
     api::wait_for(PATIENCE, || async {
         let response = api::get(&client, path).await;

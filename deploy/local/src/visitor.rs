@@ -4,8 +4,9 @@ use crate::{network, profile};
 use anyhow::{Context as _, ensure};
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt as _;
-use kube::api::{Api, ListParams};
+use kube::api::Api;
 use std::net::Ipv4Addr;
+use trireme_config::simulated_nodes::real_nodes;
 use trireme_config::{api, kubeconfig};
 use trireme_machines::access::Access;
 use trireme_machines::setup::CONTROL_PLANE;
@@ -62,9 +63,9 @@ impl UserAccess {
     }
 }
 
-/// The addresses of the nodes, workers first.
+/// The addresses of the real nodes, workers first.
 pub async fn node_addresses(client: &kube::Client) -> anyhow::Result<Vec<Ipv4Addr>> {
-    let nodes = api::bounded(Api::<Node>::all(client.clone()).list(&ListParams::default())).await?;
+    let nodes = api::bounded(Api::<Node>::all(client.clone()).list(&real_nodes())).await?;
     let mut nodes = nodes.items;
     nodes.sort_by_key(|node| node.labels().contains_key(CONTROL_PLANE));
     let addresses = nodes

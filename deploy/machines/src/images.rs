@@ -4,7 +4,7 @@
 use crate::access::Access;
 use anyhow::{Context as _, bail};
 use k8s_openapi::api::core::v1::Node;
-use kube::api::{Api, ListParams};
+use kube::api::Api;
 use sha2::{Digest as _, Sha256};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -12,6 +12,7 @@ use tokio::time::timeout;
 use trireme_config::api;
 use trireme_config::machine::{Part, config};
 use trireme_config::saved::server_of;
+use trireme_config::simulated_nodes::real_nodes;
 use trireme_host::files;
 use trireme_host::output::explain;
 
@@ -25,7 +26,7 @@ const PATIENCE: Duration = Duration::from_secs(1800);
 /// are tried first.
 pub async fn load(access: &Access, archive: &[u8]) -> anyhow::Result<Vec<String>> {
     let nodes: Api<Node> = Api::all(access.client.clone());
-    let nodes = api::patiently(|| async { nodes.list(&ListParams::default()).await })
+    let nodes = api::patiently(|| async { nodes.list(&real_nodes()).await })
         .await?
         .items;
     let kept = access

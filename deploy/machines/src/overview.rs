@@ -27,6 +27,7 @@ use std::path::PathBuf;
 use trireme_config::api;
 use trireme_config::flags::Location;
 use trireme_config::pki::Pki;
+use trireme_config::simulated_nodes::is_simulated;
 use trireme_host::output::explain;
 
 #[derive(Debug, Default, Serialize)]
@@ -40,7 +41,11 @@ pub struct Overview {
     /// The API servers, including those that are down.
     pub servers: Vec<Part>,
     pub leaders: Vec<Leader>,
+    /// The nodes that run containers.
     pub nodes: Vec<Part>,
+    /// The simulated nodes, counted by zone. Those without a zone are under the empty name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub simulated_nodes: BTreeMap<String, NodeCount>,
     /// Round-trip times between store members. Only [`Overview::for_status`] fills this field and `regions`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub round_trips: Vec<round_trips::RoundTrip>,
@@ -86,6 +91,12 @@ pub struct Part {
     pub takes_pods: bool,
 }
 
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
+pub struct NodeCount {
+    pub ready: usize,
+    pub total: usize,
+}
+
 #[derive(Debug, Serialize)]
 pub struct Certificate {
     pub name: String,
@@ -113,7 +124,9 @@ impl Overview {
             backup::last(&client)
         );
         overview.leaders = leaders;
-        overview.nodes = overview.or_unknown(Section::Nodes, nodes);
+        for node in overview.or_unknown(Section::Nodes, nodes) {
+            overview.add_node(node);
+        }
         overview.last_backup = overview.or_unknown(Section::LastBackup, backup);
         overview
     }
@@ -152,6 +165,19 @@ impl Overview {
         (overview, client)
     }
 
+    fn add_node(&mut self, object: Node) {
+        if !is_simulated(&object.metadata) {
+            return self.nodes.push(node(object));
+        }
+        let node = node(object);
+        let count = self
+            .simulated_nodes
+            .entry(node.place.zone.unwrap_or_default())
+            .or_default();
+        count.ready += usize::from(node.healthy);
+        count.total += 1;
+    }
+
     fn or_unknown<T: Default>(&mut self, section: Section, found: anyhow::Result<T>) -> T {
         found.unwrap_or_else(|error| {
             self.unknown.insert(section, explain(&error));
@@ -171,10 +197,10 @@ impl Part {
     }
 }
 
-async fn nodes(client: &kube::Client) -> anyhow::Result<Vec<Part>> {
+async fn nodes(client: &kube::Client) -> anyhow::Result<Vec<Node>> {
     let nodes: Api<Node> = Api::all(client.clone());
     let listed = api::bounded(nodes.list(&ListParams::default())).await?;
-    Ok(listed.items.into_iter().map(node).collect())
+    Ok(listed.items)
 }
 
 fn node(node: Node) -> Part {

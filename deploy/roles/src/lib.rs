@@ -8,6 +8,7 @@ mod certificate;
 pub mod components;
 pub mod member;
 pub mod server_label;
+pub mod simulated_nodes;
 pub mod supervisor;
 pub mod traces;
 pub mod virtual_ip;

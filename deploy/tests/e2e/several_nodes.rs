@@ -1,5 +1,7 @@
 //! Three nodes: pods reach each other without translation, and a dead node's pods are replaced.
 
+mod simulated;
+
 use crate::world::{World, get, wait};
 
 #[test]

@@ -42,8 +42,11 @@ pub struct Source {
 impl Cluster {
     pub(super) async fn launch_bootstrapped(&self, steps: &Steps) -> anyhow::Result<()> {
         steps.step("creating the network", self.make_machines()).await?;
-        let (there, new): (Vec<&Machine>, Vec<&Machine>) =
-            self.profile.machines().partition(|machine| self.is_made(machine));
+        let real = self
+            .profile
+            .machines()
+            .filter(|machine| machine.role != Role::Simulator);
+        let (there, new): (Vec<&Machine>, Vec<&Machine>) = real.partition(|machine| self.is_made(machine));
         for machine in &there {
             self.start_machine(machine, None)?;
         }
@@ -189,7 +192,7 @@ impl Cluster {
                 match machine.role {
                     Role::Server => add(&["--server"]),
                     Role::Store => add(&["--store"]),
-                    Role::Node => {}
+                    Role::Node | Role::Simulator => {}
                 }
             }
         }
@@ -258,7 +261,7 @@ impl Cluster {
         self.processes.stop(name, MACHINE_PATIENCE).await
     }
 
-    fn api_of(&self, server: &Machine) -> String {
+    pub(super) fn api_of(&self, server: &Machine) -> String {
         format!("{}:{API_PORT}", self.profile.address_of(server))
     }
 
@@ -315,7 +318,7 @@ impl Cluster {
     /// Whether the machine has been set up. Its configuration file shows this, because it is written last.
     fn is_made(&self, machine: &Machine) -> bool {
         let file = match machine.role {
-            Role::Node => "agent.yaml",
+            Role::Node | Role::Simulator => "agent.yaml",
             Role::Server | Role::Store => "server.yaml",
         };
         let directory = self.profile.directory_of(machine).join("root/etc/trireme");
@@ -335,7 +338,7 @@ impl Cluster {
         match role {
             Role::Server => command.arg("--server"),
             Role::Store => command.arg("--store"),
-            Role::Node => &mut command,
+            Role::Node | Role::Simulator => &mut command,
         };
         let output = command
             .env_remove("TRIREME_PROFILE")

@@ -8,13 +8,14 @@ use crate::setup::as_node;
 use anyhow::Context as _;
 use apiserver_server::store_health::{Quorum, host};
 use k8s_openapi::api::core::v1::Node;
-use kube::api::{Api, ListParams};
+use kube::api::Api;
 use std::collections::BTreeMap;
 use std::path::Path;
 use support::Env;
 use trireme_config::api;
 use trireme_config::configuration::AGENT_PORT;
 use trireme_config::flags::Agent;
+use trireme_config::simulated_nodes::real_nodes;
 use trireme_host::output::explain;
 
 const STORE: Check = Check("store");
@@ -33,7 +34,7 @@ pub async fn examine(kubeconfig: &Path, mut subject: Subject) -> anyhow::Result<
     subject.servers = servers.filter(|server| is_other(host(server))).collect();
     // Only API servers connect to agents.
     if !subject.listen.is_empty() && !overview.nodes.is_empty() {
-        let nodes = api::bounded(Api::<Node>::all(access.client.clone()).list(&ListParams::default())).await;
+        let nodes = api::bounded(Api::<Node>::all(access.client.clone()).list(&real_nodes())).await;
         let addresses = nodes
             .iter()
             .flat_map(|nodes| &nodes.items)

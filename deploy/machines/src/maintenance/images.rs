@@ -8,7 +8,7 @@ use crate::access::Access;
 use crate::images::{agent_of, kept, send};
 use anyhow::Context as _;
 use k8s_openapi::api::core::v1::Node;
-use kube::api::{Api, ListParams};
+use kube::api::Api;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -18,6 +18,7 @@ use trireme_config::api::{bounded, get};
 use trireme_config::flags::Server;
 use trireme_config::machine::{Part, admin_conf, config};
 use trireme_config::saved::agent_of as agent_options;
+use trireme_config::simulated_nodes::real_nodes;
 use trireme_host::files;
 
 const LOOK: Duration = Duration::from_secs(10);
@@ -55,7 +56,7 @@ async fn look(server: &Server, complete: &mut Complete) -> anyhow::Result<()> {
     let access = Access::by_kubeconfig(&admin_conf(keys))?;
     let nodes: Api<Node> = Api::all(access.client.clone());
     // List only metadata: Node objects are large, and most nodes already have all archives.
-    for node in bounded(nodes.list_metadata(&ListParams::default())).await?.items {
+    for node in bounded(nodes.list_metadata(&real_nodes())).await?.items {
         let uid = node.metadata.uid.unwrap_or_default();
         if complete.nodes.contains(&uid) {
             continue;

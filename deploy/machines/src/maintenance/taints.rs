@@ -11,6 +11,7 @@ use kube::api::{Api, ListParams, PostParams};
 use std::time::Duration;
 use tokio::time::sleep;
 use trireme_config::api::bounded;
+use trireme_config::simulated_nodes::SIMULATED_LABEL;
 use trireme_roles::server_label::SERVER_LABEL;
 
 const LOOK: Duration = Duration::from_secs(3);
@@ -59,7 +60,7 @@ async fn once(client: &kube::Client) -> anyhow::Result<usize> {
 
 async fn has_ready_worker(nodes: &Api<Node>) -> anyhow::Result<bool> {
     let mut page = ListParams::default()
-        .labels(&format!("!{CONTROL_PLANE},!{SERVER_LABEL}"))
+        .labels(&format!("!{CONTROL_PLANE},!{SERVER_LABEL},!{SIMULATED_LABEL}"))
         .limit(WORKERS);
     loop {
         let workers = bounded(nodes.list(&page)).await?;

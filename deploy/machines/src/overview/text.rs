@@ -98,9 +98,17 @@ impl Overview {
             let reason = node.message.as_ref()?;
             Some(format!("  {}: {}{reason}", node.name, node.place.prefix()))
         });
+        let simulated = self.simulated_nodes.iter().map(|(zone, count)| {
+            let word = if zone.is_empty() { "" } else { " in " };
+            format!(
+                "simulated nodes{word}{zone}: {} of {} ready",
+                count.ready, count.total
+            )
+        });
         [ready_of("nodes", &self.nodes)]
             .into_iter()
             .chain(failing)
+            .chain(simulated)
             .collect()
     }
 }

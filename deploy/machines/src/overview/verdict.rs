@@ -13,6 +13,7 @@ impl Overview {
         let needed = [Section::Servers, Section::Leaders, Section::Nodes];
         needed.iter().all(|section| !self.unknown.contains_key(section))
             && parts.all(|part| part.healthy)
+            && self.simulated_nodes.values().all(|zone| zone.ready == zone.total)
             && self.leaders.iter().all(|leader| leader.healthy)
             && self.alarms.is_empty()
             && self

@@ -31,6 +31,7 @@ use trireme_config::encryption;
 use trireme_config::flags::Server;
 use trireme_config::machine::{Part, admin_conf, config};
 use trireme_config::saved::server_of;
+use trireme_config::simulated_nodes::is_simulated;
 use trireme_host::runtime::single_threaded;
 use trireme_host::steps::{Steps, until};
 use trireme_host::{files, sudo};
@@ -105,6 +106,10 @@ async fn begin(env: &Env, board: &Board, pki: &std::path::Path) -> anyhow::Resul
     let nodes: Api<Node> = Api::all(access(pki)?.client);
     let nodes = patiently(|| async { nodes.list(&ListParams::default()).await }).await?;
     refuse_kubelets(&nodes.items)?;
+    ensure!(
+        !nodes.items.iter().any(|node| is_simulated(&node.metadata)),
+        "simulated nodes can't follow a change of the CA; remove them first"
+    );
     let front_proxy = front_proxy::read(env, board.store(), pki).await?;
     let id = env.random.characters(b"abcdefghijklmnopqrstuvwxyz0123456789", 12);
     let keys = Keys::make(pki, front_proxy, &env.random, env.clock.now())?;

@@ -1,0 +1,195 @@
+//! Starts, resizes and removes the machines that run simulated nodes.
+
+use super::{Cluster, START_PATIENCE, STOP_PATIENCE};
+use crate::machine;
+use crate::profile::Machine;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Node;
+use kube::ResourceExt as _;
+use kube::api::{Api, DeleteParams, ListParams};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Duration;
+use trireme_config::api;
+use trireme_config::simulated_nodes::{SIMULATED_LABEL, node_name};
+use trireme_host::files;
+use trireme_host::output::explain;
+use trireme_host::process::Launch;
+use trireme_host::steps::Steps;
+
+/// How much longer `up` waits for each simulated node.
+const PATIENCE_FOR_EACH: Duration = Duration::from_millis(200);
+/// How much each node adds to the pause between two lists of all nodes.
+const PAUSE_FOR_EACH: Duration = Duration::from_millis(2);
+const PARALLEL_DELETIONS: usize = 16;
+const LOG: &str = "TRIREME_LOG";
+
+/// The names of the nodes that should exist. A node whose process was just started has the time of that start.
+type Wanted = BTreeMap<String, Option<Timestamp>>;
+
+impl Cluster {
+    /// Stops and forgets the simulators that have no nodes.
+    pub(super) async fn retire_simulators(&mut self) -> anyhow::Result<()> {
+        while let Some(last) = self.profile.simulators.last()
+            && self.profile.share_of(last) == 0
+        {
+            self.halt_machine(last).await?;
+            self.forget_machine(last)?;
+            self.profile.simulators.pop();
+            self.profile.save()?;
+        }
+        Ok(())
+    }
+
+    /// Runs the profile's simulated nodes, deletes those that it doesn't have, and waits until all are ready.
+    pub(super) async fn launch_simulators(&self, steps: &Steps) -> anyhow::Result<()> {
+        let mut wanted = Wanted::new();
+        for simulator in &self.profile.simulators {
+            let count = self.profile.share_of(simulator);
+            if files::read(&self.count_file(simulator)).ok() != Some(count.to_string()) {
+                self.processes.stop(&simulator.name, STOP_PATIENCE).await?;
+            }
+            let since = self
+                .processes
+                .find(&simulator.name)
+                .is_none()
+                .then(Timestamp::now);
+            self.start_simulator(simulator)?;
+            wanted.extend((1..=count).map(|number| (node_name(&simulator.name, number), since)));
+        }
+        let nodes = Api::all(self.client()?);
+        self.delete_others(&nodes, &wanted).await?;
+        if wanted.is_empty() {
+            return Ok(());
+        }
+        let what = format!("waiting for {} simulated nodes to be ready", wanted.len());
+        steps.step(&what, self.wait_for_simulated(&nodes, &wanted)).await
+    }
+
+    /// Starts a simulator's process unless it is running.
+    pub(super) fn start_simulator(&self, simulator: &Machine) -> anyhow::Result<()> {
+        let (profile, count) = (&self.profile, self.profile.share_of(simulator));
+        if count == 0 || self.processes.find(&simulator.name).is_some() {
+            return Ok(());
+        }
+        let mut flags = vec![
+            ("--count", count.to_string()),
+            ("--prefix", simulator.name.clone()),
+            ("--address", profile.address_of(simulator).to_string()),
+            ("--pki", profile.pki().to_string_lossy().into_owned()),
+            ("--zone", profile.zone_of(simulator)),
+        ];
+        flags.extend(
+            profile
+                .region_of(simulator)
+                .map(|region| ("--region", region.to_owned())),
+        );
+        flags.extend(
+            profile
+                .servers
+                .iter()
+                .map(|server| ("--server", self.api_of(server))),
+        );
+        if profile.servers.is_empty() {
+            flags.push(("--server", profile.api_address()));
+        }
+        let flags = flags
+            .into_iter()
+            .flat_map(|(flag, value)| [flag.to_owned(), value]);
+        files::private_directory(&profile.run_directory_of(simulator))?;
+        files::write(
+            &self.count_file(simulator),
+            count.to_string().as_bytes(),
+            files::PUBLIC,
+        )?;
+        self.processes.start(&Launch {
+            name: &simulator.name,
+            entrance: machine::entrance(profile, simulator),
+            program: &self.program,
+            // The usual lines about each pod of each node would fill the disk.
+            environment: vec![(LOG, std::env::var(LOG).unwrap_or_else(|_| "warn".to_owned()))],
+            args: std::iter::once("simulated-nodes".to_owned())
+                .chain(flags)
+                .collect(),
+        })?;
+        Ok(())
+    }
+
+    /// The file that says with how many nodes a simulator's process was started.
+    fn count_file(&self, simulator: &Machine) -> PathBuf {
+        self.profile.run_directory_of(simulator).join("count")
+    }
+
+    /// Deletes the Nodes of this cluster's simulators that aren't wanted. The controllers then delete their pods.
+    async fn delete_others(&self, nodes: &Api<Node>, wanted: &Wanted) -> anyhow::Result<()> {
+        let listed = api::patiently(|| async { nodes.list_metadata(&simulated()).await }).await?;
+        let names = listed.items.iter().map(|node| node.name_any());
+        let others =
+            names.filter(|name| self.profile.names_simulated_node(name) && !wanted.contains_key(name));
+        let delete = |name: String| async move {
+            let params = DeleteParams::default();
+            match api::patiently(|| nodes.delete(&name, &params)).await {
+                Err(error) if !api::is_status(&error, 404) => {
+                    Err(error.context(format!("failed to delete node {name}")))
+                }
+                _ => Ok(()),
+            }
+        };
+        let deletions = stream::iter(others)
+            .map(delete)
+            .buffer_unordered(PARALLEL_DELETIONS);
+        deletions.try_collect().await
+    }
+
+    async fn wait_for_simulated(&self, nodes: &Api<Node>, wanted: &Wanted) -> anyhow::Result<()> {
+        let count = u32::try_from(wanted.len())?;
+        api::wait_for(START_PATIENCE + PATIENCE_FOR_EACH * count, || async {
+            for simulator in &self.profile.simulators {
+                self.must_run(&simulator.name)?;
+            }
+            let state = match api::patiently(|| async { nodes.list(&simulated()).await }).await {
+                Ok(listed) => all_ready(listed.items, wanted, Timestamp::now()),
+                Err(error) => Err(explain(&error)),
+            };
+            if state.is_err() {
+                tokio::time::sleep(PAUSE_FOR_EACH * count).await;
+            }
+            Ok(state)
+        })
+        .await
+    }
+}
+
+fn simulated() -> ListParams {
+    ListParams::default().labels(SIMULATED_LABEL)
+}
+
+/// Checks that each wanted node is ready. A report from before the start of the node's process doesn't count.
+fn all_ready(listed: Vec<Node>, wanted: &Wanted, now: Timestamp) -> Result<(), String> {
+    let condition = |node: Node| {
+        let ready = node
+            .status?
+            .conditions?
+            .into_iter()
+            .find(|condition| condition.type_ == "Ready");
+        Some((node.metadata.name?, ready?))
+    };
+    let mut conditions: BTreeMap<_, _> = listed.into_iter().filter_map(condition).collect();
+    let mut late = wanted.iter().filter_map(|(name, since)| {
+        let ready = conditions.remove(name);
+        let reason = match ready.filter(|ready| since.is_none_or(|since| api::is_reported(ready, since, now)))
+        {
+            Some(ready) => api::is_true(ready).err()?,
+            None => "it has not reported yet".to_owned(),
+        };
+        Some((name, reason))
+    });
+    match late.next() {
+        Some((name, reason)) => Err(format!(
+            "{} nodes aren't ready, such as {name}: {reason}",
+            late.count() + 1
+        )),
+        None => Ok(()),
+    }
+}
