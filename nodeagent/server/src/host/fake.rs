@@ -27,6 +27,7 @@ struct State {
     filled: BTreeMap<PathBuf, DiskUsage>,
     cgroups: BTreeMap<String, GroupUsage>,
     has_lost_address: bool,
+    #[cfg_attr(not(feature = "simulation"), allow(dead_code, reason = "only tests read it"))]
     routes: BTreeMap<String, String>,
     pod_ranges: Vec<IpNet>,
     refuse_connections: bool,

@@ -28,6 +28,10 @@ use support::WallClock;
 /// The user of every image on a simulated node, so that `runAsNonRoot` holds.
 const NOBODY: i64 = 65534;
 
+/// How often, and how many times, a new sandbox looks for the node's pod CIDRs.
+const RANGE_POLL: Duration = Duration::from_millis(250);
+const RANGE_POLLS: usize = 120;
+
 /// How the fake runtime misbehaves.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct FakeBehaviour {
@@ -275,6 +279,10 @@ impl Runtime for FakeRuntime {
     }
 
     async fn run_sandbox(&self, config: &SandboxConfig) -> Result<String> {
+        // A node that has just started gets its pods before it knows its pod CIDRs.
+        for _ in (0..RANGE_POLLS).take_while(|_| (self.pod_ranges)().is_empty()) {
+            tokio::time::sleep(RANGE_POLL).await;
+        }
         self.delay().await;
         let now = self.clock.now();
         let mut state = self.enter()?;

@@ -9,7 +9,6 @@
 //! agent gets only its bookmarks and errors.
 
 use bytes::{Bytes, BytesMut};
-use http::request::Parts;
 use http::{Method, Request, Response, Uri};
 use http_body_util::BodyExt as _;
 use http_body_util::combinators::UnsyncBoxBody;
@@ -28,16 +27,15 @@ const CONTROL_EVENTS: [&[u8]; 2] = [br#"{"type":"BOOKMARK""#, br#"{"type":"ERROR
 pub(super) fn client(inner: Client, name: String, lists: Arc<Semaphore>) -> Client {
     let service = tower::service_fn(move |request: Request<Body>| {
         let is_get = request.method() == Method::GET;
-        let requests = is_get.then(|| split(request.uri(), &name)).flatten();
-        send(inner.clone(), request, requests, Arc::clone(&lists))
+        let narrowing = is_get.then(|| split(request.uri(), &name)).flatten();
+        send(inner.clone(), request, narrowing, Arc::clone(&lists))
     });
     Client::new(service, "default")
 }
 
-/// The two requests that replace one.
+/// How a request for a whole collection is narrowed.
 #[derive(Debug, PartialEq, Eq)]
-struct Requests {
-    dropped: String,
+struct Narrowing {
     narrow: String,
     is_watch: bool,
     /// Whether no object can match the narrow request.
@@ -45,10 +43,10 @@ struct Requests {
 }
 
 /// Returns `None` unless `uri` reads a collection that grows with the cluster.
-fn split(uri: &Uri, node: &str) -> Option<Requests> {
+fn split(uri: &Uri, node: &str) -> Option<Narrowing> {
     let (path, query) = (uri.path(), uri.query().unwrap_or_default());
     let mut versions = ["/api/v1", "/apis/discovery.k8s.io/v1"].into_iter();
-    let (version, rest) = versions.find_map(|version| Some((version, path.strip_prefix(version)?)))?;
+    let rest = versions.find_map(|version| path.strip_prefix(version))?;
     let segments: Vec<&str> = rest.split('/').collect();
     let (["", resource] | ["", "namespaces", _, resource]) = segments.as_slice() else {
         return None;
@@ -76,10 +74,7 @@ fn split(uri: &Uri, node: &str) -> Option<Requests> {
         .extend_pairs(&others)
         .append_pair(FIELDS, &terms.join(","))
         .finish();
-    // The client checks each event against its schema, except under the older path of watches.
-    let prefix = if is_watch { "/watch" } else { "" };
-    Some(Requests {
-        dropped: format!("{version}{prefix}{rest}?{query}"),
+    Some(Narrowing {
         narrow: format!("{path}?{narrow}"),
         is_watch,
         is_empty,
@@ -89,23 +84,24 @@ fn split(uri: &Uri, node: &str) -> Option<Requests> {
 async fn send(
     client: Client,
     request: Request<Body>,
-    requests: Option<Requests>,
+    narrowing: Option<Narrowing>,
     lists: Arc<Semaphore>,
 ) -> Result<Response<UnsyncBoxBody<Bytes, kube::Error>>, BoxError> {
-    let Some(requests) = requests else {
+    let Some(narrowing) = narrowing else {
         return Ok(client.send(request).await?.map(|body| body.boxed_unsync()));
     };
-    let (parts, _) = request.into_parts();
-    let permit = if requests.is_watch {
+    let (mut parts, body) = request.into_parts();
+    // Pods wait for the lists of their peers, so those don't queue.
+    let permit = if narrowing.is_watch || narrowing.is_empty {
         None
     } else {
         Some(lists.acquire().await?)
     };
-    let whole = client.send(with_uri(&parts, &requests.dropped)?).await?;
+    let whole = client.send(Request::from_parts(parts.clone(), body)).await?;
     if !whole.status().is_success() {
         return Ok(whole.map(|body| body.boxed_unsync()));
     }
-    if requests.is_watch && requests.is_empty {
+    if narrowing.is_watch && narrowing.is_empty {
         let mut filter = ControlEvents::default();
         return Ok(whole.map(|body| {
             let kept = body.map_frame(move |frame| frame.map_data(|data| filter.take(&data)));
@@ -113,25 +109,20 @@ async fn send(
         }));
     }
     let mut dropping = None;
-    if requests.is_watch {
+    if narrowing.is_watch {
         dropping = Some(AbortOnDropHandle::new(tokio::spawn(discard(whole.into_body()))));
     } else {
         discard(whole.into_body()).await;
     }
     drop(permit);
-    let response = client.send(with_uri(&parts, &requests.narrow)?).await?;
+    parts.uri = narrowing.narrow.parse()?;
+    let response = client.send(Request::from_parts(parts, Body::empty())).await?;
     // The body owns the task, so that both watches end together.
     let own = move |frame| {
         let _owned = &dropping;
         frame
     };
     Ok(response.map(|body| body.map_frame(own).boxed_unsync()))
-}
-
-fn with_uri(parts: &Parts, uri: &str) -> Result<Request<Body>, BoxError> {
-    let mut parts = parts.clone();
-    parts.uri = uri.parse()?;
-    Ok(Request::from_parts(parts, Body::empty()))
 }
 
 async fn discard(mut body: Body) {
@@ -188,26 +179,17 @@ mod tests {
         }
     }
 
-    fn both(uri: &str) -> Option<[String; 2]> {
-        split(&uri.parse().unwrap(), "n1").map(|requests| [requests.dropped, requests.narrow])
+    fn narrow(uri: &str) -> Option<(String, bool)> {
+        split(&uri.parse().unwrap(), "n1").map(|narrowing| (narrowing.narrow, narrowing.is_empty))
     }
 
     #[test]
-    fn collections_that_grow_with_the_cluster_are_requested_twice() {
-        assert_eq!(
-            both("/api/v1/nodes?watch=true").unwrap(),
-            [
-                "/api/v1/watch/nodes?watch=true",
-                "/api/v1/nodes?watch=true&fieldSelector=metadata.name%3Dn1"
-            ]
-        );
-        assert_eq!(
-            both("/api/v1/namespaces/a/pods?fieldSelector=spec.nodeName!%3D").unwrap(),
-            [
-                "/api/v1/namespaces/a/pods?fieldSelector=spec.nodeName!%3D",
-                "/api/v1/namespaces/a/pods?fieldSelector=spec.nodeName%21%3D%2Cspec.nodeName%3Dn1"
-            ]
-        );
+    fn collections_that_grow_with_the_cluster_are_narrowed() {
+        let own = "/api/v1/nodes?watch=true&fieldSelector=metadata.name%3Dn1";
+        assert_eq!(narrow("/api/v1/nodes?watch=true"), Some((own.to_owned(), false)));
+        let none = "/api/v1/namespaces/a/pods?fieldSelector=spec.nodeName%21%3Dn1%2Cspec.nodeName%3Dn1";
+        let peers = narrow("/api/v1/namespaces/a/pods?fieldSelector=spec.nodeName!%3Dn1");
+        assert_eq!(peers, Some((none.to_owned(), true)));
     }
 
     #[test]
@@ -218,7 +200,7 @@ mod tests {
             "/api/v1/pods?fieldSelector=spec.nodeName%3Dn1",
             "/apis/networking.k8s.io/v1/networkpolicies?watch=true",
         ] {
-            assert_eq!(both(uri), None, "{uri}");
+            assert_eq!(narrow(uri), None, "{uri}");
         }
     }
 }
