@@ -104,6 +104,9 @@ pub struct Up {
     /// Pull the images of a registry from a mirror; `_default` stands for all other registries; repeatable
     #[arg(long = "registry-mirror", value_name = "REGISTRY=URL")]
     pub registry_mirrors: Vec<String>,
+    /// Enable add-ons once the cluster runs; `trireme addons list` lists them
+    #[arg(long, value_name = "NAME,NAME,...", value_delimiter = ',')]
+    pub addons: Vec<String>,
     /// Give pods and Services of a new cluster IPv6 addresses as well
     #[arg(long)]
     pub dual_stack: bool,
