@@ -1,10 +1,10 @@
 //! Runs the commands for local clusters.
 
-use crate::cli::{Command, Image, Node, Profile};
+use crate::cli::{Command, Image, Node, Profile, Up};
 use crate::cluster::fault::command;
 use crate::cluster::{self, Cluster, forwarder};
 use crate::load::load_archive;
-use crate::{chaos, health, image, logs, minikube, profile, service};
+use crate::{addons, chaos, health, image, logs, minikube, profile, service};
 use anyhow::{Context as _, ensure};
 use std::path::Path;
 use std::process::ExitCode;
@@ -13,7 +13,7 @@ use trireme_host::runtime::single_threaded;
 /// Runs a command for local clusters, and returns its exit code.
 pub fn run(command: Command) -> anyhow::Result<ExitCode> {
     let done = match command {
-        Command::Up(options) => single_threaded()?.block_on(cluster::up(&options)),
+        Command::Up(options) => single_threaded()?.block_on(up(&options)),
         Command::Start(selected) => single_threaded()?.block_on(cluster::start(&selected.profile)),
         Command::Stop(selected) => single_threaded()?.block_on(cluster::stop(&selected.profile)),
         Command::Delete(selected) => single_threaded()?.block_on(cluster::delete(&selected.profile)),
@@ -40,6 +40,13 @@ pub fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Profile(Profile::List) => single_threaded()?.block_on(list_profiles()),
     };
     done.map(|()| ExitCode::SUCCESS)
+}
+
+async fn up(options: &Up) -> anyhow::Result<()> {
+    // A wrong name is reported before anything is created.
+    let wanted = addons::Wanted::by_names(&options.addons)?;
+    cluster::up(options).await?;
+    addons::after_up(&options.selected.profile, &wanted).await
 }
 
 fn list_images(profile: &str) -> anyhow::Result<()> {

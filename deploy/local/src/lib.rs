@@ -2,6 +2,7 @@
 //! background process.
 
 pub mod access;
+pub mod addons;
 mod chaos;
 pub mod cli;
 pub mod cluster;

@@ -1,6 +1,5 @@
 //! Commands that minikube's users expect, for local clusters.
 
-mod addons;
 pub mod defaults;
 mod engine;
 mod kubectl;
@@ -10,7 +9,7 @@ pub use engine::build as build_image;
 
 use crate::cli::Selected;
 use crate::cluster::{Cluster, pause};
-use crate::profile;
+use crate::{addons, profile};
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
 use std::ffi::OsString;
@@ -30,9 +29,9 @@ pub enum Command {
     /// Defaults for the flags of `trireme up`; they apply to new clusters
     #[command(subcommand)]
     Config(Config),
-    /// Features that other local clusters have as addons
+    /// Add an Ingress controller, a registry, monitoring or logging to a cluster
     #[command(subcommand)]
-    Addons(Addons),
+    Addons(addons::Command),
     /// Print the address of a local cluster's first node
     Ip(Selected),
     /// Run kubectl on a local cluster, whatever the current context is
@@ -89,14 +88,6 @@ pub enum Config {
     View,
 }
 
-#[derive(Debug, Subcommand)]
-pub enum Addons {
-    /// List the features, and how to install those that aren't built in
-    List,
-    /// Say how to get a feature
-    Enable { name: String },
-}
-
 /// Supports `-p NAME` before the subcommand, as minikube does. In that case, re-executes this program with the name in
 /// `TRIREME_PROFILE`.
 pub fn accept_leading_profile() -> anyhow::Result<()> {
@@ -136,11 +127,7 @@ pub fn run(command: Command) -> anyhow::Result<()> {
             Ok(())
         }
         Command::Config(command) => defaults::run(&command),
-        Command::Addons(Addons::List) => {
-            addons::list();
-            Ok(())
-        }
-        Command::Addons(Addons::Enable { name }) => addons::enable(&name),
+        Command::Addons(command) => single_threaded()?.block_on(addons::run(&command)),
         Command::Ip(selected) => {
             let profile = Cluster::open(&selected.profile)?.profile;
             let node = profile.with_runtime().next().context("the cluster has no node")?;

@@ -25,7 +25,8 @@ impl Image {
         let busybox = std::fs::read("/bin/busybox").expect("busybox-static is installed");
         image.file("bin/busybox", &busybox, 0o755);
         for name in [
-            "sh", "sleep", "touch", "rm", "cat", "chmod", "id", "wget", "httpd", "timeout",
+            "sh", "sleep", "touch", "rm", "cat", "chmod", "id", "wget", "httpd", "timeout", "grep", "find",
+            "du", "cut", "sort", "head", "ls", "rmdir",
         ] {
             let mut header = tar::Header::new_gnu();
             header.set_entry_type(tar::EntryType::Symlink);

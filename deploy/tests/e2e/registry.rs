@@ -1,5 +1,7 @@
 //! Nodes pull from a real registry: Debian's `docker-registry` on the host's end of the cluster's network.
 
+mod addon;
+
 use crate::world::{World, succeed, text, wait};
 use std::process::{Command, Stdio};
 

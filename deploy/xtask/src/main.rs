@@ -3,6 +3,7 @@
 //! `verify` changes nothing; `fix` applies automatic fixes. Nothing here depends on RocksDB, so that the task that builds it
 //! runs on a fresh clone.
 
+mod addons;
 mod bench;
 mod bill_of_materials;
 mod console;
@@ -38,6 +39,7 @@ tasks:
   sweep [--seed N] send boundary values for every field and parameter to the release binary; needs root
   fuzz [--seconds N] [TARGET...]  fuzz the parsers, for 600 seconds each by default
   vm [SCENARIO...] test the package on Debian machines under QEMU; [--binary FILE] [--previous FILE]; needs root
+  addons [--binary FILE]  run the four add-ons from images of their real programs; needs root and micromamba
   fix              format the code and apply the suggestions of lints
   bench            measure the time, memory and CPU that a cluster takes; [--release]; needs root
   package          build a Debian package, an archive with an installer and a bill of materials;
@@ -66,6 +68,8 @@ fn main() -> anyhow::Result<()> {
         ["sweep", "--seed", seed] => sweep::run(root, seed),
         ["fuzz", rest @ ..] => fuzz::run(root, rest),
         ["vm", rest @ ..] => vm::run(root, rest),
+        ["addons"] => addons::run(root, None),
+        ["addons", "--binary", file] => addons::run(root, Some(Path::new(file))),
         ["bench"] => bench::run(root, false),
         ["bench", "--release"] => bench::run(root, true),
         ["package", options @ ..] => package::run(root, options),

@@ -1,0 +1,145 @@
+# Distribution, and on each node a Traefik that lets the container runtime pull from it at localhost:5000.
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata: {name: trireme-registry}
+spec:
+  accessModes: [ReadWriteOnce]
+  resources:
+    requests: {storage: 10Gi}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: trireme-registry}
+spec:
+  selector: {app.kubernetes.io/name: trireme-registry}
+  ports:
+    - {name: http, port: 5000, targetPort: http}
+---
+# The registry asks for no password, so only the nodes' proxies and chosen namespaces may connect.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {name: trireme-registry}
+spec:
+  podSelector:
+    matchLabels: {app.kubernetes.io/name: trireme-registry}
+  policyTypes: [Ingress]
+  ingress:
+    - from:
+        - podSelector:
+            matchLabels: {app.kubernetes.io/name: trireme-registry-proxy}
+        - namespaceSelector:
+            matchLabels: {trireme.io/registry-client: "true"}
+---
+# A node reaches its own pods in spite of any policy.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {name: trireme-registry-proxy}
+spec:
+  podSelector:
+    matchLabels: {app.kubernetes.io/name: trireme-registry-proxy}
+  policyTypes: [Ingress]
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: trireme-registry}
+spec:
+  replicas: 1
+  strategy: {type: Recreate}
+  selector:
+    matchLabels: {app.kubernetes.io/name: trireme-registry}
+  template:
+    metadata:
+      labels: {app.kubernetes.io/name: trireme-registry}
+    spec:
+      automountServiceAccountToken: false
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65534
+        runAsGroup: 65534
+        seccompProfile: {type: RuntimeDefault}
+        fsGroup: 65534
+        fsGroupChangePolicy: OnRootMismatch
+      containers:
+        - name: registry
+          image: docker.io/library/registry:2.8.2
+          command: [registry, serve, /config/registry.yaml]
+          ports:
+            - {name: http, containerPort: 5000}
+          readinessProbe:
+            httpGet: {path: /v2/, port: http}
+            periodSeconds: 2
+            timeoutSeconds: 2
+          livenessProbe:
+            httpGet: {path: /, port: http}
+            timeoutSeconds: 5
+            failureThreshold: 6
+          resources:
+            requests: {cpu: 20m, memory: 32Mi}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: config, mountPath: /config}
+            - {name: data, mountPath: /var/lib/registry}
+      volumes:
+        - name: config
+          configMap: {name: trireme-registry}
+        - name: data
+          persistentVolumeClaim: {claimName: trireme-registry}
+---
+apiVersion: apps/v1
+kind: DaemonSet
+metadata: {name: trireme-registry-proxy}
+spec:
+  # A node that is down must not hold up the update of the others.
+  updateStrategy:
+    rollingUpdate: {maxUnavailable: 100%}
+  selector:
+    matchLabels: {app.kubernetes.io/name: trireme-registry-proxy}
+  template:
+    metadata:
+      labels: {app.kubernetes.io/name: trireme-registry-proxy}
+    spec:
+      automountServiceAccountToken: false
+      tolerations:
+        - operator: Exists
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65534
+        runAsGroup: 65534
+        seccompProfile: {type: RuntimeDefault}
+      containers:
+        - name: traefik
+          image: docker.io/library/traefik:v3.7.1
+          command: [traefik]
+          args:
+            - --global.checknewversion=false
+            - --global.sendanonymoususage=false
+            - --entrypoints.registry.address=:5000
+            - --providers.file.filename=/config/proxy.yaml
+            - --providers.file.watch=false
+            - --log.nocolor=true
+          ports:
+            # containerd pulls from localhost without TLS, so nodes need no settings.
+            - {name: http, containerPort: 5000, hostPort: 5000, hostIP: 127.0.0.1}
+          # The registry itself answers this probe.
+          readinessProbe:
+            httpGet: {path: /v2/, port: http}
+            periodSeconds: 5
+            timeoutSeconds: 2
+          livenessProbe:
+            tcpSocket: {port: http}
+            timeoutSeconds: 5
+            failureThreshold: 6
+          resources:
+            requests: {cpu: 10m, memory: 32Mi}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: config, mountPath: /config}
+      volumes:
+        - name: config
+          configMap: {name: trireme-registry}

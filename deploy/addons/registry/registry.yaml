@@ -1,0 +1,11 @@
+version: "0.1"
+log:
+  level: warn
+  accesslog: {disabled: true}
+storage:
+  filesystem: {rootdirectory: /var/lib/registry}
+  delete: {enabled: true}
+http:
+  addr: ":5000"
+  # Clients come through forwarded ports, whose addresses the registry doesn't know.
+  relativeurls: true

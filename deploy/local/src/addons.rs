@@ -1,0 +1,230 @@
+//! `trireme addons`: installs other projects' programs into any cluster, from the manifests in `deploy/addons`.
+
+mod catalog;
+mod images;
+mod installation;
+mod manifest;
+mod readiness;
+#[cfg(test)]
+mod tests;
+
+pub use catalog::Wanted;
+
+use crate::cluster::Cluster;
+use crate::{access, profile};
+use anyhow::{Context as _, bail};
+use catalog::{ADDONS, Addon, BUILT_IN};
+use clap::{Args, Subcommand};
+use images::Images;
+use installation::Installation;
+use serde::Serialize;
+use std::time::Duration;
+use trireme_host::output::explain;
+use trireme_machines::cli::{Cluster as Which, Output, Target};
+
+/// The default time for an add-on to start or end. It allows for pulls over a slow network.
+const WAIT_SECONDS: u64 = 300;
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// List the add-ons with their state, and the features that are built in
+    List(List),
+    /// Install or update add-ons, and wait until they work
+    Enable(Enable),
+    /// Remove add-ons; their stored data is kept
+    Disable(Disable),
+}
+
+#[derive(Debug, Args)]
+pub struct List {
+    #[command(flatten)]
+    target: Target,
+    #[arg(short, long, value_enum, default_value_t)]
+    output: Output,
+}
+
+#[derive(Debug, Args)]
+pub struct Enable {
+    #[command(flatten)]
+    selection: Selection,
+    #[command(flatten)]
+    images: Images,
+}
+
+#[derive(Debug, Args)]
+pub struct Disable {
+    #[command(flatten)]
+    selection: Selection,
+    /// Also delete the stored images, metrics or logs
+    #[arg(long)]
+    delete_data: bool,
+}
+
+#[derive(Debug, Args)]
+struct Selection {
+    /// `ingress`, `registry`, `monitoring` or `logging`
+    #[arg(value_name = "NAME", required = true, value_delimiter = ',')]
+    names: Vec<String>,
+    #[command(flatten)]
+    target: Target,
+    /// Seconds to wait for each add-on
+    #[arg(long, value_name = "SECONDS", default_value_t = WAIT_SECONDS)]
+    wait: u64,
+}
+
+/// Runs a `trireme addons` subcommand.
+pub async fn run(command: &Command) -> anyhow::Result<()> {
+    match command {
+        Command::List(options) => list(options).await,
+        Command::Enable(options) => enable(options).await,
+        Command::Disable(options) => disable(options).await,
+    }
+}
+
+/// Enables the add-ons of `trireme up --addons`. Those that are installed already keep their images.
+pub async fn after_up(profile: &str, wanted: &Wanted) -> anyhow::Result<()> {
+    tell_built_in(wanted);
+    if wanted.addons.is_empty() {
+        return Ok(());
+    }
+    let installations = installations(&Cluster::open(profile)?.client()?, wanted)?;
+    for installation in &installations {
+        if !installation.is_complete().await? {
+            installation.apply(&Images::default()).await?;
+        }
+    }
+    let which = Which::Local(profile.to_owned());
+    wait_for_all(&installations, WAIT_SECONDS, &which).await
+}
+
+async fn enable(options: &Enable) -> anyhow::Result<()> {
+    let Selection { names, target, wait } = &options.selection;
+    let wanted = Wanted::by_names(names)?;
+    tell_built_in(&wanted);
+    if wanted.addons.is_empty() {
+        return Ok(());
+    }
+    let installations = installations(&access::open(target)?.client, &wanted)?;
+    let programs = installations.iter().flat_map(Installation::images);
+    options.images.check(&Vec::from_iter(programs))?;
+    // All add-ons start at the same time.
+    for installation in &installations {
+        installation.apply(&options.images).await?;
+    }
+    wait_for_all(&installations, *wait, &target.cluster()).await
+}
+
+async fn wait_for_all(installations: &[Installation], seconds: u64, which: &Which) -> anyhow::Result<()> {
+    for installation in installations {
+        let addon = installation.addon;
+        let working = installation.wait(Duration::from_secs(seconds)).await;
+        let working = working.with_context(|| {
+            format!(
+                "add-on `{}` is installed and keeps trying, but doesn't work yet",
+                addon.name
+            )
+        })?;
+        println!("add-on `{}` works", addon.name);
+        for note in &working.notes {
+            println!("  {note}");
+        }
+        let next = addon.next.replace("{kubectl}", &kubectl(which));
+        for line in next.replace("{address}", &working.address).lines() {
+            println!("  {line}");
+        }
+    }
+    Ok(())
+}
+
+async fn disable(options: &Disable) -> anyhow::Result<()> {
+    let Selection { names, target, wait } = &options.selection;
+    let wanted = Wanted::by_names(names)?;
+    if let Some(feature) = wanted.built_in.first() {
+        bail!("`{}` is built in and can't be disabled", feature.name);
+    }
+    for installation in installations(&access::open(target)?.client, &wanted)? {
+        let name = installation.addon.name;
+        let removal = installation.remove(options.delete_data, Duration::from_secs(*wait));
+        let notes = removal
+            .await
+            .with_context(|| format!("failed to disable add-on `{name}`"))?;
+        println!("add-on `{name}` is disabled");
+        for note in notes {
+            println!("  {note}");
+        }
+    }
+    Ok(())
+}
+
+#[derive(Serialize)]
+struct Row {
+    name: &'static str,
+    state: &'static str,
+    description: &'static str,
+    images: Vec<String>,
+}
+
+/// Prints the list even if no cluster answers, because it also tells what there is to choose from.
+async fn list(options: &List) -> anyhow::Result<()> {
+    let states = match states(&options.target).await {
+        Ok(states) => states,
+        Err(error) => {
+            eprintln!("the state of the add-ons is unknown: {}", explain(&error));
+            vec!["available"; ADDONS.len()]
+        }
+    };
+    let mut rows = Vec::from_iter(BUILT_IN.iter().map(|feature| Row {
+        name: feature.name,
+        state: "built in",
+        description: feature.description,
+        images: Vec::new(),
+    }));
+    for (addon, state) in ADDONS.iter().zip(states) {
+        rows.push(Row {
+            name: addon.name,
+            state,
+            description: addon.description,
+            images: manifest::Manifest::of(addon)?.images(),
+        });
+    }
+    match options.output {
+        Output::Json => println!("{}", serde_json::to_string_pretty(&rows)?),
+        Output::Text => {
+            for row in rows {
+                println!("{:<20} {:<13} {}", row.name, row.state, row.description);
+            }
+        }
+    }
+    Ok(())
+}
+
+async fn states(target: &Target) -> anyhow::Result<Vec<&'static str>> {
+    let client = access::open(target)?.client;
+    let mut states = Vec::new();
+    for addon in ADDONS {
+        states.push(Installation::new(&client, addon)?.state().await?);
+    }
+    Ok(states)
+}
+
+fn installations(client: &kube::Client, wanted: &Wanted) -> anyhow::Result<Vec<Installation>> {
+    let of = |addon: &&'static Addon| Installation::new(client, addon);
+    wanted.addons.iter().map(of).collect()
+}
+
+fn tell_built_in(wanted: &Wanted) {
+    for feature in &wanted.built_in {
+        println!(
+            "`{}` is built in and always on: {}",
+            feature.name, feature.description
+        );
+    }
+}
+
+/// The `kubectl` command for this cluster, whatever the current context is.
+fn kubectl(which: &Which) -> String {
+    match which {
+        Which::Local(name) => format!("kubectl --context {}", profile::context(name)),
+        Which::Any(file) => format!("kubectl --kubeconfig {}", file.display()),
+    }
+}
