@@ -30,6 +30,9 @@ pub const API_PORT: u16 = 6443;
 const SIGNING_DURATION: Duration = Duration::from_secs(365 * 24 * 3600);
 /// How many times a node renews its lease per lease duration, as in upstream.
 const LEASE_RENEWALS: u32 = 4;
+/// The default duration of a node's lease. It grows in a large cluster even if it is set explicitly, because earlier
+/// releases saved it in every `agent.yaml`.
+const DEFAULT_LEASE_SECONDS: u32 = 12;
 /// File in which an agent saves the API servers that it has discovered, one per line.
 const LEARNED: &str = "servers";
 /// Memory that a server's node reserves for the control plane if `--kube-reserved` isn't set.
@@ -478,7 +481,7 @@ pub fn agent(options: &Agent) -> anyhow::Result<NodeAgentConfig> {
     }
     if let Some(seconds) = options.node_lease_duration_seconds {
         config.lease_renewal = Duration::from_secs(seconds.into()) / LEASE_RENEWALS;
-        config.lease_renewal_adapts = false;
+        config.lease_renewal_adapts = seconds == DEFAULT_LEASE_SECONDS;
     }
     config.status_interval = options.node_status_update_frequency;
     config.cluster_domain.clone_from(&options.network.cluster_domain);
@@ -595,6 +598,23 @@ mod tests {
         assert_eq!(config.lease_renewal, defaults.lease_renewal);
         assert!(config.lease_renewal_adapts);
         assert_eq!(config.status_interval, defaults.status_interval);
+    }
+
+    #[test]
+    fn only_a_lease_duration_other_than_the_default_is_fixed() {
+        let Command::Agent(agent) =
+            parse("trireme agent --name n --address 10.0.0.2 --server 10.0.0.1:6443 --ca Cargo.toml")
+        else {
+            panic!("another command");
+        };
+        let saved = yaml::to_string(&agent).expect("YAML");
+        assert!(!saved.contains("node-lease-duration-seconds"), "{saved}");
+        for (seconds, renewal, adapts) in [(12, 3, true), (40, 10, false), (8, 2, false)] {
+            let text = format!("{}\nnode-lease-duration-seconds: {seconds}\n", saved.trim_end());
+            let config = super::agent(&crate::saved::agent_of(&text).expect("good")).expect("good");
+            assert_eq!(config.lease_renewal, Duration::from_secs(renewal));
+            assert_eq!(config.lease_renewal_adapts, adapts);
+        }
     }
 
     /// With default settings, replacement pods are bound within 20 s. One second of that is left for scheduling and
