@@ -421,7 +421,7 @@ impl Profile {
 
     /// Returns the Service and pod CIDR flags for servers and nodes. They are empty if the defaults apply.
     pub fn network_flags(&self) -> Vec<String> {
-        let (pods, _) = self.pod_range();
+        let pods = self.pod_range().v4.to_string();
         let both = format!("{pods},fd00:244::/48");
         let flags: &[&str] = match (self.dual_stack, self.large_pod_range) {
             (true, _) => &[
@@ -430,7 +430,7 @@ impl Profile {
                 "--pod-cidr",
                 &both,
             ],
-            (false, true) => &["--pod-cidr", pods],
+            (false, true) => &["--pod-cidr", pods.as_str()],
             (false, false) => &[],
         };
         flags.iter().map(|flag| (*flag).to_owned()).collect()

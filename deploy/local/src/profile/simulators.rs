@@ -1,13 +1,15 @@
 //! How simulated nodes are distributed. Each zone has one machine, called a simulator, that runs all its nodes.
 
 use super::{Machine, Profile, Role};
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
+use trireme_config::flags::{ClusterNetwork, LARGE_POD_CIDR, Ranges};
+use trireme_config::saved::server_of;
+use trireme_host::files;
 
 /// The number of zones in a cluster without regions.
 const ZONES: u8 = 3;
-/// IPv4 pod ranges, each with the number of nodes that get a /24 of it.
-const SMALL_POD_RANGE: (&str, usize) = ("10.244.0.0/16", 256);
-const LARGE_POD_RANGE: (&str, usize) = ("10.160.0.0/11", 8192);
+/// The prefix length of a node's part of the IPv4 pod range.
+const NODE_PREFIX: u8 = 24;
 
 impl Profile {
     /// Sets the number of simulated nodes, and adds the simulators that they need.
@@ -16,16 +18,12 @@ impl Profile {
     /// When the pod range is too small, or a node has the address of a simulator.
     pub fn simulate(&mut self, count: u16, is_new: bool) -> anyhow::Result<()> {
         self.large_pod_range |= is_new && count > 0;
-        // Without flags, `trireme init` has chosen the range.
-        let is_unknown = self.topology.is_some() && self.network_flags().is_empty();
-        let (range, room) = self.pod_range();
-        let room = room.saturating_sub(self.with_runtime().count());
-        ensure!(
-            is_unknown || usize::from(count) <= room,
-            "the pod range {range} has room for {room} simulated nodes; \
-             a cluster that is created with --simulated-nodes has {} nodes at most",
-            LARGE_POD_RANGE.1
-        );
+        // Without flags, `trireme init` chooses the range.
+        let is_chosen_by_init = self.topology.is_some() && self.network_flags().is_empty();
+        let planned = (!is_chosen_by_init).then(|| self.pod_range());
+        if let Some(range) = self.saved_pod_range()?.or(planned) {
+            self.check_room(count, range)?;
+        }
         self.simulated_nodes = (count > 0).then_some(count);
         self.grow(
             Role::Simulator,
@@ -52,12 +50,36 @@ impl Profile {
         (1..=self.zones()).any(|number| Some(&*Role::Simulator.name(&self.name, number)) == simulator)
     }
 
-    pub(super) fn pod_range(&self) -> (&'static str, usize) {
+    /// Returns the IPv4 pod range that the profile asks for.
+    pub(super) fn pod_range(&self) -> Ranges {
+        let mut range = ClusterNetwork::default().pod_cidr;
         if self.large_pod_range {
-            LARGE_POD_RANGE
-        } else {
-            SMALL_POD_RANGE
+            range.v4 = LARGE_POD_CIDR;
         }
+        range
+    }
+
+    /// Returns the pod range that `trireme init` or `trireme restore` has saved on the first server, if there is one.
+    fn saved_pod_range(&self) -> anyhow::Result<Option<Ranges>> {
+        let file = self.topology.map(|_| self.pki().join("server.yaml"));
+        let Some(file) = file.filter(|file| file.exists()) else {
+            return Ok(None);
+        };
+        let server = server_of(&files::read(&file)?).with_context(|| format!("in {}", file.display()))?;
+        Ok(Some(server.network.pod_cidr))
+    }
+
+    fn check_room(&self, count: u16, range: Ranges) -> anyhow::Result<()> {
+        let nodes = |prefix: u8| 1_usize << NODE_PREFIX.saturating_sub(prefix);
+        let room = nodes(range.v4.prefix_len()).saturating_sub(self.with_runtime().count());
+        ensure!(
+            usize::from(count) <= room,
+            "the pod range {} has room for {room} simulated nodes, and can't change; \
+             a cluster that is created with --simulated-nodes has room for {} nodes",
+            range.v4,
+            nodes(LARGE_POD_CIDR.prefix_len())
+        );
+        Ok(())
     }
 
     fn zones(&self) -> u8 {
@@ -95,6 +117,19 @@ mod tests {
         assert_eq!(profile.network_flags(), [""; 0]);
         profile.simulate(257, true).unwrap();
         assert_eq!(profile.network_flags(), ["--pod-cidr", "10.160.0.0/11"]);
+    }
+
+    #[test]
+    fn real_nodes_take_their_part_of_a_saved_pod_range() {
+        let mut profile = profile();
+        profile.grow(Role::Node, 2).unwrap();
+        let check = |count: u16| profile.check_room(count, "10.1.0.0/20".parse().unwrap());
+        check(14).unwrap();
+        assert_eq!(
+            check(15).unwrap_err().to_string(),
+            "the pod range 10.1.0.0/20 has room for 14 simulated nodes, and can't change; \
+             a cluster that is created with --simulated-nodes has room for 8192 nodes"
+        );
     }
 
     #[test]
