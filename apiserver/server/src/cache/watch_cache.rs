@@ -296,7 +296,10 @@ impl WatchCache {
         };
         filled.history.begin_after(revision);
         // The former contents are freed after the lock has been released.
-        let _former = std::mem::replace(&mut *self.state.write(), filled);
+        let mut former = std::mem::replace(&mut *self.state.write(), filled);
+        // The watches end before the revision is published. Otherwise one could send a bookmark with that revision, and
+        // its client would resume after changes that it has never received.
+        drop(std::mem::take(&mut former.watchers));
         self.revision.send_replace(revision);
     }
 

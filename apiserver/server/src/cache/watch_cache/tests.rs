@@ -368,3 +368,31 @@ async fn a_watch_of_routes_skips_other_changes_of_a_node() {
         2
     );
 }
+
+#[tokio::test]
+async fn a_refill_ends_the_watches_before_it_publishes_its_revision() {
+    /// Reports the published revision when the watcher that owns it is dropped.
+    struct Witness(tokio::sync::watch::Receiver<i64>, std::sync::mpsc::Sender<i64>);
+
+    impl Drop for Witness {
+        fn drop(&mut self) {
+            let _ = self.1.send(*self.0.borrow());
+        }
+    }
+
+    let cache = filled();
+    let (report, reported) = std::sync::mpsc::channel();
+    let witness = Witness(cache.revision.subscribe(), report);
+    let filter = Filter {
+        labels: Some(Arc::new(move |_| {
+            let _owned = &witness;
+            true
+        })),
+        ..Filter::default()
+    };
+    let watch = cache.subscribe(Start::Snapshot, filter).expect("a watch");
+    assert!(reported.try_recv().is_err());
+    cache.fill(Objects::default(), BTreeMap::new(), 20);
+    assert!(watch.queue.is_closed());
+    assert_eq!((reported.try_recv(), cache.revision()), (Ok(10), 20));
+}
