@@ -10,8 +10,9 @@ use tokio::sync::watch;
 
 type Handler<K> = Box<dyn Fn(&Change<K>, Origin) + Send + Sync>;
 
-/// How many changes are passed to the handlers before other tasks get the thread.
-const CHANGES_PER_TURN: usize = 64;
+/// How many changes are passed to the handlers before other tasks get the thread. An informer stores up to 128 changes
+/// in its turn. The handlers must keep up with that, or they miss states that plans have seen.
+const CHANGES_PER_TURN: usize = 1024;
 
 /// A typed, read-only view of an informer. Cheap to clone.
 pub struct Cache<K>(Arc<Shared<K>>);
@@ -23,6 +24,8 @@ struct Shared<K> {
     handlers: Mutex<Vec<Handler<K>>>,
     /// The highest resourceVersion that was passed to the handlers.
     seen: watch::Sender<u64>,
+    /// Whether the objects of the first list were passed to the handlers.
+    has_handled_list: watch::Sender<bool>,
 }
 
 impl<K> Clone for Cache<K> {
@@ -38,6 +41,7 @@ impl<K: Object> Cache<K> {
             informer,
             handlers: Mutex::new(Vec::new()),
             seen: watch::Sender::new(0),
+            has_handled_list: watch::Sender::new(false),
         }))
     }
 
@@ -140,6 +144,8 @@ pub(super) enum Expectation {
 pub(super) trait AnyCache: Send + Sync {
     /// Passes every object and every later change to the handlers; never returns.
     fn run(&self) -> BoxFuture<'static, ()>;
+    /// Waits until [`AnyCache::run`] has passed the first list to the handlers. No plan may be made earlier, because the
+    /// handlers never learn of the deletion of an object that they haven't seen.
     fn synced(&self) -> BoxFuture<'static, ()>;
     /// Waits until the cache shows everything that was written before this call.
     fn refreshed(&self) -> BoxFuture<'static, ()>;
@@ -155,22 +161,30 @@ impl<K: Object> AnyCache for Cache<K> {
     fn run(&self) -> BoxFuture<'static, ()> {
         let cache = self.clone();
         Box::pin(async move {
-            cache.synced().await;
+            if let Some(informer) = &cache.0.informer {
+                informer.synced().await;
+            }
             let listed = cache.0.store.len();
             let mut changes = cache.0.store.subscribe();
+            for handled in 0..listed {
+                let Some(change) = changes.try_recv() else { break };
+                cache.dispatch(&change, true);
+                take_turns(handled).await;
+            }
+            cache.0.has_handled_list.send_replace(true);
             for handled in 0..usize::MAX {
-                cache.dispatch(&changes.recv().await, handled < listed);
+                cache.dispatch(&changes.recv().await, false);
                 take_turns(handled).await;
             }
         })
     }
 
     fn synced(&self) -> BoxFuture<'static, ()> {
-        let informer = self.0.informer.clone();
+        let cache = self.clone();
         Box::pin(async move {
-            if let Some(informer) = informer {
-                informer.synced().await;
-            }
+            let mut has_handled_list = cache.0.has_handled_list.subscribe();
+            // The sender lives in `cache`, so waiting can't fail.
+            let _ = has_handled_list.wait_for(|has_handled| *has_handled).await;
         })
     }
 
@@ -238,11 +252,36 @@ impl<K: Object> AnyCache for Cache<K> {
 
 #[cfg(test)]
 mod tests {
-    use super::{AnyCache as _, Cache, Expectation, Key};
+    use super::{AnyCache as _, CHANGES_PER_TURN, Cache, Expectation, Key};
     use k8s_openapi::api::core::v1::Pod;
     use kubeclient::Writer;
     use std::time::Duration;
+    use tokio::sync::mpsc::unbounded_channel;
     use tokio::time::timeout;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_handlers_learn_of_a_deletion_right_after_a_long_first_list() {
+        let pod = |number: usize| {
+            let mut pod = Pod::default();
+            pod.metadata.name = Some(format!("{number:05}"));
+            pod
+        };
+        let last = 3 * CHANGES_PER_TURN;
+        let writer = Writer::default();
+        writer.replace((0..=last).map(pod).collect());
+        let cache = Cache::new(writer.store().clone(), None);
+        let (report, mut deleted) = unbounded_channel();
+        cache.handle(move |change, _| {
+            if change.new.is_none() {
+                report.send(change.key.clone()).unwrap();
+            }
+        });
+        tokio::spawn(cache.run());
+        cache.synced().await;
+        writer.delete(&pod(last));
+        let key = timeout(Duration::from_secs(1), deleted.recv()).await.unwrap();
+        assert_eq!(key, pod(last).metadata.name);
+    }
 
     #[tokio::test(start_paused = true)]
     async fn the_removal_of_the_last_finalizer_is_visible_once_the_object_is_gone() {

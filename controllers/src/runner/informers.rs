@@ -99,7 +99,7 @@ impl Informers {
         caches.values().any(|entry| entry.any.is_unreadable(&key))
     }
 
-    /// Waits for the first complete list of every kind.
+    /// Waits until the handlers have seen the first complete list of every kind. Needs [`Informers::start`].
     pub(crate) async fn synced(&self) {
         join_all(self.entries().iter().map(|entry| entry.any.synced())).await;
     }
