@@ -14,6 +14,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// How often a quota is planned while one of its counts is unknown. No event tells when all counts have become known.
+const UNKNOWN_COUNT_RECHECK: Duration = Duration::from_secs(5);
+
 pub struct Observed<'a> {
     pub quota: Arc<ResourceQuota>,
     pub pods: PodUsage,
@@ -79,6 +82,9 @@ pub fn plan(observed: &Observed<'_>) -> Plan {
             }
             _ => Some(Quantity::default()),
         });
+        if counted.is_none() {
+            plan.schedule_requeue(UNKNOWN_COUNT_RECHECK);
+        }
         let text = match counted {
             Some(amount) => Text(amount.to_string()),
             None => so_far.get(name).cloned().unwrap_or(Text("0".to_owned())),

@@ -88,6 +88,21 @@ fn only_pods_in_scope_count_and_none_that_is_stuck_for_ever() {
 }
 
 #[test]
+fn a_quota_is_planned_again_until_its_counts_are_known() {
+    for (count, expected) in [(None, Some(Duration::from_secs(5))), (Some(7), None)] {
+        let plan = plan(&Observed {
+            quota: quota(json!({"hard": {"secrets": "9"}}), json!({})),
+            pods: PodUsage::default(),
+            services: Vec::new(),
+            claims: Vec::new(),
+            device_claims: Vec::new(),
+            count: &|_| count,
+        });
+        assert_eq!(plan.requeue_after, expected);
+    }
+}
+
+#[test]
 fn a_scoped_quota_counts_no_pod_outside_its_scope() {
     let spec = json!({"hard": {"count/pods": "9"}, "scopes": ["Terminating"]});
     let told = used(quota(spec, json!({})), vec![worker("a", json!({}))]);
