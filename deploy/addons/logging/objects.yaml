@@ -148,6 +148,8 @@ spec:
             timeoutSeconds: 5
           resources:
             requests: {cpu: 20m, memory: 32Mi}
+            # Lines pile up in memory while the store is down. After a restart, they are read again.
+            limits: {memory: 512Mi}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
