@@ -12,6 +12,7 @@ use crate::adapter::Decoder;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
+use std::cmp::Ordering;
 use std::sync::Arc;
 use std::time::Duration;
 use support::Backoff;
@@ -42,9 +43,16 @@ struct Position {
 impl Position {
     /// Revisions of one resource can be compared as numbers. Any that aren't numbers count as not reached.
     fn has_reached(&self, target: &str) -> bool {
-        let own = self.revision.as_deref().and_then(|own| own.parse::<u64>().ok());
-        own.zip(target.parse::<u64>().ok())
-            .is_some_and(|(own, target)| own >= target)
+        self.compare(target).is_some_and(Ordering::is_ge)
+    }
+
+    fn is_ahead_of(&self, target: &str) -> bool {
+        self.compare(target).is_some_and(Ordering::is_gt)
+    }
+
+    fn compare(&self, target: &str) -> Option<Ordering> {
+        let own: u64 = self.revision.as_deref()?.parse().ok()?;
+        Some(own.cmp(&target.parse().ok()?))
     }
 }
 
@@ -130,6 +138,11 @@ impl<R: kube::Resource + DeserializeOwned, K> Reflector<R, K> {
     /// Catches up with the current revision. If a watch can't do that, a list is next.
     async fn refresh(&self, position: &mut Position, after: &str, number: u64) -> Result<(), Error> {
         let target = self.source.current_revision().await?;
+        if position.is_ahead_of(&target) {
+            // The store was restored to an earlier revision.
+            position.revision = None;
+            return Ok(());
+        }
         let since = *position.catching_up_since.get_or_insert_with(Instant::now);
         if !position.has_reached(&target)
             && since.elapsed() < CATCH_UP_SILENCE

@@ -118,6 +118,18 @@ async fn a_refresh_lists_only_if_no_watch_reaches_the_current_revision() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_refresh_lists_after_the_store_has_gone_back() {
+    let (informer, script) = start(|_| {});
+    informer.synced().await;
+    {
+        let mut script = script.lock();
+        (script.revision, script.items) = (1, vec![map("a", 1)]);
+    }
+    informer.refreshed().await;
+    assert_eq!(names(&informer), ["a"]);
+}
+
 /// Without a backoff, informers that lack permissions would flood the server with rejected lists.
 #[tokio::test(start_paused = true)]
 async fn lists_that_are_rejected_are_asked_for_less_and_less_often() {
