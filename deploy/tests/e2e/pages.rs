@@ -23,6 +23,10 @@ const THREE_SERVERS: (&str, &str) = ("docs/local-clusters.md", "High availabilit
 const ELSEWHERE: &[(&str, &str, &str)] = &[
     (README, "Install, run, test", "CI runs them"),
     (README, "Clusters on several machines", "tests/machines/pages.rs"),
+    ("docs/addons.md", "", "cargo xtask addons"),
+    ("docs/addons.md", "Registry", "cargo xtask addons"),
+    ("docs/addons.md", "Monitoring", "cargo xtask addons"),
+    ("docs/addons.md", "Logging", "cargo xtask addons"),
     ("docs/chaos.md", "A first run", "chaos.rs runs a shorter scenario"),
     (
         "docs/chaos.md",

@@ -4,9 +4,7 @@
 
 use super::catalog::Addon;
 use super::images::Images;
-use super::manifest::{
-    ADDON_LABEL, CLAIM, DEFAULT_CLASS, INGRESS_CLASS, Manifest, NAMESPACE, Object, SIMULATED_LABEL,
-};
+use super::manifest::{ADDON_LABEL, CLAIM, DEFAULT_CLASS, INGRESS_CLASS, Manifest, NAMESPACE, Object};
 use super::readiness::{Observed, Obstacle, Working};
 use anyhow::{Context as _, bail};
 use k8s_openapi::NamespaceResourceScope;
@@ -19,6 +17,7 @@ use std::fmt::Debug;
 use std::time::Duration;
 use tokio::time::Instant;
 use trireme_config::api;
+use trireme_config::simulated_nodes::SIMULATED_LABEL;
 use trireme_host::output::explain;
 
 const FIELD_MANAGER: &str = "trireme-addons";

@@ -13,6 +13,7 @@ use serde_json::json;
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeMap;
 use std::fmt;
+use trireme_config::simulated_nodes::SIMULATED_LABEL;
 
 /// This namespace always exists. One of an add-on's own would have to be deleted with whatever users put there.
 pub const NAMESPACE: &str = "kube-system";
@@ -20,8 +21,6 @@ pub const NAMESPACE: &str = "kube-system";
 pub const ADDON_LABEL: &str = "trireme.io/addon";
 /// The label of a pod whose value is the name of its Deployment or DaemonSet.
 pub const WORKLOAD_LABEL: &str = "app.kubernetes.io/name";
-/// The label of nodes that only pretend to run containers.
-pub const SIMULATED_LABEL: &str = "trireme.io/simulated";
 pub const DEFAULT_CLASS: &str = "ingressclass.kubernetes.io/is-default-class";
 /// The annotation that restarts an add-on's pods when its files change.
 pub const FILES_HASH: &str = "trireme.io/files-hash";

@@ -1,9 +1,10 @@
 use super::catalog::{ADDONS, Addon, Wanted};
 use super::images::Images;
-use super::manifest::{ADDON_LABEL, DEFAULT_CLASS, FILES_HASH, INGRESS_CLASS, Manifest, SIMULATED_LABEL};
+use super::manifest::{ADDON_LABEL, DEFAULT_CLASS, FILES_HASH, INGRESS_CLASS, Manifest};
 use super::readiness::Observed;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
+use trireme_config::simulated_nodes::SIMULATED_LABEL;
 
 fn objects(manifest: &Manifest) -> Vec<Value> {
     let whole = manifest.objects.iter().map(|object| object.whole().unwrap());
