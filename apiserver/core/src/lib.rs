@@ -22,6 +22,7 @@ pub mod field_selector;
 pub mod field_validation;
 pub mod flow_control;
 mod group_resource;
+pub mod history;
 pub mod label_selector;
 pub mod limits;
 pub mod metadata;

@@ -9,6 +9,7 @@
 //! - `admission`, `ownership`, `services` and `escalation` are steps of a write, whose user and options are in `writer`.
 //! - `objects` reads objects and converts their versions. `backend` connects to nodes, pods, Services and webhooks.
 //! - `state` holds what all requests share, including `authenticators`, `authz` and the clients in `webhook`.
+//! - `history` keeps on disk what the store's compaction removes.
 //! - `cache` has one watch cache for each resource, `store` is the etcd v3 client, and `http` handles connections,
 //!   bodies and content negotiation.
 //!
@@ -36,6 +37,7 @@ mod escalation;
 mod flow_control;
 mod handler_chain;
 mod health;
+mod history;
 mod http;
 mod in_flight;
 mod leaders;
@@ -67,6 +69,7 @@ pub mod store_health;
 
 pub use aggregation::FrontProxyCa;
 pub use apiserver_core::admission::{DefaultTolerations, Plugin, Plugins};
+pub use apiserver_core::history::Retention;
 pub use audit::AuditLog;
 pub use authenticators::is_verified_by;
 pub use authenticators::{Anonymous, OidcConfig, TokenWebhookConfig};
@@ -75,6 +78,7 @@ pub use config::{
     ApiServerConfig, KubeletConfig, ServiceAccountConfig, ServingLimits, StaticUser, StoreConfig,
     TokenSettings,
 };
+pub use history::HistorySettings;
 pub use metrics::MoreMetrics;
 pub use migration::{Migration, Translation, Untranslatable};
 pub use private_key::{KeyError, private_key};

@@ -9,6 +9,7 @@ use crate::background::Background;
 use crate::config::{AdmissionSettings, ApiServerConfig, TokenSettings};
 use crate::handler_chain::HandlerChain;
 use crate::health::Health;
+use crate::history::{History, HistorySettings};
 use crate::http::serve;
 use crate::metrics::MoreMetrics;
 use crate::state::State;
@@ -33,6 +34,7 @@ pub struct ApiServer {
     admission: AdmissionSettings,
     more_metrics: Option<MoreMetrics>,
     audit: Option<Arc<AuditLog>>,
+    history: Option<HistorySettings>,
     syncs_members: bool,
     store_cluster: Option<u64>,
     more_encryption_keys: Vec<[u8; 32]>,
@@ -71,6 +73,7 @@ impl ApiServer {
             admission: AdmissionSettings::default(),
             more_metrics: None,
             audit: None,
+            history: None,
             syncs_members: false,
             store_cluster: None,
             more_encryption_keys: Vec::new(),
@@ -128,6 +131,15 @@ impl ApiServer {
     pub fn with_audit(self, log: AuditLog) -> Self {
         Self {
             audit: Some(Arc::new(log)),
+            ..self
+        }
+    }
+
+    /// Keeps a history of objects on the disk of this machine. Simulations have none.
+    #[must_use]
+    pub fn with_history(self, settings: HistorySettings) -> Self {
+        Self {
+            history: Some(settings),
             ..self
         }
     }
@@ -298,11 +310,15 @@ impl BoundApiServer {
             work.clone(),
         ));
         let health = Arc::new(Health::new(Arc::clone(&state)));
+        let history = server
+            .history
+            .map(|settings| Arc::new(History::new(settings, state.env.clone())));
         let chain = Arc::new(HandlerChain::new(
             Arc::clone(&state),
             Arc::clone(&health),
             server.more_metrics,
             server.audit,
+            history.clone(),
         ));
         let tasks = TaskTracker::new();
         let background = Background {
@@ -335,6 +351,12 @@ impl BoundApiServer {
         background.run("compaction loop", &state.store, |store| async move {
             run_compaction(&store).await
         });
+        if let Some(history) = history {
+            background.run("history recorder", &state.store, move |store| {
+                let history = Arc::clone(&history);
+                async move { crate::history::record(&history, &store).await }
+            });
+        }
         if server.syncs_members {
             background.run("store membership loop", &state.store, |store| async move {
                 sync_members(&store).await

@@ -41,5 +41,5 @@ pub(crate) use format::{Defect, Unreadable, check_object, read_object};
 pub use identity::store_record;
 pub(crate) use membership::sync_members;
 pub use providers::{EncryptionProviders, ProvidersError};
-pub(crate) use watch::{StoreEvent, StoreWatch, WatchMessage};
+pub(crate) use watch::{Replacement, StoreEvent, StoreWatch, WatchMessage};
 pub(crate) use write::{Guard, Put};

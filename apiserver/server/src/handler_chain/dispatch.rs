@@ -96,6 +96,9 @@ async fn main_resource(
     }
     match verb {
         Verb::Get => verbs::get(state, resource, call).await,
+        Verb::List if verbs::wants_history(call) => {
+            Box::pin(verbs::list_history(state, chain.history.as_ref(), resource, call)).await
+        }
         Verb::List => verbs::list(state, resource, call).await,
         Verb::Watch => {
             let mut owned = call.take();

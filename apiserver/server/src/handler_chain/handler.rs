@@ -8,6 +8,7 @@ use crate::authn::{authenticate, impersonated};
 use crate::call::{Call, PLAIN, api_error_response, error_response};
 use crate::flow_control::{FlowController, Seat};
 use crate::health::Health;
+use crate::history::History;
 use crate::http::{
     Compressible, Handler, Peer, Response, bytes_response, compress, read_body, text_response,
 };
@@ -63,6 +64,7 @@ pub(crate) struct HandlerChain {
     pub state: Arc<State>,
     pub health: Arc<Health>,
     pub metrics: Metrics,
+    pub history: Option<Arc<History>>,
     more_metrics: Option<MoreMetrics>,
     audit: Option<Arc<AuditLog>>,
     flow_controller: Arc<FlowController>,
@@ -75,12 +77,14 @@ impl HandlerChain {
         health: Arc<Health>,
         more_metrics: Option<MoreMetrics>,
         audit: Option<Arc<AuditLog>>,
+        history: Option<Arc<History>>,
     ) -> Self {
         Self {
             flow_controller: Arc::new(FlowController::new(&state.config.limits)),
             in_flight: InFlight::default(),
             more_metrics,
             audit,
+            history,
             metrics: Metrics::default(),
             health,
             state,
@@ -340,6 +344,7 @@ impl HandlerChain {
                 self.state.webhooks.metrics.render(&mut text);
                 text.push_str(&self.state.caches.metrics());
                 text.push_str(&self.in_flight.metrics());
+                text.extend(self.history.as_ref().map(|history| history.metrics()));
                 text.push_str(&panics::metrics());
                 text.extend(self.more_metrics.as_ref().map(|more| more()));
                 let kind = "text/plain; version=0.0.4; charset=utf-8";

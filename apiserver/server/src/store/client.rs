@@ -85,6 +85,10 @@ impl StoreClient {
         self.endpoints.cluster()
     }
 
+    pub(crate) fn codec(&self) -> &Codec {
+        &self.endpoints.codec
+    }
+
     pub(crate) fn connectivity(&self) -> &Connectivity {
         &self.endpoints.connectivity
     }

@@ -97,6 +97,16 @@ impl Codec {
         }
     }
 
+    /// Whether the values at or below `key` are Secrets, or are encrypted like them.
+    pub(crate) fn is_confidential(&self, key: &str) -> bool {
+        is_always_sealed(key) || self.configured_key(key).is_some()
+    }
+
+    /// Returns a text that changes whenever the results of [`Self::is_confidential`] may.
+    pub(crate) fn confidential(&self) -> String {
+        self.providers.choice()
+    }
+
     fn configured_key(&self, key: &str) -> Option<&Key> {
         if self.providers.is_empty() {
             return None;

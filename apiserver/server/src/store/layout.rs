@@ -16,20 +16,31 @@ pub(crate) fn is_server_state(below_registry: &str) -> bool {
 
 /// Returns the resource of the object that is stored at `key`, or `None` if that isn't an object's key.
 pub(crate) fn resource_of(key: &str) -> Option<GroupResource> {
+    parts(key).map(|(group, resource, _)| GroupResource::new(group, resource))
+}
+
+/// Splits an object's key into the key prefix of its resource, and `[NAMESPACE/]NAME`.
+pub(crate) fn split_key(key: &str) -> Option<(&str, &str)> {
+    parts(key).map(|(.., rest)| key.split_at(key.len() - rest.len()))
+}
+
+/// Returns the group, the resource and the rest of an object's key.
+fn parts(key: &str) -> Option<(&str, &str, &str)> {
     let below = key
         .strip_prefix(REGISTRY)
         .filter(|below| !is_server_state(below))?;
     let (first, rest) = below.split_once('/')?;
     if first.contains('.') || SHORT_GROUPS.contains(&first) {
-        Some(GroupResource::new(first, rest.split_once('/')?.0))
+        let (resource, rest) = rest.split_once('/')?;
+        Some((first, resource, rest))
     } else {
-        Some(GroupResource::new("", first))
+        Some(("", first, rest))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::resource_of;
+    use super::{resource_of, split_key};
     use apiserver_core::Registry;
 
     #[test]
@@ -39,6 +50,8 @@ mod tests {
                 resource_of(&resource.key("a", "b.c")),
                 Some(resource.group_resource())
             );
+            let key = resource.key("a", "b.c");
+            assert_eq!(split_key(&key).expect("an object").0, resource.key_prefix(""));
         }
         assert_eq!(resource_of("/registry/ranges/servicenodeports/30000"), None);
     }

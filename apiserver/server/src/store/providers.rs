@@ -32,7 +32,7 @@ struct Rule {
 }
 
 /// An entry of `resources`. `None` stands for `*`.
-#[derive(Clone)]
+#[derive(Debug, Clone)]
 struct Pattern {
     resource: Option<String>,
     group: Option<String>,
@@ -68,6 +68,15 @@ impl EncryptionProviders {
         let mut rules = self.0.iter();
         let rule = rules.find(|rule| rule.resources.iter().any(|pattern| pattern.matches(resource)))?;
         rule.writing.as_ref()
+    }
+
+    /// Describes which resources are encrypted. The text changes with that choice, but not with the keys.
+    pub(super) fn choice(&self) -> String {
+        let rules = self
+            .0
+            .iter()
+            .map(|rule| (&rule.resources, rule.writing.is_some()));
+        format!("{:?}", Vec::from_iter(rules))
     }
 
     /// Returns the keys of all rules. A value names its key, so its resource needn't be known to decrypt it.

@@ -1,11 +1,12 @@
 //! A watch on a key range of the store. It yields batches of events in revision order.
 
+use super::cipher::ENCRYPTED;
 use super::endpoints::{Chosen, cluster_of};
 use super::{StoreClient, StoreError, Stored};
 use bytes::Bytes;
 use proto::etcdserverpb::watch_client::WatchClient;
 use proto::etcdserverpb::watch_request::RequestUnion;
-use proto::etcdserverpb::{WatchCreateRequest, WatchProgressRequest, WatchRequest};
+use proto::etcdserverpb::{WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse};
 use proto::mvccpb::event::EventType;
 use tokio::sync::mpsc;
 use tonic::Streaming;
@@ -31,10 +32,20 @@ pub(crate) enum WatchMessage {
     Progress { revision: i64 },
 }
 
+/// A write, with the value that it replaced. Nothing is decrypted.
+pub(crate) struct Replacement {
+    pub key: Bytes,
+    pub revision: i64,
+    /// Empty for a deletion.
+    pub value: Bytes,
+    /// The earlier revision and value of the key, unless the write created it. An encrypted value is left empty.
+    pub previous: Option<(i64, Bytes)>,
+}
+
 /// An open watch. Dropping it closes the stream.
 pub(crate) struct StoreWatch {
     requests: mpsc::Sender<WatchRequest>,
-    responses: Streaming<proto::etcdserverpb::WatchResponse>,
+    responses: Streaming<WatchResponse>,
     endpoint: Chosen,
     /// The cluster ID of the store when the watch was opened.
     cluster: Option<u64>,
@@ -48,6 +59,26 @@ impl StoreWatch {
         end: &[u8],
         start_revision: i64,
     ) -> Result<Self, StoreError> {
+        Self::create(store, start, end, start_revision, false).await
+    }
+
+    /// Like [`Self::open`], for [`Self::next_replacements`].
+    pub(crate) async fn open_with_previous(
+        store: &StoreClient,
+        start: &[u8],
+        end: &[u8],
+        start_revision: i64,
+    ) -> Result<Self, StoreError> {
+        Self::create(store, start, end, start_revision, true).await
+    }
+
+    async fn create(
+        store: &StoreClient,
+        start: &[u8],
+        end: &[u8],
+        start_revision: i64,
+        prev_kv: bool,
+    ) -> Result<Self, StoreError> {
         let cluster = store.endpoints.cluster();
         let (endpoint, channel) = store.endpoints.channel();
         let (requests, queue) = mpsc::channel(REQUEST_QUEUE);
@@ -56,6 +87,7 @@ impl StoreWatch {
             range_end: Bytes::copy_from_slice(end),
             start_revision,
             progress_notify: true,
+            prev_kv,
             ..Default::default()
         };
         let create = WatchRequest {
@@ -98,8 +130,7 @@ impl StoreWatch {
         store.endpoints.leave(&self.endpoint).await;
     }
 
-    /// Returns the next message. This is cancel safe.
-    pub(crate) async fn next(&mut self, store: &StoreClient) -> Result<WatchMessage, StoreError> {
+    async fn response(&mut self, store: &StoreClient) -> Result<WatchResponse, StoreError> {
         let message = self
             .endpoint
             .left
@@ -129,6 +160,38 @@ impl StoreWatch {
                 _ => StoreError::Compacted,
             });
         }
+        Ok(response)
+    }
+
+    /// Returns the writes of the next message, which may have none. This is cancel safe.
+    pub(crate) async fn next_replacements(
+        &mut self,
+        store: &StoreClient,
+    ) -> Result<Vec<Replacement>, StoreError> {
+        let events = self.response(store).await?.events;
+        let mut writes = Vec::with_capacity(events.len());
+        for event in events {
+            let Some(kv) = event.kv else { continue };
+            // etcd omits a previous value that has been compacted.
+            if event.prev_kv.is_none() && kv.create_revision != kv.mod_revision {
+                return Err(StoreError::Compacted);
+            }
+            let plain = |value: Bytes| Some(value).filter(|value| !value.starts_with(ENCRYPTED));
+            writes.push(Replacement {
+                key: kv.key,
+                revision: kv.mod_revision,
+                value: kv.value,
+                previous: event
+                    .prev_kv
+                    .map(|previous| (previous.mod_revision, plain(previous.value).unwrap_or_default())),
+            });
+        }
+        Ok(writes)
+    }
+
+    /// Returns the next message. This is cancel safe.
+    pub(crate) async fn next(&mut self, store: &StoreClient) -> Result<WatchMessage, StoreError> {
+        let response = self.response(store).await?;
         let revision = response.header.map_or(0, |header| header.revision);
         if response.events.is_empty() {
             if response.created {

@@ -10,6 +10,7 @@ mod custom;
 mod deletions;
 mod fences;
 mod front_proxy;
+mod history;
 mod identity;
 mod impersonation;
 mod kube_client;

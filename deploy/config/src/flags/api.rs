@@ -1,17 +1,21 @@
-//! Flags of the API server for tokens, node ports, admission and kubelets. Most have upstream's names.
+//! Flags of the API server for tokens, node ports, admission, kubelets and the history. Most have upstream's names.
+
+mod history;
 
 use anyhow::{Context as _, ensure};
 use apiserver_server::{ApiServer, Plugin, Plugins, TokenSettings};
 use clap::Args;
+use history::HistoryFlags;
 use serde::{Serialize, Serializer};
 use std::fmt::{self, Display, Formatter};
 use std::ops::RangeInclusive;
+use std::path::Path;
 use std::str::FromStr;
 
 /// Upstream's default for `--service-node-port-range`.
 const NODE_PORTS: RangeInclusive<u16> = 30_000..=32_767;
 
-/// Tokens, node ports, admission and kubelets; the same for every API server.
+/// Tokens, node ports, admission, kubelets and the history; the same for every API server.
 #[derive(Debug, Clone, Default, Args, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct ApiSettings {
@@ -43,6 +47,9 @@ pub struct ApiSettings {
     #[arg(long)]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub kubelet_insecure_tls: bool,
+    #[command(flatten)]
+    #[serde(flatten)]
+    pub history: HistoryFlags,
 }
 
 impl ApiSettings {
@@ -70,6 +77,17 @@ impl ApiSettings {
             .map_or(NODE_PORTS, |range| range.first..=range.last)
     }
 
+    /// Returns these flags for a server whose data directory is `data`, where its history is by default.
+    #[must_use]
+    pub fn with_history_below(&self, data: &Path) -> Self {
+        let mut flags = self.clone();
+        flags
+            .history
+            .history_directory
+            .get_or_insert_with(|| data.join("history"));
+        flags
+    }
+
     /// Applies the flags that aren't a part of the server's configuration.
     pub fn apply(&self, server: ApiServer) -> anyhow::Result<ApiServer> {
         let tokens = TokenSettings {
@@ -77,7 +95,8 @@ impl ApiSettings {
             audiences: self.api_audiences.clone(),
             jwks_uri: self.service_account_jwks_uri.clone(),
         };
-        Ok(server.with_token_settings(tokens).with_plugins(self.plugins()?))
+        self.history
+            .apply(server.with_token_settings(tokens).with_plugins(self.plugins()?))
     }
 }
 

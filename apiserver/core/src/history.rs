@@ -1,0 +1,153 @@
+//! The history of objects beyond the store's compaction: its format, its retention, and what a change consists of.
+//!
+//! The history is an undo log. For each write, it holds the value that the write replaced. An object's value at an
+//! earlier revision is in the first record after that revision, or else it is the object's present value. So there are no
+//! snapshots, and the oldest records can be dropped at any time. `docs/history.md` has the reasons.
+
+mod change;
+mod frame;
+
+pub use change::{Change, ChangeType, FieldChange, describe};
+pub use frame::{Batch, Block, Damaged, Head, LENGTH_BYTES, Record, head_length, open_index, open_values};
+
+use crate::tree;
+use serde::Serialize;
+use serde_json::Value;
+use std::borrow::Cow;
+use std::time::Duration;
+
+/// The history leaves this share of its file system free, in percent. Node agents begin to free space there.
+const RESERVE_PERCENT: u64 = 15;
+/// With less space than this, there is no history.
+const MIN_SPACE: u64 = 256 << 20;
+/// The history is dropped in parts of about this fraction of its size or age.
+const SEGMENTS: u32 = 16;
+/// A segment is closed at this size whatever the budget is, because a server reads its last segment when it starts.
+const MAX_SEGMENT_BYTES: u64 = 64 << 20;
+
+/// A revision of the store, and when an API server learned of it.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, prost::Message)]
+pub struct Moment {
+    #[prost(int64, tag = "1")]
+    pub revision: i64,
+    /// Unix milliseconds.
+    #[prost(int64, tag = "2")]
+    pub time: i64,
+}
+
+/// How much history is kept.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Retention {
+    pub age: Duration,
+    pub bytes: u64,
+}
+
+impl Retention {
+    pub fn is_off(self) -> bool {
+        self.age.is_zero() || self.bytes == 0
+    }
+
+    /// Lowers the budget to what a file system of `total` bytes can spare. `space` is what would be free without any
+    /// history. Within the reserve, the history takes a hundredth of that.
+    #[must_use]
+    pub fn on_disk(self, space: u64, total: u64) -> Self {
+        let spare = match space {
+            ..MIN_SPACE => 0,
+            _ => space
+                .saturating_sub(total / 100 * RESERVE_PERCENT)
+                .max(space / 100),
+        };
+        Self {
+            bytes: self.bytes.min(spare),
+            ..self
+        }
+    }
+
+    /// Whether the history up to `end` is too old at the time `now`.
+    pub fn has_expired(self, end: Moment, now: i64) -> bool {
+        elapsed(end, now) > self.age
+    }
+
+    /// Whether a segment that began at `start` takes no more frames.
+    pub fn closes(self, start: Moment, bytes: u64, now: i64) -> bool {
+        bytes >= (self.bytes / u64::from(SEGMENTS)).min(MAX_SEGMENT_BYTES)
+            || elapsed(start, now) >= self.age / SEGMENTS
+    }
+}
+
+fn elapsed(since: Moment, now: i64) -> Duration {
+    Duration::from_millis(u64::try_from(now.saturating_sub(since.time)).unwrap_or(0))
+}
+
+/// Removes the annotations that hold the manifest of a Secret with its data, as deployment tools write them. Only an
+/// object that mentions Secrets in embedded JSON is parsed.
+pub fn without_secret_copies(stored: &[u8]) -> Cow<'_, [u8]> {
+    let mentions = std::str::from_utf8(stored).is_ok_and(|text| text.contains(r#"\"Secret\""#));
+    let parsed = mentions.then(|| kubeschema::json::parse(stored).ok()).flatten();
+    let Some(mut object) = parsed else {
+        return Cow::Borrowed(stored);
+    };
+    let annotations = object["metadata"]["annotations"]
+        .as_object()
+        .into_iter()
+        .flatten();
+    let copies: Vec<String> = annotations
+        .filter(|(_, text)| {
+            let embedded = text.as_str().and_then(|text| serde_json::from_str(text).ok());
+            embedded.is_some_and(|embedded| holds_secret(&embedded))
+        })
+        .map(|(name, _)| name.clone())
+        .collect();
+    if copies.is_empty() {
+        return Cow::Borrowed(stored);
+    }
+    for name in &copies {
+        tree::remove(&mut object, &["metadata", "annotations", name]);
+    }
+    Cow::Owned(object.to_string().into_bytes())
+}
+
+fn holds_secret(value: &Value) -> bool {
+    match value {
+        Value::Object(fields) => {
+            let has_data = fields.contains_key("data") || fields.contains_key("stringData");
+            (has_data && value["kind"] == "Secret") || fields.values().any(holds_secret)
+        }
+        Value::Array(items) => items.iter().any(holds_secret),
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Cow, Duration, Retention, without_secret_copies};
+    use serde_json::{Value, json};
+
+    #[test]
+    fn the_history_gives_way_as_the_disk_fills() {
+        const GIB: u64 = 1 << 30;
+        let retention = Retention {
+            age: Duration::from_secs(60),
+            bytes: GIB,
+        };
+        let budget = |space| retention.on_disk(space, 100 * GIB).bytes;
+        assert_eq!(budget(50 * GIB), GIB);
+        assert_eq!(budget(15 * GIB + GIB / 2), GIB / 2);
+        assert_eq!(budget(10 * GIB), GIB / 10);
+        assert_eq!(budget(GIB / 8), 0);
+    }
+
+    #[test]
+    fn copies_of_secrets_are_removed_and_references_stay() {
+        let copy = json!({"items": [{"kind": "Secret", "data": {"key": "aHVzaA=="}}]}).to_string();
+        let reference = json!({"ref": {"kind": "Secret", "name": "tls"}}).to_string();
+        let object = |annotations: Value| json!({"metadata": {"name": "a", "annotations": annotations}});
+        let both = object(json!({"copy": copy, "reference": reference})).to_string();
+        let harmless = object(json!({"reference": reference})).to_string();
+        assert_eq!(&*without_secret_copies(both.as_bytes()), harmless.as_bytes());
+        assert!(matches!(
+            without_secret_copies(harmless.as_bytes()),
+            Cow::Borrowed(_)
+        ));
+    }
+}

@@ -1,0 +1,151 @@
+//! Keeps the history of objects on this server's disk, for longer than the store does.
+//!
+//! Each server records for itself what the writes in the store replaced (`recorder`), appends that to its files
+//! (`journal`), and searches them for requests (`reader`). Nothing is written to the store. The rules and the format are in
+//! [`apiserver_core::history`], and the requests in `verbs::past`.
+
+mod journal;
+mod reader;
+mod recorder;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use reader::{Located, Reader};
+pub(crate) use recorder::{is_recorded, record};
+
+use crate::prometheus::{declare, gauge, sample};
+use apiserver_core::history::{Batch, Damaged, Retention};
+use journal::Journal;
+use parking_lot::Mutex;
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use support::Env;
+use tokio::sync::Semaphore;
+
+/// The maximum number of searches at a time. Each takes a thread.
+const SEARCHES: usize = 2;
+
+/// Where an API server keeps its history, and how much of it.
+#[derive(Debug, Clone)]
+pub struct HistorySettings {
+    pub directory: PathBuf,
+    pub retention: Retention,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum HistoryError {
+    #[error("the history isn't being recorded")]
+    Closed,
+    #[error(transparent)]
+    Damaged(#[from] Damaged),
+    #[error(transparent)]
+    Disk(#[from] io::Error),
+}
+
+pub(crate) struct History {
+    settings: HistorySettings,
+    env: Env,
+    /// Only blocking threads take this lock, and before any other.
+    journal: Mutex<Option<Journal>>,
+    pending: Mutex<Batch>,
+    figures: Mutex<Figures>,
+    searches: Arc<Semaphore>,
+}
+
+#[derive(Default, Clone, Copy)]
+struct Figures {
+    bytes: u64,
+    reach_ms: i64,
+    recorded_bytes: u64,
+    written_bytes: u64,
+    failures: u64,
+}
+
+impl History {
+    pub(crate) fn new(settings: HistorySettings, env: Env) -> Self {
+        Self {
+            settings,
+            env,
+            journal: Mutex::default(),
+            pending: Mutex::default(),
+            figures: Mutex::default(),
+            searches: Arc::new(Semaphore::new(SEARCHES)),
+        }
+    }
+
+    /// Returns a reader of all that has been recorded so far.
+    pub(crate) async fn reader(self: &Arc<Self>) -> Result<Arc<Reader>, HistoryError> {
+        let history = Arc::clone(self);
+        self.search(move || {
+            history.flush()?;
+            let reader = history.journal.lock().as_ref().map(Journal::reader);
+            reader.map(Arc::new).ok_or(HistoryError::Closed)
+        })
+        .await
+    }
+
+    /// Runs the disk work of a request. It keeps its turn even if the request is abandoned.
+    pub(crate) async fn search<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> Result<T, HistoryError> + Send + 'static,
+    ) -> Result<T, HistoryError> {
+        let turn = Arc::clone(&self.searches).acquire_owned().await;
+        blocking(move || {
+            let _turn = turn;
+            work()
+        })
+        .await
+    }
+
+    /// Writes the pending records, and drops the history that is too old or too large. This blocks. After a failure, the
+    /// journal is closed until the recorder opens it again.
+    fn flush(&self) -> Result<(), HistoryError> {
+        let mut slot = self.journal.lock();
+        let mut journal = slot.take().ok_or(HistoryError::Closed)?;
+        let batch = std::mem::take(&mut *self.pending.lock());
+        let recorded = batch.bytes() as u64;
+        let disk = rustix::fs::statvfs(&self.settings.directory).map_err(io::Error::from)?;
+        let retention = self.settings.retention.on_disk(
+            disk.f_bavail
+                .saturating_mul(disk.f_frsize)
+                .saturating_add(journal.bytes()),
+            disk.f_blocks.saturating_mul(disk.f_frsize),
+        );
+        let written = journal.append(batch, retention, self.now())?;
+        let mut figures = self.figures.lock();
+        figures.bytes = journal.bytes();
+        figures.reach_ms = journal.end().time - journal.oldest().time;
+        figures.recorded_bytes += recorded;
+        figures.written_bytes += written;
+        *slot = Some(journal);
+        Ok(())
+    }
+
+    fn now(&self) -> i64 {
+        self.env.clock.now().as_millisecond()
+    }
+
+    pub(crate) fn metrics(&self) -> String {
+        let figures = *self.figures.lock();
+        let mut text = gauge("trireme_history_size_bytes", figures.bytes);
+        text += &gauge("trireme_history_reach_seconds", figures.reach_ms / 1000);
+        for (name, value) in [
+            ("trireme_history_recorded_bytes_total", figures.recorded_bytes),
+            ("trireme_history_written_bytes_total", figures.written_bytes),
+            ("trireme_history_failures_total", figures.failures),
+        ] {
+            declare(&mut text, name, "counter");
+            sample(&mut text, name, "", value);
+        }
+        text
+    }
+}
+
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, HistoryError> + Send + 'static,
+) -> Result<T, HistoryError> {
+    tokio::task::spawn_blocking(work)
+        .await
+        .map_err(io::Error::other)?
+}

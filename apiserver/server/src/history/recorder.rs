@@ -1,0 +1,187 @@
+//! Follows all writes in the store with one watch, and adds what they replaced to the history.
+//!
+//! The watch includes Leases, which aren't recorded. Their renewals keep its revision ahead of the compaction even if
+//! the store sends no progress notifications.
+
+use super::journal::{Journal, erase};
+use super::{History, HistoryError, blocking};
+use crate::cache::prefix_end;
+use crate::store::layout::{REGISTRY, split_key};
+use crate::store::{Replacement, StoreClient, StoreError, StoreWatch};
+use apiserver_core::history::{Batch, Moment, without_secret_copies};
+use k8s_openapi::api::coordination::v1::Lease;
+use sha2::{Digest as _, Sha256};
+use std::convert::Infallible;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use support::Backoff;
+use tokio::time::Instant;
+
+/// Changes with the format of the files, so that a release drops the files that it can't read.
+const FORMAT: u32 = 1;
+const LEASES: &str = "/registry/coordination.k8s.io/leases/";
+/// The pending records are written at this interval, or when they have this size.
+const FLUSH_INTERVAL: Duration = Duration::from_secs(10);
+const FLUSH_BYTES: usize = 1 << 20;
+
+#[derive(Debug, thiserror::Error)]
+enum Interruption {
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error(transparent)]
+    History(#[from] HistoryError),
+}
+
+/// Whether the objects below a resource's key prefix have a history. The files aren't encrypted, so nothing that the
+/// store encrypts has one.
+pub(crate) fn is_recorded(store: &StoreClient, directory: &str) -> bool {
+    directory != LEASES && !store.codec().is_confidential(directory)
+}
+
+/// Records the history until dropped. If it is turned off, this removes its files.
+pub(crate) async fn record(history: &Arc<History>, store: &StoreClient) {
+    if history.settings.retention.is_off() {
+        drop_all(history).await;
+        return std::future::pending().await;
+    }
+    let random = history.env.random.clone();
+    let mut backoff = Backoff::new(Duration::from_millis(100), FLUSH_INTERVAL, random);
+    loop {
+        let began = Instant::now();
+        let Err(error) = follow(history, store).await;
+        let is_lost = match &error {
+            Interruption::Store(error) => matches!(error, StoreError::Compacted),
+            // The files are gone, or the disk is full.
+            Interruption::History(HistoryError::Disk(error)) => {
+                use io::ErrorKind::{NotFound, QuotaExceeded, StorageFull};
+                matches!(error.kind(), NotFound | QuotaExceeded | StorageFull)
+            }
+            Interruption::History(_) => false,
+        };
+        if is_lost {
+            tracing::warn!(%error, "failed to continue the history; it begins again");
+            drop_all(history).await;
+        } else if matches!(error, Interruption::History(_)) {
+            tracing::warn!(%error, "failed to write the history");
+        } else {
+            tracing::debug!(%error, "failed to watch the store for the history; resuming");
+            // After a failure of this, the next attempt reads the same writes from the store again.
+            let _unwritten = flush(history).await;
+        }
+        history.figures.lock().failures += u64::from(is_lost || matches!(error, Interruption::History(_)));
+        if began.elapsed() > FLUSH_INTERVAL {
+            backoff.reset();
+        }
+        tokio::time::sleep(backoff.delay()).await;
+    }
+}
+
+async fn drop_all(history: &Arc<History>) {
+    let history = Arc::clone(history);
+    let erased = blocking(move || {
+        let mut journal = history.journal.lock();
+        *journal = None;
+        let mut figures = history.figures.lock();
+        (figures.bytes, figures.reach_ms) = (0, 0);
+        drop(figures);
+        Ok(erase(&history.settings.directory)?)
+    });
+    if let Err(error) = erased.await {
+        tracing::warn!(%error, "failed to remove the history");
+    }
+}
+
+async fn flush(history: &Arc<History>) -> Result<(), HistoryError> {
+    let history = Arc::clone(history);
+    blocking(move || history.flush()).await
+}
+
+/// Opens the files, and returns the moment at which they end.
+async fn open(history: &Arc<History>, store: &StoreClient, present: Moment) -> Result<Moment, HistoryError> {
+    let origin = format!("{FORMAT} {:?} {}", store.cluster(), store.codec().confidential());
+    let origin = hex::encode(&Sha256::digest(origin)[..8]);
+    let history = Arc::clone(history);
+    blocking(move || {
+        let mut slot = history.journal.lock();
+        *slot = None;
+        *history.pending.lock() = Batch::default();
+        let journal = Journal::open(&history.settings.directory, &origin, present)?;
+        Ok(slot.insert(journal).end())
+    })
+    .await
+}
+
+async fn follow(history: &Arc<History>, store: &StoreClient) -> Result<Infallible, Interruption> {
+    let present = Moment {
+        revision: store.current_revision().await?,
+        time: history.now(),
+    };
+    let cluster = store.cluster();
+    let mut reached = open(history, store, present).await?;
+    let (start, end) = (REGISTRY.as_bytes(), prefix_end(REGISTRY));
+    let mut watch = StoreWatch::open_with_previous(store, start, &end, reached.revision + 1).await?;
+    if store.cluster() != cluster {
+        return Err(StoreError::Compacted.into());
+    }
+    let mut flush_at = Instant::now() + FLUSH_INTERVAL;
+    loop {
+        if let Ok(writes) = tokio::time::timeout_at(flush_at, watch.next_replacements(store)).await {
+            reached = add(history, store, &writes?, reached, present);
+        }
+        if Instant::now() >= flush_at || history.pending.lock().bytes() >= FLUSH_BYTES {
+            flush(history).await?;
+            flush_at = Instant::now() + FLUSH_INTERVAL;
+        }
+    }
+}
+
+/// Adds whole revisions to the pending batch, and returns the moment of the last one. The writes up to `opened` happened
+/// while the recorder was away. The store has no clock, so their times come from the renewals of Leases among them.
+fn add(
+    history: &History,
+    store: &StoreClient,
+    writes: &[Replacement],
+    mut at: Moment,
+    opened: Moment,
+) -> Moment {
+    let now = history.now();
+    let mut batch = history.pending.lock();
+    for (index, write) in writes.iter().enumerate() {
+        let key = std::str::from_utf8(&write.key).ok().and_then(split_key);
+        let time = match key {
+            _ if write.revision > opened.revision => Some(now),
+            Some((LEASES, name)) if name.starts_with("kube-system/") => renewal(&write.value),
+            _ => None,
+        };
+        at = Moment {
+            revision: write.revision,
+            time: time.map_or(at.time, |time| time.min(now).max(at.time)),
+        };
+        if let Some((directory, key)) = key.filter(|(directory, _)| is_recorded(store, directory)) {
+            match &write.previous {
+                Some((revision, value)) => {
+                    batch.record(
+                        directory,
+                        key,
+                        at,
+                        Some((*revision, &without_secret_copies(value))),
+                    );
+                }
+                None => batch.record(directory, key, at, None),
+            }
+        }
+        if writes
+            .get(index + 1)
+            .is_none_or(|next| next.revision > at.revision)
+        {
+            batch.reach(at);
+        }
+    }
+    at
+}
+
+fn renewal(lease: &[u8]) -> Option<i64> {
+    let lease: Lease = serde_json::from_slice(lease).ok()?;
+    Some(lease.spec?.renew_time?.0.as_millisecond())
+}

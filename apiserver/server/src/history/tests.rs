@@ -1,0 +1,127 @@
+use super::journal::{Journal, erase};
+use apiserver_core::history::{Batch, Moment, Retention};
+use std::io::Write as _;
+use std::path::Path;
+use std::time::Duration;
+
+const PODS: &str = "/registry/pods/";
+const AMPLE: Retention = Retention {
+    age: Duration::from_secs(160),
+    bytes: 1 << 20,
+};
+
+/// The store has one revision a second.
+fn at(revision: i64) -> Moment {
+    Moment {
+        revision,
+        time: revision * 1000,
+    }
+}
+
+fn open(directory: &Path, revision: i64) -> Journal {
+    Journal::open(directory, "a", at(revision)).expect("opened")
+}
+
+/// Writes to the pods `0`, `1` and `2` in turn, up to the revision `last`. A replaced value is the write's revision.
+fn write(journal: &mut Journal, last: i64, retention: Retention) {
+    for revision in journal.end().revision + 1..=last {
+        let (mut batch, key, value) = (Batch::default(), (revision % 3).to_string(), revision.to_string());
+        batch.record(PODS, &key, at(revision), Some((1, value.as_bytes())));
+        batch.record("/registry/nodes/", &key, at(revision), None);
+        batch.reach(at(revision));
+        journal
+            .append(batch, retention, at(revision).time)
+            .expect("written");
+    }
+}
+
+fn first_writes(journal: &Journal, revision: i64, most: usize) -> Vec<String> {
+    let reader = journal.reader();
+    let found = reader.first_writes(PODS, &(String::new().."9".to_owned()), revision, most);
+    let mut values = Vec::new();
+    let loaded = reader.load(found.expect("found").into_values().collect(), |record, value| {
+        values.push(format!("{}={}", record.key, String::from_utf8_lossy(value)));
+    });
+    loaded.expect("loaded");
+    values.sort();
+    values
+}
+
+#[test]
+fn the_first_write_after_a_revision_is_found_across_segments() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let mut journal = open(directory.path(), 1);
+    write(&mut journal, 100, AMPLE);
+    let reader = journal.reader();
+    assert!(reader.segments.len() > 5);
+    assert_eq!(first_writes(&journal, 30, 9), ["0=33", "1=31", "2=32"]);
+    assert_eq!(first_writes(&journal, 30, 2), ["0=33", "1=31"]);
+    assert_eq!(first_writes(&journal, 99, 9), ["1=100"]);
+    for (time, revision) in [(0, 1), (42_500, 42), (900_000, 100)] {
+        assert_eq!(reader.moment(time).expect("found"), at(revision));
+    }
+    let (writes, next) = reader.writes_to(PODS, "0", 50, 2).expect("found");
+    let revisions = writes.iter().chain(&next).map(|write| write.record.revision);
+    assert_eq!(Vec::from_iter(revisions), [45, 48, 51]);
+}
+
+#[test]
+fn the_oldest_history_goes_by_age_and_by_size() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let mut journal = open(directory.path(), 1);
+    write(&mut journal, 400, AMPLE);
+    assert!((225..=240).contains(&journal.oldest().revision));
+    write(&mut journal, 500, Retention { bytes: 4000, ..AMPLE });
+    let files = std::fs::read_dir(directory.path()).expect("listed");
+    let on_disk: u64 = files
+        .map(|file| file.and_then(|file| file.metadata()).expect("a file").len())
+        .sum();
+    assert!((3000..=4000).contains(&on_disk), "{on_disk}");
+    assert_eq!(first_writes(&journal, 497, 9), ["0=498", "1=499", "2=500"]);
+    write(&mut journal, 510, Retention { bytes: 0, ..AMPLE });
+    assert_eq!((journal.oldest(), journal.bytes()), (at(510), 0));
+}
+
+#[test]
+fn a_torn_frame_is_cut_off_and_the_history_continues() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let mut journal = open(directory.path(), 1);
+    write(&mut journal, 25, AMPLE);
+    let last = journal.reader().segments.pop().expect("a segment");
+    let mut file = std::fs::OpenOptions::new()
+        .append(true)
+        .open(&last.path)
+        .expect("opened");
+    file.set_len(last.bytes - 3).expect("cut");
+    file.write_all(&[0xff; 64]).expect("written");
+    let mut journal = open(directory.path(), 30);
+    assert_eq!((journal.oldest(), journal.end()), (at(1), at(24)));
+    write(&mut journal, 30, AMPLE);
+    assert_eq!(first_writes(&journal, 23, 9), ["0=24", "1=25", "2=26"]);
+}
+
+#[test]
+fn a_gap_is_an_error_and_not_a_wrong_answer() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let mut journal = open(directory.path(), 1);
+    write(&mut journal, 50, AMPLE);
+    std::fs::remove_file(&journal.reader().segments[1].path).expect("removed");
+    let reader = open(directory.path(), 50).reader();
+    assert!(reader.writes_to(PODS, "0", i64::MAX, 9).is_err());
+}
+
+#[test]
+fn the_history_of_another_store_is_dropped_and_other_files_stay() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let other = directory.path().join("shell.history");
+    std::fs::write(&other, "ls").expect("written");
+    for (origin, revision) in [("b", 60), ("a", 10)] {
+        write(&mut open(directory.path(), 1), 20, AMPLE);
+        let journal = Journal::open(directory.path(), origin, at(revision)).expect("opened");
+        assert_eq!((journal.oldest(), journal.bytes()), (at(revision), 0));
+    }
+    write(&mut open(directory.path(), 1), 20, AMPLE);
+    erase(directory.path()).expect("erased");
+    assert_eq!(std::fs::read_dir(directory.path()).expect("listed").count(), 1);
+    assert!(other.exists());
+}

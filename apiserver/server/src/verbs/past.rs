@@ -1,0 +1,295 @@
+//! Serves the history. Each request is a list with the parameter `history`, so it is authorized, audited and queued as
+//! that list is today. A list without the parameter never sees the history.
+
+use super::list::{Listed, list_entries};
+use super::selection::{after_conversion, filter};
+use crate::cache::Entry;
+use crate::call::{Call, PLAIN, value_response};
+use crate::history::{History, HistoryError, Located, Reader, is_recorded};
+use crate::http::Response;
+use crate::state::State;
+use crate::store::read_object;
+use apiserver_core::continue_token::ContinueToken;
+use apiserver_core::history::{Change, Moment, describe, without_secret_copies};
+use apiserver_core::options::ListOptions;
+use apiserver_core::request_info::query_value;
+use apiserver_core::{ApiError, Resource};
+use bytes::Bytes;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+
+const PARAMETER: &str = "history";
+/// The number of changed keys that one search of the history finds.
+const WINDOW: usize = 20_000;
+/// The number of values that are read at a time, from the store and from the history.
+const STEP: usize = 500;
+/// The number of changes in a response.
+const CHANGES: usize = 200;
+/// A text that is greater than any key.
+const LAST_KEY: &str = "\u{10ffff}";
+
+impl From<HistoryError> for ApiError {
+    fn from(error: HistoryError) -> Self {
+        match error {
+            HistoryError::Closed => Self::expired("this API server keeps no history at present"),
+            HistoryError::Disk(error) if error.kind() == io::ErrorKind::NotFound => {
+                Self::expired("this part of the history has just been dropped")
+            }
+            error => Self::internal(format!("failed to read the history: {error}")),
+        }
+    }
+}
+
+pub(crate) fn wants_history(call: &Call) -> bool {
+    query_value(call.query(), PARAMETER).is_some()
+}
+
+pub(crate) async fn list_history(
+    state: &State,
+    history: Option<&Arc<History>>,
+    resource: &Arc<Resource>,
+    call: &Call,
+) -> Result<Response, ApiError> {
+    let options = ListOptions::from_query(call.query())?;
+    let (namespace, name) = (&call.info.namespace, &call.info.name);
+    let history = history.ok_or(HistoryError::Closed);
+    let document = match query_value(call.query(), PARAMETER).as_deref() {
+        Some("objects") => {
+            let listed = match list_entries(state, resource, namespace, name, &options).await {
+                Err(error) if error.code == 410 => {
+                    let past = Past::new(state, history?, resource).await?;
+                    past.list(namespace, name, &options).await?
+                }
+                listed => listed?,
+            };
+            return super::list_body::respond(state, call, resource, listed).await;
+        }
+        Some("changes") => {
+            // An authorizer may have relied on a selector, so none is accepted that wouldn't be applied.
+            if name.is_empty()
+                || resource.namespaced && namespace.is_empty()
+                || options.field_selector.requirements.len() != 1
+                || !options.label_selector.is_empty()
+            {
+                return Err(ApiError::bad_request(
+                    "history=changes needs the object's namespace, and metadata.name as the only selector",
+                ));
+            }
+            let before = number(call, "before")?.unwrap_or(i64::MAX);
+            let past = Past::new(state, history?, resource).await?;
+            past.changes(&resource.key(namespace, name), before).await?
+        }
+        Some("moment") => {
+            let (history, time) = (history?, number(call, "time")?.unwrap_or(i64::MAX));
+            let reader = history.reader().await?;
+            let oldest = reader.oldest;
+            json!({"oldest": oldest, "moment": history.search(move || reader.moment(time)).await?})
+        }
+        _ => {
+            return Err(ApiError::bad_request(
+                "history must be objects, changes or moment",
+            ));
+        }
+    };
+    Ok(value_response(200, &document, PLAIN))
+}
+
+fn number(call: &Call, name: &str) -> Result<Option<i64>, ApiError> {
+    let parsed = query_value(call.query(), name).map(|text| text.parse());
+    parsed
+        .transpose()
+        .map_err(|_| ApiError::bad_request(format!("{name} must be an integer")))
+}
+
+/// The past of one resource. Its keys are relative to `directory`.
+struct Past<'a> {
+    state: &'a State,
+    history: &'a History,
+    resource: &'a Resource,
+    reader: Arc<Reader>,
+    directory: String,
+}
+
+/// Stored values with their revisions, by key.
+type Values = BTreeMap<String, (i64, Bytes)>;
+
+impl<'a> Past<'a> {
+    async fn new(
+        state: &'a State,
+        history: &'a Arc<History>,
+        resource: &'a Resource,
+    ) -> Result<Self, ApiError> {
+        let directory = resource.key_prefix("");
+        if !is_recorded(&state.store, &directory) {
+            let name = &resource.gvr.resource;
+            return Err(ApiError::expired(format!("no history of {name} is kept")));
+        }
+        Ok(Self {
+            reader: history.reader().await?,
+            state,
+            history,
+            resource,
+            directory,
+        })
+    }
+
+    /// Lists at a compacted revision. The continue tokens are those of any other list.
+    async fn list(&self, namespace: &str, name: &str, options: &ListOptions) -> Result<Listed, ApiError> {
+        let (state, resource) = (self.state, self.resource);
+        if !after_conversion(resource, options).is_empty() {
+            return Err(ApiError::bad_request(
+                "the history can't select by fields that need a conversion webhook",
+            ));
+        }
+        let (revision, start) = if options.continue_token.is_empty() {
+            (options.resource_version.parse().unwrap_or(0), String::new())
+        } else {
+            let token = ContinueToken::decode(&options.continue_token).map_err(ApiError::bad_request)?;
+            (token.resource_version, token.start_key)
+        };
+        if !(self.reader.oldest.revision..=self.reader.end.revision).contains(&revision) {
+            return Err(ApiError::expired("the history doesn't reach back to this moment"));
+        }
+        let filter = filter(resource, namespace, name, options)?;
+        let decoding = state.decoding_of(resource);
+        let limit = usize::try_from(options.limit).unwrap_or(usize::MAX);
+        let prefix = resource.key_prefix(namespace).split_off(self.directory.len());
+        let mut keys = format!("{prefix}{start}")..format!("{prefix}{LAST_KEY}");
+        if !name.is_empty() && resource.namespaced != prefix.is_empty() {
+            keys = keys.start.max(format!("{prefix}{name}"))..after(&format!("{prefix}{name}"));
+        }
+        let mut listed = Listed {
+            entries: Vec::new(),
+            revision,
+            continue_token: None,
+            remaining: None,
+        };
+        let _turn = state.store_lists.acquire().await.map_err(ApiError::internal)?;
+        while !keys.is_empty() {
+            let (reader, directory, wanted) =
+                (Arc::clone(&self.reader), self.directory.clone(), keys.clone());
+            let search = move || reader.first_writes(&directory, &wanted, revision, WINDOW);
+            let mut writes = self.history.search(search).await?;
+            let window_end = writes.keys().nth(WINDOW - 1).map(|last| after(last));
+            let mut window = keys.start..window_end.unwrap_or_else(|| keys.end.clone());
+            while !window.is_empty() {
+                for (key, (revision, value)) in self.step(&mut window, &mut writes).await? {
+                    let decoded = filter
+                        .could_match(&key)
+                        .then(|| Entry::decode(key, &value, revision, &decoding));
+                    // An unreadable value is left out, because nobody can repair the past.
+                    let Some(entry) = decoded.and_then(Result::ok).filter(|entry| filter.matches(entry))
+                    else {
+                        continue;
+                    };
+                    if limit > 0 && listed.entries.len() == limit {
+                        let token = ContinueToken {
+                            resource_version: listed.revision,
+                            start_key: entry.key[prefix.len()..].to_owned(),
+                        };
+                        listed.continue_token = Some(token.encode());
+                        return Ok(listed);
+                    }
+                    listed.entries.push(Arc::new(entry));
+                }
+            }
+            keys.start = window.end;
+        }
+        Ok(listed)
+    }
+
+    /// Takes the first keys off `keys`, and returns their past values: the present ones, with `writes` undone.
+    async fn step(
+        &self,
+        keys: &mut Range<String>,
+        writes: &mut BTreeMap<String, Located>,
+    ) -> Result<Values, ApiError> {
+        let mut end = writes.keys().nth(STEP).unwrap_or(&keys.end).clone();
+        let mut values = self.present(&keys.start, &end).await?;
+        if let Some(last) = values.keys().nth(STEP - 1) {
+            end = after(last);
+        }
+        let later = writes.split_off(&end);
+        let undone = std::mem::replace(writes, later);
+        keys.start = end;
+        values.retain(|key, _| !undone.contains_key(key));
+        let replacing = Vec::from_iter(undone.into_values().filter(|write| write.record.replaced != 0));
+        let reader = Arc::clone(&self.reader);
+        let load = move || {
+            reader.load(replacing, |record, value| {
+                values.insert(record.key, (record.replaced, Bytes::copy_from_slice(value)));
+            })?;
+            Ok(values)
+        };
+        Ok(self.history.search(load).await?)
+    }
+
+    /// Reads the first [`STEP`] keys in `[start, end)` from the store, at the revision at which the history ends.
+    async fn present(&self, start: &str, end: &str) -> Result<Values, ApiError> {
+        let [start, end] = [start, end].map(|key| format!("{}{key}", self.directory).into_bytes());
+        let store = &self.state.store;
+        let page = store
+            .list(&start, &end, STEP as i64, self.reader.end.revision)
+            .await?;
+        let values = page.items.into_iter().map(|stored| {
+            let key = String::from_utf8_lossy(&stored.key[self.directory.len()..]).into_owned();
+            (key, (stored.mod_revision, stored.value))
+        });
+        Ok(values.collect())
+    }
+
+    /// Describes the latest writes to the object at the store key `key` before the revision `before`.
+    async fn changes(&self, key: &str, before: i64) -> Result<Value, ApiError> {
+        let key = key[self.directory.len()..].to_owned();
+        let present = self.present(&key, &after(&key)).await?.remove(&key);
+        let (reader, directory) = (Arc::clone(&self.reader), self.directory.clone());
+        let search = move || {
+            let (mut writes, next) = reader.writes_to(&directory, &key, before, CHANGES + 1)?;
+            let more = writes.len() > CHANGES;
+            writes.drain(..usize::from(more));
+            let is_latest = next.is_none();
+            writes.extend(next);
+            let mut story = Story::default();
+            reader.load(writes.into(), |record, value| {
+                story.continues_with((record.replaced != 0).then_some(value));
+                story.write = Some(Moment {
+                    revision: record.revision,
+                    time: record.time,
+                });
+            })?;
+            if is_latest {
+                let value = present.as_ref().map(|(_, value)| without_secret_copies(value));
+                story.continues_with(value.as_deref());
+            }
+            story.changes.reverse();
+            Ok(json!({"oldest": reader.oldest, "changes": story.changes, "more": more}))
+        };
+        Ok(self.history.search(search).await?)
+    }
+}
+
+/// Compares each value of an object with the one before, so that only two are in memory.
+#[derive(Default)]
+struct Story {
+    changes: Vec<Change>,
+    /// The last value, and the write that replaced it.
+    value: Option<Value>,
+    write: Option<Moment>,
+}
+
+impl Story {
+    fn continues_with(&mut self, stored: Option<&[u8]>) {
+        let value = stored.map(|stored| read_object(stored).unwrap_or_else(|_| json!({})));
+        let before = std::mem::replace(&mut self.value, value);
+        let change = |at| describe(at, before.as_ref(), self.value.as_ref());
+        self.changes.extend(self.write.take().map(change));
+    }
+}
+
+/// Returns the first key after `key`.
+fn after(key: &str) -> String {
+    format!("{key}\0")
+}

@@ -1,0 +1,153 @@
+//! The history on a server's disk, with etcd as the store.
+
+use crate::cluster::{Client, Cluster};
+use crate::custom::until;
+use apiserver_server::{EncryptionProviders, HistorySettings, Retention};
+use http::Method;
+use serde_json::{Value, json};
+use std::time::Duration;
+use support::tls::Usage;
+
+const MAPS: &str = "/api/v1/namespaces/default/configmaps";
+const SECRETS: &str = "/api/v1/namespaces/default/secrets";
+
+/// Starts the only server, and waits until it records.
+async fn start(cluster: &mut Cluster, providers: EncryptionProviders) -> Client {
+    if let Some(server) = cluster.servers.pop() {
+        server.stop().await;
+    }
+    let settings = HistorySettings {
+        directory: cluster.directory().join("history"),
+        retention: Retention {
+            age: Duration::from_secs(3600),
+            bytes: 1 << 30,
+        },
+    };
+    cluster
+        .add_server_with(|server| server.with_history(settings).with_encryption_providers(providers))
+        .await;
+    let client = cluster.client();
+    recorded(&client, 0).await;
+    client
+}
+
+fn revision_of(object: &Value) -> i64 {
+    let text = object["metadata"]["resourceVersion"].as_str();
+    text.and_then(|text| text.parse().ok()).expect("a revision")
+}
+
+async fn recorded(client: &Client, revision: i64) {
+    until("the history has the revision", async || {
+        let (_, found) = client.get(&format!("{MAPS}?history=moment")).await;
+        found["moment"]["revision"].as_i64() >= Some(revision)
+    })
+    .await;
+}
+
+async fn set(client: &Client, name: &str, manager: &str, value: &str) -> i64 {
+    let map =
+        json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}, "data": {"v": value}});
+    let path = format!("{MAPS}/{name}?fieldManager={manager}&force=true");
+    let (_, map) = client
+        .typed(Method::PATCH, &path, "application/apply-patch+yaml", &map)
+        .await;
+    revision_of(&map)
+}
+
+/// Lists in pages of one, and returns `name=value` for each object.
+async fn values(client: &Client, query: &str) -> Vec<String> {
+    let (mut values, mut query) = (Vec::new(), query.to_owned());
+    loop {
+        let (code, list) = client
+            .get(&format!("{MAPS}?history=objects&limit=1&{query}"))
+            .await;
+        assert_eq!(code, 200, "{list}");
+        for map in list["items"].as_array().expect("items") {
+            values.push(format!("{}={}", map["metadata"]["name"], map["data"]["v"]).replace('"', ""));
+        }
+        match list["metadata"]["continue"].as_str() {
+            Some(token) => query = format!("continue={token}"),
+            None => return values,
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_past_outlives_compaction_and_a_restart_but_secrets_do_not() {
+    let mut cluster = Cluster::without_server().await;
+    let client = start(&mut cluster, EncryptionProviders::default()).await;
+    client
+        .create(SECRETS, json!({"metadata": {"name": "hush"}}))
+        .await;
+    set(&client, "changed", "alice", "1").await;
+    set(&client, "deleted", "alice", "1").await;
+    let then = set(&client, "same", "alice", "1").await;
+    recorded(&client, then).await;
+    set(&client, "changed", "bob", "2").await;
+    for path in [format!("{MAPS}/deleted"), format!("{SECRETS}/hush")] {
+        assert_eq!(client.json(Method::DELETE, &path, &json!({})).await.0, 200);
+    }
+
+    let client = start(&mut cluster, EncryptionProviders::default()).await;
+    let now = set(&client, "new", "alice", "1").await;
+    recorded(&client, now).await;
+    cluster
+        .etcd
+        .etcdctl(&["put", "compact_rev_key", &now.to_string()]);
+    cluster.etcd.etcdctl(&["compaction", &now.to_string()]);
+    let exact = format!("resourceVersion={then}&resourceVersionMatch=Exact");
+    for path in [MAPS, SECRETS] {
+        until("an ordinary list has expired", async || {
+            client.get(&format!("{path}?{exact}")).await.0 == 410
+        })
+        .await;
+    }
+    assert_eq!(
+        values(&client, &exact).await,
+        ["changed=1", "deleted=1", "same=1"]
+    );
+    let named = format!("{exact}&fieldSelector=metadata.name%3Ddeleted");
+    assert_eq!(values(&client, &named).await, ["deleted=1"]);
+    assert_eq!(
+        client.get(&format!("{SECRETS}?history=objects&{exact}")).await.0,
+        410
+    );
+
+    let changes_of = |name: &str| format!("{MAPS}?history=changes&fieldSelector=metadata.name%3D{name}");
+    let (_, found) = client.get(&changes_of("changed")).await;
+    let [update, creation] = [0, 1].map(|index| &found["changes"][index]);
+    assert_eq!(update["managers"], json!(["bob"]), "{found}");
+    assert_eq!(
+        update["fields"],
+        json!([{"path": "data.v", "before": "\"1\"", "after": "\"2\""}])
+    );
+    assert_eq!(
+        (&creation["type"], &creation["managers"]),
+        (&json!("Created"), &json!(["alice"]))
+    );
+    let earlier = format!("{}&before={}", changes_of("changed"), update["revision"]);
+    assert_eq!(client.get(&earlier).await.1["changes"], json!([creation]));
+    assert_eq!(
+        client.get(&changes_of("deleted")).await.1["changes"][0]["type"],
+        "Deleted"
+    );
+    assert_eq!(client.get(&format!("{MAPS}?history=changes")).await.0, 400);
+
+    let stranger = cluster.client_to(0, Some(&cluster.issue("eve", "guests", Usage::Client)));
+    for path in [changes_of("deleted"), format!("{MAPS}?history=objects&{exact}")] {
+        assert_eq!(stranger.get(&path).await.0, 403);
+    }
+
+    // Once ConfigMaps are encrypted, the history with their plain values goes.
+    let configuration = "{apiVersion: apiserver.config.k8s.io/v1, kind: EncryptionConfiguration, resources: \
+        [{resources: [configmaps], providers: [{aesgcm: {keys: \
+        [{name: a, secret: MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY=}]}}, {identity: {}}]}]}";
+    let client = start(
+        &mut cluster,
+        EncryptionProviders::parse(configuration).expect("valid"),
+    )
+    .await;
+    let (_, found) = client.get(&format!("{MAPS}?history=moment")).await;
+    assert!(found["oldest"]["revision"].as_i64() > Some(now), "{found}");
+    assert_eq!(client.get(&changes_of("changed")).await.0, 410);
+}
