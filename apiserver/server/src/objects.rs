@@ -4,7 +4,7 @@ mod conversion;
 
 pub(crate) use conversion::to_version;
 
-use crate::cache::stored_bytes;
+use crate::cache::{Outline, stored_bytes};
 use crate::state::State;
 use crate::store::{Stored, read_object};
 use apiserver_core::{ApiError, Resource};
@@ -62,16 +62,18 @@ pub(crate) async fn all_to_served_version(
     to_version(state, values, resource, &resource.gvk()).await
 }
 
-/// Converts an object from the version of `resource` to the storage version, and serializes it.
+/// Converts an object from the version of `resource` to the storage version, and serializes it. The object may lose its
+/// resourceVersion, which the write replaces.
 ///
 /// # Errors
 /// 500 when the conversion webhook fails; 413 or 422 when the result exceeds a limit.
 pub(crate) async fn to_storage(
     state: &State,
-    value: &Value,
+    value: &mut Value,
     resource: &Resource,
 ) -> Result<Vec<u8>, ApiError> {
     if !resource.needs_conversion() {
+        apiserver_core::tree::remove(value, &["metadata", "resourceVersion"]);
         return Ok(crate::store::term_first(value).unwrap_or_else(|| stored_bytes(value)));
     }
     let mut stored = value.clone();
@@ -116,19 +118,20 @@ pub(crate) async fn fetch_core(
 }
 
 /// Whether an object of the core group exists and passes the check. A negative result from the cache is verified
-/// against the store.
+/// against the store. Of a cached object, `passes` sees only the parts that `outline` names.
 pub(crate) async fn exists_and_passes(
     state: &State,
     resource: &str,
     namespace: &str,
     name: &str,
+    outline: &Outline,
     passes: impl Fn(&Value) -> bool,
 ) -> Result<bool, ApiError> {
     let cache = state.filled("", resource).await?;
     let resource = state.built_in("", resource)?;
     let key = resource.key(namespace, name);
     if let Some(entry) = key.strip_prefix(&cache.prefix).and_then(|key| cache.get(key))
-        && passes(&entry.value())
+        && passes(&entry.outlined(outline))
     {
         return Ok(true);
     }

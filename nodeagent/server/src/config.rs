@@ -12,6 +12,8 @@ use nodeagent_core::{CgroupDriver, Family, NodeResources, Thresholds};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 use support::tls::Identity;
 
@@ -78,9 +80,10 @@ pub struct NodeAgentConfig {
     /// How often the eviction thresholds are checked.
     pub eviction_interval: Duration,
     /// How often the node's Lease is renewed. The Lease lasts four times as long (upstream's `nodeLeaseDurationSeconds`
-    /// is 40 s), so a lost node is detected after about four intervals. With 5,000 nodes, an interval of 3 s causes
-    /// 1,667 small writes a second, and upstream's 10 s causes 500.
+    /// is 40 s), so a lost node is detected after about four intervals.
     pub lease_renewal: Duration,
+    /// Whether the node renews its Lease less often in a large cluster, down to upstream's 10 s.
+    pub lease_renewal_adapts: bool,
     /// How often the node's status is computed (`nodeStatusUpdateFrequency`). The status is written when it has
     /// changed, and at least every 5 minutes.
     pub status_interval: Duration,
@@ -98,6 +101,17 @@ pub struct NodeAgentConfig {
     pub registries: RegistrySources,
     /// Set if a third-party CNI plugin, such as Calico, provides the pod network instead of this agent.
     pub network_plugin: Option<NetworkPlugin>,
+    /// Set if the node runs no containers.
+    pub(crate) simulated: Option<SimulatedNode>,
+}
+
+/// What the endpoints of a simulated node need.
+#[derive(Debug, Clone)]
+pub(crate) struct SimulatedNode {
+    /// The certificate of the HTTPS endpoints. The agent requests none.
+    pub serving: Identity,
+    /// The bytes that the node has received from API servers.
+    pub received: Arc<AtomicU64>,
 }
 
 /// A container runtime that is installed on the machine, and that the agent doesn't start or stop.
@@ -183,6 +197,7 @@ impl NodeAgentConfig {
             eviction: Thresholds::default(),
             eviction_interval: Duration::from_secs(10),
             lease_renewal: Duration::from_secs(3),
+            lease_renewal_adapts: true,
             status_interval: Duration::from_secs(5),
             observe_interval: Duration::from_secs(1),
             volume_refresh: Duration::from_secs(20),
@@ -192,6 +207,7 @@ impl NodeAgentConfig {
             external_runtime: None,
             registries: RegistrySources::default(),
             network_plugin: None,
+            simulated: None,
         }
     }
 
