@@ -12,6 +12,7 @@ mod agent;
 mod cdi;
 mod cluster_dns;
 mod config;
+mod connections;
 mod containerd;
 mod context;
 mod csi;
@@ -42,6 +43,7 @@ mod rule_states;
 mod runtime;
 mod service_proxy;
 mod shutdown;
+mod simulated;
 mod tasks;
 mod tls;
 mod unix_server;
@@ -69,6 +71,7 @@ pub use runtime::{
     ContainerUsage, CriRuntime, ExecOutput, ImageInfo, PodSummary, Runtime, RuntimeError, RuntimeHealth,
     StreamOptions,
 };
+pub use simulated::{SIMULATED_LABEL, Simulation};
 #[cfg(feature = "simulation")]
 pub use {
     host::FakeHost,
