@@ -1,6 +1,13 @@
 //! The top-level command line, which combines the subcommands that the other crates and modules declare.
 
-use crate::{dashboard, debug, manual};
+mod help;
+mod listings;
+#[cfg(test)]
+mod tests;
+
+pub use listings::Listing;
+
+use crate::{dashboard, debug, manual, version};
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use std::ffi::OsString;
 use trireme_config::{config_file, flags, simulated_nodes};
@@ -12,14 +19,19 @@ use trireme_machines::given_flags::GivenFlags;
 #[derive(Debug, Parser)]
 #[command(
     name = "trireme",
-    version,
+    version = version::VERSION,
+    mut_subcommand("server", listings::of_servers),
+    mut_subcommand("token", listings::of_tokens),
     propagate_version = true,
     max_term_width = 100,
-    after_help = "TRIREME_LOG sets the log level: `debug`, or `info,apiserver_server=debug`"
+    after_help = "`trireme up` starts a cluster on this machine; `trireme help COMMAND` explains a command.\n\
+                  TRIREME_LOG sets the log level: `debug`, or `info,apiserver_server=debug`"
 )]
 pub struct Cli {
     #[command(subcommand)]
     pub command: Command,
+    #[arg(skip)]
+    pub listing: Listing,
 }
 
 #[derive(Debug, Subcommand)]
@@ -57,7 +69,7 @@ impl Cli {
     pub fn read(arguments: impl Iterator<Item = OsString>) -> anyhow::Result<Self> {
         let arguments = config_file::expand(&Self::command(), arguments.collect())?;
         let arguments = minikube::defaults::expand(arguments)?;
-        let mut program = Self::command();
+        let mut program = help::grouped(Self::command());
         let matches = program
             .try_get_matches_from_mut(arguments)
             .unwrap_or_else(|error| error.exit());
@@ -70,27 +82,7 @@ impl Cli {
         {
             machine.given = GivenFlags::of(command, matches);
         }
+        cli.listing = Listing::of(&matches);
         Ok(cli)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{Cli, Command, flags};
-    use clap::{CommandFactory as _, Parser as _};
-
-    #[test]
-    fn the_command_line_is_sound() {
-        Cli::command().debug_assert();
-    }
-
-    #[test]
-    fn everything_behind_kvstore_is_left_to_the_store() {
-        let arguments = ["--name=m1", "-version", "--help", "-V", "word", "--pki"];
-        let parsed = Cli::try_parse_from(["trireme", "kvstore"].into_iter().chain(arguments));
-        let Command::Role(flags::Command::Kvstore(options)) = parsed.expect("anything goes").command else {
-            panic!("another command");
-        };
-        assert_eq!(options.arguments, arguments);
     }
 }

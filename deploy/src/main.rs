@@ -8,11 +8,13 @@ mod dashboard;
 mod debug;
 mod manual;
 mod operations;
+mod version;
 
 use clap::CommandFactory as _;
 use cli::{Cli, Command};
 use std::path::PathBuf;
 use std::process::ExitCode;
+use trireme_config::flags::{self, ServerAction, ServerRole};
 use trireme_config::kube_apiserver;
 use trireme_host::runtime::single_threaded;
 use trireme_host::{output, sudo};
@@ -29,6 +31,7 @@ const ETCD: &str = "etcd";
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
+    trireme_host::version::set(version::VERSION);
     let mut arguments = std::env::args_os();
     let program = arguments.next().map(PathBuf::from).unwrap_or_default();
     let arguments = arguments.map(|argument| argument.to_string_lossy().into_owned());
@@ -38,7 +41,7 @@ fn main() -> ExitCode {
         _ => foreground::follow_parent()
             .and_then(|()| minikube::accept_leading_profile())
             .and_then(|()| Cli::read(std::env::args_os()))
-            .and_then(|cli| run(cli.command)),
+            .and_then(run),
     };
     match done {
         Ok(code) => code,
@@ -49,7 +52,7 @@ fn main() -> ExitCode {
     }
 }
 
-fn run(command: Command) -> anyhow::Result<ExitCode> {
+fn run(Cli { command, listing }: Cli) -> anyhow::Result<ExitCode> {
     if !matches!(command, Command::Role(_) | Command::SimulatedNodes(_)) {
         output::end_with_reader();
     }
@@ -60,12 +63,17 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
             .map(|()| ExitCode::SUCCESS),
         Command::Doctor(options) => single_threaded()?.block_on(doctor::run(&options)),
         Command::Bootstrap(command) => {
-            bootstrap::run(command, |name| Cluster::open(name)?.client()).map(|()| ExitCode::SUCCESS)
+            bootstrap::run(command, listing.output, |name| Cluster::open(name)?.client())
+                .map(|()| ExitCode::SUCCESS)
         }
         Command::Operations(command) => operations::run(command).map(|()| ExitCode::SUCCESS),
         Command::Minikube(command) => minikube::run(command).map(|()| ExitCode::SUCCESS),
         Command::Debug(command) => debug::run(&command).map(|()| ExitCode::SUCCESS),
         Command::Manual(command) => manual::run(&command, Cli::command()).map(|()| ExitCode::SUCCESS),
+        Command::Role(flags::Command::Server(ServerRole::LookAfter(ServerAction::List { directories }))) => {
+            output::end_with_reader();
+            operations::list_servers(&directories, listing).map(|()| ExitCode::SUCCESS)
+        }
         Command::Role(command) => daemon::run(command),
         Command::SimulatedNodes(options) => simulated_nodes::run(&options).map(|()| ExitCode::SUCCESS),
     }

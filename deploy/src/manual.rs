@@ -8,7 +8,7 @@ use clap::Subcommand;
 use clap_complete::Shell;
 use std::path::{Path, PathBuf};
 use trireme_config::machine::{self, Part};
-use trireme_local::cli::minikube::KUBERNETES;
+use trireme_local::cli::Format;
 use trireme_machines::systemd;
 
 /// Where `init` and `join` write configuration files by default.
@@ -26,7 +26,7 @@ pub enum Command {
         directory: PathBuf,
     },
     /// Print the version of this program and of the Kubernetes API that it implements
-    Version,
+    Version(Format),
     /// Print a systemd unit, for packages
     #[command(hide = true)]
     Unit {
@@ -44,10 +44,7 @@ pub fn run(command: &Command, cli: clap::Command) -> anyhow::Result<()> {
             print!("{}", String::from_utf8_lossy(&completion(*shell, cli)));
             Ok(())
         }
-        Command::Version => {
-            println!("trireme {}\nKubernetes {KUBERNETES}", env!("CARGO_PKG_VERSION"));
-            Ok(())
-        }
+        Command::Version(format) => crate::version::print(format.output),
         Command::Unit { part, program } => {
             let config = machine::config(Path::new(KEYS), *part);
             print!("{}", systemd::unit(*part, program, &config));

@@ -11,4 +11,5 @@ pub mod process;
 pub mod runtime;
 pub mod steps;
 pub mod sudo;
+pub mod version;
 pub mod yaml_edit;

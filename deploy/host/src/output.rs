@@ -1,5 +1,7 @@
-//! Error formatting and broken-pipe handling for command output.
+//! Tables, JSON, error formatting and broken-pipe handling for command output.
 
+use serde::Serialize;
+use std::io::IsTerminal as _;
 use std::panic;
 use std::process;
 
@@ -19,6 +21,34 @@ pub fn end_with_reader() {
         }
         usual(info);
     }));
+}
+
+/// Whether a person reads the output. Otherwise a program may parse it, so its form must not change.
+pub fn is_for_person() -> bool {
+    std::io::stdout().is_terminal()
+}
+
+/// Prints the result of a command for `-o json`.
+pub fn print_json(value: &impl Serialize) -> anyhow::Result<()> {
+    println!("{}", serde_json::to_string_pretty(value)?);
+    Ok(())
+}
+
+/// Formats rows under a header, with columns as wide as their content.
+pub fn table<const N: usize>(header: [&str; N], rows: impl IntoIterator<Item = [String; N]>) -> String {
+    let rows: Vec<[String; N]> = std::iter::once(header.map(str::to_owned)).chain(rows).collect();
+    let widths: [usize; N] =
+        std::array::from_fn(|column| rows.iter().map(|row| row[column].len()).max().unwrap_or(0));
+    let mut text = String::new();
+    for row in &rows {
+        let cells = row
+            .iter()
+            .zip(widths)
+            .map(|(cell, width)| format!("{cell:<width$}"));
+        text += Vec::from_iter(cells).join("   ").trim_end();
+        text.push('\n');
+    }
+    text
 }
 
 /// Formats an error and its causes on one line for users, without repeated messages or Rust type names.
@@ -47,11 +77,20 @@ pub fn explain(error: &anyhow::Error) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::explain;
+    use super::{explain, table};
     use anyhow::Context as _;
 
     fn refused() -> std::io::Error {
         std::io::Error::other("Connection refused")
+    }
+
+    #[test]
+    fn columns_are_as_wide_as_their_content() {
+        let rows = [["a-long-name", "1"], ["b", ""]].map(|row| row.map(str::to_owned));
+        assert_eq!(
+            table(["NAME", "N"], rows),
+            "NAME          N\na-long-name   1\nb\n"
+        );
     }
 
     #[test]

@@ -5,7 +5,7 @@ pub mod minikube;
 pub mod url;
 
 use crate::profile::{self, regions};
-use clap::builder::{PossibleValuesParser, TypedValueParser as _};
+use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser as _};
 use clap::{Args, Parser, Subcommand};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -35,9 +35,9 @@ pub enum Command {
     Delete(Selected),
     /// Show the logs of a local cluster
     Logs(Logs),
-    /// Show the URLs of a Service
+    /// Show the URLs of a Service, or with `list` those of all Services
     Service(Service),
-    /// Load and list container images
+    /// Load, build, list and remove container images
     #[command(subcommand)]
     Image(Image),
     /// Manage the nodes of a local cluster
@@ -63,6 +63,35 @@ pub struct Selected {
     /// Name of the local cluster
     #[arg(short, long, default_value = DEFAULT_PROFILE, env = "TRIREME_PROFILE")]
     pub profile: String,
+}
+
+/// How a command prints its result.
+#[derive(Debug, Clone, Copy, Args)]
+pub struct Format {
+    /// Format of the output
+    #[arg(short, long, default_value = "text", value_parser = formats())]
+    pub output: Output,
+}
+
+/// minikube calls the format for people `table`.
+fn formats() -> impl clap::builder::TypedValueParser<Value = Output> {
+    let names = PossibleValuesParser::new([PossibleValue::new("text").alias("table"), "json".into()]);
+    names.map(|name| {
+        if name == "json" {
+            Output::Json
+        } else {
+            Output::Text
+        }
+    })
+}
+
+/// The flags of a command that shows something about a local cluster.
+#[derive(Debug, Args)]
+pub struct Shown {
+    #[command(flatten)]
+    pub selected: Selected,
+    #[command(flatten)]
+    pub format: Format,
 }
 
 #[derive(Debug, Args)]
@@ -122,6 +151,7 @@ pub struct Up {
 pub struct Status {
     #[command(flatten)]
     pub target: Target,
+    /// Format of the output
     #[arg(short, long, value_enum, default_value_t)]
     pub output: Output,
 }
@@ -130,7 +160,8 @@ pub struct Status {
 pub struct Logs {
     #[command(flatten)]
     pub selected: Selected,
-    /// `control-plane` or the name of a node [default: all]
+    /// A name as in `trireme status`; the cluster's name may be omitted. `control-plane` means all servers and store members
+    /// [default: all]
     pub component: Option<String>,
     /// Print new lines as they are written
     #[arg(short, long)]
@@ -144,10 +175,13 @@ pub struct Logs {
 pub struct Service {
     #[command(flatten)]
     pub selected: Selected,
-    /// The Service, of type NodePort or LoadBalancer
+    /// The Service, of type NodePort or LoadBalancer; or `list`, which lists all Services
     pub name: String,
-    #[arg(short, long, default_value = "default")]
-    pub namespace: String,
+    /// Namespace [default: `default`; with `list`, all]
+    #[arg(short, long)]
+    pub namespace: Option<String>,
+    #[command(flatten)]
+    pub format: Format,
     /// Print only the URLs, one for each port
     #[arg(long)]
     pub url: bool,
@@ -168,28 +202,32 @@ pub enum Image {
     Build(minikube::Build),
     /// List the images of all nodes
     #[command(visible_alias = "ls")]
-    List {
+    List(Shown),
+    /// Remove images from all nodes of a local cluster; running containers aren't affected
+    #[command(visible_alias = "remove", alias = "unload")]
+    Rm {
         #[command(flatten)]
         selected: Selected,
+        #[arg(value_name = "IMAGE", required = true)]
+        names: Vec<String>,
     },
 }
 
 #[derive(Debug, Subcommand)]
 pub enum Node {
-    /// List the nodes and their addresses
-    List {
-        #[command(flatten)]
-        selected: Selected,
-    },
+    /// List the nodes with their role, address and state
+    List(Shown),
     /// Add a node
     Add {
         #[command(flatten)]
         selected: Selected,
     },
-    /// Remove a node; its pods are replaced on other nodes
-    Remove {
+    /// Drain a node or a server, and delete it with its volumes; its pods are replaced on other nodes
+    #[command(visible_alias = "remove")]
+    Delete {
         #[command(flatten)]
         selected: Selected,
+        /// As `trireme node list` lists them; the cluster's name may be omitted
         name: String,
     },
 }
@@ -277,7 +315,7 @@ pub struct Healed {
 #[derive(Debug, Subcommand)]
 pub enum Profile {
     /// List the local clusters
-    List,
+    List(Format),
 }
 
 /// Parses a size such as `512Mi` or `2Gi` into mebibytes.

@@ -11,8 +11,12 @@ pub mod fault;
 pub mod forwarder;
 mod images;
 pub mod pause;
+mod removal;
 mod simulators;
 mod single_process;
+
+pub use images::remove_images;
+pub use removal::remove_node;
 
 use crate::cli::Up;
 use crate::cli::minikube::Network;
@@ -617,23 +621,4 @@ pub async fn add_node(name: &str) -> anyhow::Result<()> {
     cluster.profile.add(Role::Node)?;
     cluster.profile.save()?;
     cluster.launch().await
-}
-
-/// Takes a node out of the cluster and removes its state.
-///
-/// # Errors
-/// When there is no such node, or the API server rejects the request.
-pub async fn remove_node(profile_name: &str, node_name: &str) -> anyhow::Result<()> {
-    sudo::require_root()?;
-    let _guard = profile::lock(profile_name)?;
-    let mut cluster = Cluster::open(profile_name)?;
-    let node = cluster.profile.node(node_name)?.clone();
-    let client = cluster.client()?;
-    cluster.halt_machine(&node).await?;
-    api::forget_node(&client, &node.name).await?;
-    cluster.forget_machine(&node)?;
-    cluster.profile.nodes.retain(|other| other.name != node.name);
-    cluster.profile.save()?;
-    println!("node {} is removed", node.name);
-    Ok(())
 }

@@ -2,13 +2,15 @@
 
 use crate::cli::{Command, Image, Node, Profile, Up};
 use crate::cluster::fault::command;
-use crate::cluster::{self, Cluster, forwarder};
+use crate::cluster::{self, forwarder};
 use crate::load::load_archive;
-use crate::{addons, chaos, health, image, logs, minikube, profile, service};
+use crate::{addons, chaos, health, listings, logs, minikube, service};
 use anyhow::{Context as _, ensure};
 use std::path::Path;
 use std::process::ExitCode;
+use trireme_host::output::is_for_person;
 use trireme_host::runtime::single_threaded;
+use trireme_machines::cli::DEFAULT_PROFILE;
 
 /// Runs a command for local clusters, and returns its exit code.
 pub fn run(command: Command) -> anyhow::Result<ExitCode> {
@@ -26,18 +28,21 @@ pub fn run(command: Command) -> anyhow::Result<ExitCode> {
             read_archive(&archive).and_then(|archive| load_archive(&target, &archive))
         }
         Command::Image(Image::Build(options)) => minikube::build_image(&options),
-        Command::Image(Image::List { selected }) => list_images(&selected.profile),
-        Command::Node(Node::List { selected }) => list_nodes(&selected.profile),
+        Command::Image(Image::List(options)) => listings::images(&options),
+        Command::Image(Image::Rm { selected, names }) => cluster::remove_images(&selected.profile, &names),
+        Command::Node(Node::List(options)) => single_threaded()?.block_on(listings::nodes(&options)),
         Command::Node(Node::Add { selected }) => {
             single_threaded()?.block_on(cluster::add_node(&selected.profile))
         }
-        Command::Node(Node::Remove { selected, name }) => {
+        Command::Node(Node::Delete { selected, name }) => {
             single_threaded()?.block_on(cluster::remove_node(&selected.profile, &name))
         }
         Command::Fault(command) => single_threaded()?.block_on(command::run(command)),
         Command::Chaos(command) => return Ok(chaos::run(command)),
         Command::Forwarder { namespace, delays } => forwarder::serve(&namespace, &delays).map(drop),
-        Command::Profile(Profile::List) => single_threaded()?.block_on(list_profiles()),
+        Command::Profile(Profile::List(format)) => {
+            single_threaded()?.block_on(listings::profiles(format.output))
+        }
     };
     done.map(|()| ExitCode::SUCCESS)
 }
@@ -46,42 +51,14 @@ async fn up(options: &Up) -> anyhow::Result<()> {
     // A wrong name is reported before anything is created.
     let wanted = addons::Wanted::by_names(&options.addons)?;
     cluster::up(options).await?;
-    addons::after_up(&options.selected.profile, &wanted).await
-}
-
-fn list_images(profile: &str) -> anyhow::Result<()> {
-    let cluster = Cluster::open(profile)?;
-    cluster.ensure_started()?;
-    for node in cluster.profile.with_runtime() {
-        for name in image::list(&cluster.runtime_socket(node))
-            .with_context(|| format!("failed to list the images on node {}", node.name))?
-        {
-            println!("{:<20} {name}", node.name);
-        }
-    }
-    Ok(())
-}
-
-fn list_nodes(profile: &str) -> anyhow::Result<()> {
-    let cluster = Cluster::open(profile)?;
-    for node in cluster.profile.with_runtime() {
-        println!("{:<20} {}", node.name, cluster.profile.address_of(node));
-    }
-    Ok(())
-}
-
-async fn list_profiles() -> anyhow::Result<()> {
-    for profile in profile::list()? {
-        let cluster = Cluster::open(&profile.name)?;
-        let nodes = match profile.with_runtime().count() {
-            1 => "1 node".to_owned(),
-            count => format!("{count} nodes"),
+    addons::after_up(&options.selected.profile, &wanted).await?;
+    if is_for_person() {
+        let flag = match &*options.selected.profile {
+            DEFAULT_PROFILE => String::new(),
+            name => format!(" -p {name}"),
         };
         println!(
-            "{:<20} {:<10} {nodes}, https://{}",
-            profile.name,
-            health::word(&cluster).await,
-            profile.api_address()
+            "next: `kubectl get nodes`; `trireme dashboard{flag}` opens the console; `trireme addons list{flag}` shows add-ons"
         );
     }
     Ok(())

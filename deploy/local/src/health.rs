@@ -6,6 +6,7 @@ use crate::cluster::{Cluster, fault, pause};
 use crate::profile::{self, Machine, Profile, Role};
 use crate::visitor::UserAccess;
 use serde::Serialize;
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use trireme_host::output::explain;
@@ -137,6 +138,18 @@ pub async fn word(cluster: &Cluster) -> &'static str {
         State::Stopped => "stopped",
         State::Absent => "absent",
     }
+}
+
+/// Returns the state of each component by its name: `healthy`, or else what is wrong.
+pub async fn of_components(cluster: &Cluster) -> BTreeMap<String, String> {
+    let components = examine(&cluster.profile.name, cluster).await.components;
+    let state = |component: Component| {
+        (
+            component.name,
+            component.message.unwrap_or_else(|| "healthy".to_owned()),
+        )
+    };
+    components.into_iter().map(state).collect()
 }
 
 async fn overview(cluster: &Cluster) -> Option<Overview> {

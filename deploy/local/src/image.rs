@@ -1,5 +1,7 @@
-//! Lists and imports container images on the nodes of a local cluster.
+//! Lists, imports, exports and removes container images on the nodes of a local cluster.
 
+use serde_json::Value;
+use std::collections::BTreeSet;
 use std::path::Path;
 use trireme_host::command;
 
@@ -18,14 +20,107 @@ pub fn import(socket: &Path, archive: &[u8]) -> anyhow::Result<Vec<String>> {
         .collect())
 }
 
-/// Returns the names of the images in the runtime at `socket`, except for bare digests.
-pub fn list(socket: &Path) -> anyhow::Result<Vec<String>> {
-    let text = ctr(socket, &["images", "ls", "-q"], &[])?;
-    Ok(text
-        .lines()
-        .filter(|name| !name.starts_with("sha256:"))
-        .map(str::to_owned)
-        .collect())
+/// A name under which a runtime has an image.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Listed {
+    pub name: String,
+    pub digest: String,
+}
+
+impl Listed {
+    /// Whether the name is the image's ID, which the CRI adds to each image.
+    pub fn is_id(&self) -> bool {
+        self.name.starts_with("sha256:")
+    }
+
+    fn is_tag(&self) -> bool {
+        !self.is_id() && !self.name.contains('@')
+    }
+}
+
+/// Returns the images in the runtime at `socket`.
+pub fn list(socket: &Path) -> anyhow::Result<Vec<Listed>> {
+    let text = ctr(socket, &["images", "ls"], &[])?;
+    // The columns after the header start with the name, the media type and the digest.
+    let parse = |line: &str| {
+        let mut words = line.split_whitespace().map(str::to_owned);
+        Some(Listed {
+            name: words.next()?,
+            digest: words.nth(1)?,
+        })
+    };
+    Ok(text.lines().skip(1).filter_map(parse).collect())
+}
+
+/// Writes the named images of the runtime at `socket` to an archive.
+pub fn export(socket: &Path, names: &[&str], archive: &Path) -> anyhow::Result<()> {
+    ctr(
+        socket,
+        &[&["images", "export", &archive.to_string_lossy()], names].concat(),
+        &[],
+    )
+    .map(drop)
+}
+
+/// Removes the images with these names from the runtime at `socket`, which has `listed`.
+pub fn remove(socket: &Path, listed: &[Listed], names: &BTreeSet<String>) -> anyhow::Result<()> {
+    match &references(listed, names)[..] {
+        [] => Ok(()),
+        references => ctr(socket, &[&["images", "rm", "--sync"], references].concat(), &[]).map(drop),
+    }
+}
+
+/// Returns the names, and the IDs and digests of the images that lose their last tag. Those would keep the layers.
+fn references<'a>(listed: &'a [Listed], names: &BTreeSet<String>) -> Vec<&'a str> {
+    let (named, others): (Vec<&Listed>, Vec<&Listed>) =
+        listed.iter().partition(|image| names.contains(&image.name));
+    let is_unused = |image: &Listed| {
+        named.iter().any(|other| other.digest == image.digest)
+            && !others
+                .iter()
+                .any(|other| other.digest == image.digest && other.is_tag())
+    };
+    let removed = listed
+        .iter()
+        .filter(|image| names.contains(&image.name) || is_unused(image));
+    removed.map(|image| image.name.as_str()).collect()
+}
+
+/// Completes a name as Docker does: `app` is `docker.io/library/app:latest`.
+pub fn full_name(name: &str) -> String {
+    let (registry, path) = match name.split_once('/') {
+        Some((host, path)) if host.contains(['.', ':']) || host == "localhost" => (host, path),
+        _ => ("docker.io", name),
+    };
+    let library = if registry == "docker.io" && !path.contains('/') {
+        "library/"
+    } else {
+        ""
+    };
+    let tag = if path.contains(':') { "" } else { ":latest" };
+    format!("{registry}/{library}{path}{tag}")
+}
+
+/// Returns the names of the images in an archive: those in its OCI index, and those in the manifest of `docker save`.
+pub fn names_in(archive: &Path) -> BTreeSet<String> {
+    let read = |member: &str| {
+        // An archive may have only one of the two files.
+        let text = command::run(
+            "tar",
+            &["-xOf", &archive.to_string_lossy(), "--no-anchored", member],
+        );
+        serde_json::from_str::<Value>(&text.unwrap_or_default()).unwrap_or_default()
+    };
+    let (index, manifest) = (read("index.json"), read("manifest.json"));
+    let annotated = index["manifests"].as_array().into_iter().flatten();
+    let annotated = annotated.map(|image| &image["annotations"]["io.containerd.image.name"]);
+    let tagged = manifest.as_array().into_iter().flatten();
+    let tagged = tagged.filter_map(|image| image["RepoTags"].as_array()).flatten();
+    annotated
+        .chain(tagged)
+        .filter_map(Value::as_str)
+        .map(full_name)
+        .collect()
 }
 
 fn ctr(socket: &Path, args: &[&str], input: &[u8]) -> anyhow::Result<String> {
@@ -33,4 +128,33 @@ fn ctr(socket: &Path, args: &[&str], input: &[u8]) -> anyhow::Result<String> {
     let mut all = vec!["--address", &socket, "--namespace", CRI_NAMESPACE];
     all.extend(args);
     command::run_with_input("ctr", &all, input)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Listed, full_name, references};
+
+    #[test]
+    fn names_are_completed_as_docker_does() {
+        for (short, full) in [
+            ("app", "docker.io/library/app:latest"),
+            ("docker.io/app:1", "docker.io/library/app:1"),
+            ("my/app:1", "docker.io/my/app:1"),
+            ("localhost:5000/app", "localhost:5000/app:latest"),
+        ] {
+            assert_eq!(full_name(short), full);
+        }
+    }
+
+    #[test]
+    fn an_id_goes_with_the_last_tag() {
+        let listed = [("a:1", "x"), ("a:2", "x"), ("sha256:1", "x"), ("sha256:2", "y")];
+        let listed = listed.map(|(name, digest)| Listed {
+            name: name.to_owned(),
+            digest: digest.to_owned(),
+        });
+        assert_eq!(references(&listed, &["a:1".to_owned()].into()), ["a:1"]);
+        let both = ["a:1", "a:2"].map(str::to_owned).into();
+        assert_eq!(references(&listed, &both), ["a:1", "a:2", "sha256:1"]);
+    }
 }

@@ -10,6 +10,7 @@ pub mod commands;
 mod firewall;
 mod health;
 mod image;
+mod listings;
 mod load;
 mod logs;
 mod machine;

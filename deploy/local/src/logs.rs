@@ -1,7 +1,7 @@
 //! `trireme logs`: prints the logs of a local cluster's processes.
 
 use crate::cli::Logs;
-use crate::cluster::Cluster;
+use crate::cluster::{CONTROL_PLANE, Cluster};
 use anyhow::{Context as _, bail};
 use std::fs::File;
 use std::io::{Read as _, Seek as _, SeekFrom};
@@ -20,13 +20,21 @@ pub async fn show(options: &Logs) -> anyhow::Result<()> {
     let cluster = Cluster::open(&options.selected.profile)?;
     let mut names: Vec<String> = cluster.components().into_iter().map(|(name, _)| name).collect();
     if let Some(wanted) = &options.component {
-        if !names.contains(wanted) {
-            bail!(
+        let profile = &cluster.profile;
+        names = match profile.machine(wanted) {
+            _ if names.contains(wanted) => vec![wanted.clone()],
+            Some(machine) => vec![machine.name.clone()],
+            None if wanted == CONTROL_PLANE => {
+                let machines = profile
+                    .machines()
+                    .filter(|machine| machine.role.is_control_plane());
+                machines.map(|machine| machine.name.clone()).collect()
+            }
+            None => bail!(
                 "the cluster has no component `{wanted}`; components: {}",
                 names.join(", ")
-            );
-        }
-        names = vec![wanted.clone()];
+            ),
+        };
     }
     let prefixed = names.len() > 1;
     let mut tails = Vec::new();

@@ -6,6 +6,10 @@
 //! - On a node, `/` is a shared mount, as under systemd, because pods may use mount propagation.
 //! - Nodes that were started by an earlier release without these namespaces get them at their next start.
 
+mod view;
+
+pub use view::{Stat, View};
+
 use crate::profile::{Machine, Profile};
 use anyhow::Context as _;
 use std::fs::File;
@@ -14,7 +18,7 @@ use trireme_host::command::run;
 use trireme_host::{files, process};
 
 /// The directories that are private to each node: those of `trireme`, the kubelet and CNI plugins.
-const DIRECTORIES: &[&str] = &[
+pub const DIRECTORIES: &[&str] = &[
     "/etc/trireme",
     "/var/lib/trireme-agent",
     "/var/lib/trireme-server",

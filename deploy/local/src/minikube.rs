@@ -1,25 +1,33 @@
 //! Commands that minikube's users expect, for local clusters.
 
+mod copy;
 pub mod defaults;
 mod engine;
 mod kubectl;
+mod mount;
 mod ssh;
 
 pub use engine::build as build_image;
 
-use crate::cli::Selected;
+use crate::cli::{Format, Selected, Shown};
 use crate::cluster::{Cluster, pause};
 use crate::{addons, profile};
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt as _;
+use trireme_host::output::print_json;
 use trireme_host::runtime::single_threaded;
+use trireme_machines::cli::Output;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Open a shell on a machine of a local cluster, or run a command there
     Ssh(Ssh),
+    /// Copy a file to a node of a local cluster, from a node, or between nodes
+    Cp(CopyFile),
+    /// Mount a directory of this machine on all nodes of a local cluster, until Ctrl-C
+    Mount(Mount),
     /// Suspend a local cluster's control plane and agents; its pods keep running
     Pause(Selected),
     /// Resume a local cluster after `trireme pause`
@@ -33,7 +41,7 @@ pub enum Command {
     #[command(subcommand)]
     Addons(addons::Command),
     /// Print the address of a local cluster's first node
-    Ip(Selected),
+    Ip(Shown),
     /// Run kubectl on a local cluster, whatever the current context is
     Kubectl(Kubectl),
     /// Not needed: images are built with `trireme image build`
@@ -42,6 +50,9 @@ pub enum Command {
     /// Not needed: this machine reaches the nodes directly
     #[command(hide = true)]
     Tunnel,
+    /// Ambiguous: says which commands end a cluster
+    #[command(hide = true)]
+    Down(Anything),
 }
 
 #[derive(Debug, Args)]
@@ -53,6 +64,28 @@ pub struct Ssh {
     /// Command to run instead of a shell
     #[arg(last = true)]
     pub command: Vec<String>,
+}
+
+#[derive(Debug, Args)]
+pub struct CopyFile {
+    #[command(flatten)]
+    pub selected: Selected,
+    /// A file of this machine, or NODE:/PATH
+    pub source: String,
+    /// NODE:/PATH; a path alone is on the first node, or on this machine if the source is on a node
+    pub target: String,
+    /// Replace a file that the node shares with this machine
+    #[arg(long)]
+    pub force: bool,
+}
+
+#[derive(Debug, Args)]
+pub struct Mount {
+    #[command(flatten)]
+    pub selected: Selected,
+    /// A directory of this machine, and its absolute path on the nodes
+    #[arg(value_name = "SOURCE:TARGET")]
+    pub directories: String,
 }
 
 #[derive(Debug, Args)]
@@ -83,9 +116,13 @@ pub enum Config {
     /// Remove the default of a flag
     Unset { name: String },
     /// Print the default of a flag
-    Get { name: String },
+    Get {
+        name: String,
+        #[command(flatten)]
+        format: Format,
+    },
     /// Print all defaults
-    View,
+    View(Format),
 }
 
 /// Supports `-p NAME` before the subcommand, as minikube does. In that case, re-executes this program with the name in
@@ -117,6 +154,11 @@ fn leading_profile(arguments: &[OsString]) -> Option<(String, &[OsString])> {
 pub fn run(command: Command) -> anyhow::Result<()> {
     match command {
         Command::Ssh(options) => ssh::enter(&options),
+        Command::Cp(options) => copy::copy(&options),
+        Command::Mount(options) => single_threaded()?.block_on(mount::mount(&options)),
+        Command::Down(_) => anyhow::bail!(
+            "there is no command `down`: `trireme stop` keeps a cluster's state, `trireme delete` removes it"
+        ),
         Command::Pause(selected) => pause::pause(&selected.profile),
         Command::Unpause(selected) => single_threaded()?.block_on(pause::unpause(&selected.profile)),
         Command::UpdateContext(selected) => {
@@ -128,10 +170,15 @@ pub fn run(command: Command) -> anyhow::Result<()> {
         }
         Command::Config(command) => defaults::run(&command),
         Command::Addons(command) => single_threaded()?.block_on(addons::run(&command)),
-        Command::Ip(selected) => {
+        Command::Ip(Shown { selected, format }) => {
             let profile = Cluster::open(&selected.profile)?.profile;
             let node = profile.with_runtime().next().context("the cluster has no node")?;
-            println!("{}", profile.address_of(node));
+            match format.output {
+                Output::Text => println!("{}", profile.address_of(node)),
+                Output::Json => {
+                    print_json(&serde_json::json!({"name": node.name, "address": profile.address_of(node)}))?
+                }
+            }
             Ok(())
         }
         Command::Kubectl(options) => kubectl::run(&options),

@@ -320,17 +320,41 @@ impl Profile {
         )
     }
 
-    /// Finds a node by name. The profile's prefix may be omitted, as in `2`.
+    /// Finds a node or a server by name. The profile's prefix may be omitted, as in `2`.
     pub fn node(&self, name: &str) -> anyhow::Result<&Machine> {
-        let found = self.machine(name).filter(|machine| machine.role == Role::Node);
+        let found = self
+            .machine(name)
+            .filter(|machine| matches!(machine.role, Role::Node | Role::Server));
         found.with_context(|| {
-            let known: Vec<&str> = self.nodes.iter().map(|node| node.name.as_str()).collect();
+            let known: Vec<&str> = self.with_runtime().map(|node| node.name.as_str()).collect();
             format!("the cluster has no node `{name}`; nodes: {}", known.join(", "))
         })
     }
 
+    /// Finds a machine like [`Self::machine`]. The error lists the machines.
+    pub fn known_machine(&self, name: &str) -> anyhow::Result<&Machine> {
+        self.machine(name).with_context(|| {
+            let known: Vec<&str> = self.machines().map(|machine| machine.name.as_str()).collect();
+            format!(
+                "the cluster has no machine `{name}`; machines: {}",
+                known.join(", ")
+            )
+        })
+    }
+
     /// Finds a machine by name. The profile's prefix may be omitted, as in `server-1`.
+    ///
+    /// Without a topology, minikube's `m02` is node 2. With one, minikube would count the servers too.
     pub fn machine(&self, name: &str) -> Option<&Machine> {
+        let prefixes =
+            [&*format!("{}-m", self.name), "minikube-m", "m"].map(|prefix| name.strip_prefix(prefix));
+        let number = prefixes
+            .into_iter()
+            .flatten()
+            .find_map(|number| number.parse::<u8>().ok());
+        if let Some(number) = number.filter(|_| self.topology.is_none()) {
+            return self.nodes.iter().find(|node| node.number == number);
+        }
         let full = format!("{}-{name}", self.name);
         self.machines()
             .find(|machine| machine.name == name || machine.name == full)

@@ -6,6 +6,9 @@ use crate::profile::Profile;
 use crate::visitor::{self, UserAccess};
 use anyhow::bail;
 use k8s_openapi::api::core::v1::Service;
+use kube::ResourceExt as _;
+use kube::api::{Api, ListParams};
+use serde::Serialize;
 use std::io::IsTerminal as _;
 use std::net::Ipv4Addr;
 use std::process::{Command, Stdio};
@@ -13,8 +16,9 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use trireme_config::{api, kubeconfig};
+use trireme_host::output::{print_json, table};
 use trireme_machines::access::Access;
-use trireme_machines::cli::DEFAULT_PROFILE;
+use trireme_machines::cli::{DEFAULT_PROFILE, Output};
 
 /// The connect timeout. A node on this machine responds within milliseconds, unless a fault was injected.
 const CONNECT: Duration = Duration::from_secs(1);
@@ -26,7 +30,11 @@ const CONNECT: Duration = Duration::from_secs(1);
 /// When the Service doesn't exist, has no node ports, or gets no ready endpoint in time.
 pub async fn show(options: &cli::Service) -> anyhow::Result<()> {
     let client = connect(&options.selected.profile)?;
-    let (namespace, name) = (&options.namespace, &options.name);
+    // With `--url`, the word is the name of a Service.
+    if options.name == "list" && !options.url {
+        return list(&client, options).await;
+    }
+    let (namespace, name) = (options.namespace.as_deref().unwrap_or("default"), &options.name);
     let service = api::service(&client, namespace, name).await?;
     let ports = node_ports(&service);
     if ports.is_empty() {
@@ -57,7 +65,10 @@ pub async fn show(options: &cli::Service) -> anyhow::Result<()> {
         }
         None => *first,
     };
-    let url = |port: &NodePort| format!("http://{address}:{}", port.number);
+    if options.format.output == Output::Json {
+        return print_json(&Listed::of(&service, Some(address)));
+    }
+    let url = |port: &NodePort| port.url(address);
     for port in &ports {
         if options.url {
             println!("{}", url(port));
@@ -68,6 +79,58 @@ pub async fn show(options: &cli::Service) -> anyhow::Result<()> {
     if !options.url && std::io::stdout().is_terminal() && has_display() {
         open(&url(&ports[0]));
     }
+    Ok(())
+}
+
+/// A Service with the fields of `minikube service list -o json`.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Listed {
+    namespace: String,
+    name: String,
+    #[serde(rename = "URLs")]
+    urls: Vec<String>,
+    port_names: Vec<String>,
+}
+
+impl Listed {
+    fn of(service: &Service, node: Option<Ipv4Addr>) -> Self {
+        let ports = node_ports(service);
+        let port_name = |port: &NodePort| match port.of_service.to_string() {
+            number if number == port.name => number,
+            number => format!("{}/{number}", port.name),
+        };
+        Self {
+            namespace: service.namespace().unwrap_or_default(),
+            name: service.name_any(),
+            urls: ports.iter().filter_map(|port| Some(port.url(node?))).collect(),
+            port_names: match &ports[..] {
+                [] => vec!["No node port".to_owned()],
+                ports => ports.iter().map(port_name).collect(),
+            },
+        }
+    }
+}
+
+/// Prints all Services with their URLs on the first node. It doesn't wait for endpoints.
+async fn list(client: &kube::Client, options: &cli::Service) -> anyhow::Result<()> {
+    let services: Api<Service> = match &options.namespace {
+        Some(namespace) => Api::namespaced(client.clone(), namespace),
+        None => Api::all(client.clone()),
+    };
+    let services = api::bounded(services.list(&ListParams::default())).await?;
+    let node = visitor::node_addresses(client).await?.first().copied();
+    let listed = Vec::from_iter(services.iter().map(|service| Listed::of(service, node)));
+    if options.format.output == Output::Json {
+        return print_json(&listed);
+    }
+    let rows = listed.iter().flat_map(|service| {
+        service.port_names.iter().enumerate().map(|(index, port)| {
+            let url = service.urls.get(index).cloned().unwrap_or_default();
+            [service.namespace.clone(), service.name.clone(), port.clone(), url]
+        })
+    });
+    print!("{}", table(["NAMESPACE", "NAME", "TARGET PORT", "URL"], rows));
     Ok(())
 }
 
@@ -118,6 +181,12 @@ pub struct NodePort {
     /// The Service port that this node port maps to.
     pub of_service: u16,
     pub is_tcp: bool,
+}
+
+impl NodePort {
+    fn url(&self, node: Ipv4Addr) -> String {
+        format!("http://{node}:{}", self.number)
+    }
 }
 
 pub fn node_ports(service: &Service) -> Vec<NodePort> {

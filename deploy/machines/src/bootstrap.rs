@@ -6,29 +6,31 @@ mod join;
 mod reconfigure;
 
 use crate::access::client_of;
-use crate::cli::{Cluster, Command, CreateToken, Target, TokenCommand};
+use crate::cli::{Cluster, Command, CreateToken, Output, Target, TokenCommand};
 use crate::token::{Token, authority_hash};
 use crate::tokens::{self, Source, TokenRole};
 use crate::{leave, permissions, rotation};
 use anyhow::{Context as _, bail};
+use serde_json::json;
 use support::Env;
 use trireme_config::machine::{self, Part};
 use trireme_config::{kubeconfig, saved};
 use trireme_host::files;
+use trireme_host::output::print_json;
 use trireme_host::runtime::multi_threaded;
 
 /// Returns an administrator's client of the local cluster with this name.
 pub type LocalClient = fn(&str) -> anyhow::Result<kube::Client>;
 
-/// Runs the subcommand.
-pub fn run(command: Command, local: LocalClient) -> anyhow::Result<()> {
+/// Runs the subcommand. `output` is the format of `token list`.
+pub fn run(command: Command, output: Output, local: LocalClient) -> anyhow::Result<()> {
     multi_threaded()?.block_on(async {
         match command {
             Command::Init(options) => init::init(&options, support::shutdown_signal()?).await,
             Command::Join(options) => join::join(&options, support::shutdown_signal()?).await,
             Command::Leave(options) => leave::leave(&options).await,
             Command::Token(TokenCommand::Create(options)) => create_token(&options, local).await,
-            Command::Token(TokenCommand::List(target)) => list_tokens(&target, local).await,
+            Command::Token(TokenCommand::List(target)) => list_tokens(&target, output, local).await,
             Command::Token(TokenCommand::Delete { id, target }) => {
                 tokens::delete(&administrator(&target, local)?, &id).await?;
                 println!("the token is revoked");
@@ -96,8 +98,14 @@ async fn create_token(options: &CreateToken, local: LocalClient) -> anyhow::Resu
     Ok(())
 }
 
-async fn list_tokens(target: &Target, local: LocalClient) -> anyhow::Result<()> {
+async fn list_tokens(target: &Target, output: Output, local: LocalClient) -> anyhow::Result<()> {
     let tokens = tokens::list(&administrator(target, local)?).await?;
+    if output == Output::Json {
+        let entries = tokens
+            .iter()
+            .map(|token| json!({"id": token.id, "for": token.right, "expires": token.expiration}));
+        return print_json(&Vec::from_iter(entries));
+    }
     println!("{:<8} {:<8} EXPIRES", "ID", "FOR");
     for token in tokens {
         println!("{:<8} {:<8} {}", token.id, token.right, token.expiration);

@@ -1,24 +1,39 @@
 //! `trireme keys`: lists certificates with their expiry, renews them, and creates the keys of clusters that are configured
 //! by hand.
 
+use crate::cli::Output;
 use crate::cli::operations::{KeyCommand, Keys, MakeKeys};
 use crate::setup::write_kubeconfig;
 use anyhow::{Context as _, bail};
 use jiff::Timestamp;
-use std::path::Path;
+use serde_json::json;
+use std::path::{Path, PathBuf};
 use support::Env;
 use trireme_config::kubeconfig;
 use trireme_config::pki::{Holder, Pki};
 use trireme_config::saved::server_of;
 use trireme_host::files;
+use trireme_host::output::print_json;
 
 /// `trireme keys list` marks certificates that expire within this many days.
 const SOON_DAYS: i64 = 30;
 
+/// Where a machine keeps its keys by default.
+pub const DIRECTORY: &str = "/etc/trireme";
+
+/// Returns the directory with the keys of a local cluster, if the profile and this machine's directory select one.
+pub type LocalKeys = fn(Option<&str>, &Path) -> anyhow::Result<Option<PathBuf>>;
+
 /// Runs the subcommand.
-pub fn run(keys: &Keys) -> anyhow::Result<()> {
+pub fn run(keys: &Keys, local: LocalKeys) -> anyhow::Result<()> {
     match (&keys.command, &keys.make) {
-        (Some(KeyCommand::List { pki }), _) => list(pki),
+        (Some(KeyCommand::List { profile, pki, output }), _) => {
+            let directory = match pki {
+                Some(directory) => directory.clone(),
+                None => local(profile.as_deref(), Path::new(DIRECTORY))?.unwrap_or_else(|| DIRECTORY.into()),
+            };
+            list(&directory, *output)
+        }
         (Some(KeyCommand::Renew { pki }), _) => renew(pki),
         (Some(KeyCommand::Rotate(options)), _) => crate::rotation::command::rotate(options),
         (None, Some(options)) => make(options),
@@ -28,15 +43,23 @@ pub fn run(keys: &Keys) -> anyhow::Result<()> {
     }
 }
 
-fn list(directory: &Path) -> anyhow::Result<()> {
+fn list(directory: &Path, output: Output) -> anyhow::Result<()> {
     let (now, mut ends) = (Timestamp::now(), Pki::new(directory).ends());
     if ends.is_empty() {
         bail!("{} contains no certificates", directory.display());
     }
     ends.sort_by_key(|end| end.until);
+    let days_left = |until: Timestamp| (until.as_second() - now.as_second()).div_euclid(24 * 3600);
+    if output == Output::Json {
+        let ends = ends.iter();
+        let entries = ends.map(
+            |end| json!({"name": end.name, "ends": end.until.to_string(), "days_left": days_left(end.until)}),
+        );
+        return print_json(&Vec::from_iter(entries));
+    }
     println!("{:<28} {:<12} DAYS LEFT", "CERTIFICATE", "ENDS");
     for end in ends {
-        let days = (end.until.as_second() - now.as_second()).div_euclid(24 * 3600);
+        let days = days_left(end.until);
         let hint = match days {
             ..0 => "  has ended",
             0..SOON_DAYS => "  `trireme keys renew` renews it",

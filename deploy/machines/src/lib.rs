@@ -31,7 +31,7 @@ mod reset_quorum;
 mod restart;
 pub mod restore;
 mod rotation;
-mod servers;
+pub mod servers;
 pub mod setup;
 pub mod systemd;
 pub mod token;

@@ -2,9 +2,13 @@
 
 use anyhow::{Context as _, ensure};
 use clap::Args;
-use std::io::{BufRead as _, IsTerminal as _, Write as _};
+use rustix::process::{Signal, getpid, kill_process};
+use std::io::{IsTerminal as _, Read as _};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
+
+/// The character that Ctrl-C types.
+const INTERRUPT: u8 = 3;
 
 #[derive(Debug, Clone, Args)]
 pub struct Passphrase {
@@ -45,26 +49,46 @@ impl Passphrase {
 /// Prompts for a line with terminal echo turned off.
 fn ask(question: &str) -> anyhow::Result<String> {
     let stdin = std::io::stdin();
-    let hidden = stdin.is_terminal();
+    let saved = stdin.is_terminal().then(|| stty(&["-g"])).transpose()?;
+    if saved.is_some() {
+        // Ctrl-C ends the line instead of the process, so that the terminal can be restored first.
+        stty(&["-echo", "-isig", "eol", "^C"])?;
+    }
     eprint!("{question}");
-    std::io::stderr().flush()?;
-    let echo = |state: &str| {
-        let mut stty = Command::new("stty");
-        // `stty` configures the terminal on its standard input, so it must inherit ours.
-        stty.arg(state).stdin(Stdio::inherit()).status()
-    };
-    if hidden {
-        echo("-echo").context("failed to turn off terminal echo for the passphrase")?;
+    let mut line = Vec::new();
+    let mut read = Ok(());
+    for byte in stdin.lock().bytes() {
+        read = byte.map(|byte| line.push(byte));
+        if read.is_err() || line.ends_with(b"\n") || saved.is_some() && line.ends_with(&[INTERRUPT]) {
+            break;
+        }
     }
-    let mut line = String::new();
-    let read = stdin.lock().read_line(&mut line);
-    if hidden {
-        echo("echo").context("failed to restore the terminal")?;
+    if let Some(saved) = saved {
+        stty(&[saved.trim()])?;
         eprintln!();
+        if line.ends_with(&[INTERRUPT]) {
+            kill_process(getpid(), Signal::INT)?;
+            anyhow::bail!("interrupted");
+        }
     }
+    read?;
     ensure!(
-        read? > 0,
+        !line.is_empty(),
         "no passphrase was given; type it, or name a file that contains it with --key-file"
     );
-    Ok(line.trim_end_matches(['\n', '\r']).to_owned())
+    Ok(String::from_utf8(line)?.trim_end_matches(['\n', '\r']).to_owned())
+}
+
+fn stty(arguments: &[&str]) -> anyhow::Result<String> {
+    // `stty` configures the terminal on its standard input, so it must inherit ours.
+    let output = Command::new("stty")
+        .args(arguments)
+        .stdin(Stdio::inherit())
+        .output();
+    let output = output.context("failed to start stty, which hides the passphrase")?;
+    ensure!(
+        output.status.success(),
+        "failed to configure the terminal for the passphrase"
+    );
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }

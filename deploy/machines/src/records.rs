@@ -71,7 +71,7 @@ fn record(server: &Server) -> anyhow::Result<Machine> {
         member: server.external.urls.is_empty() && !has_moved,
         region: server.place.region.clone(),
         zone: server.place.zone.clone(),
-        release: env!("CARGO_PKG_VERSION").to_owned(),
+        release: trireme_host::version::get().to_owned(),
     })
 }
 

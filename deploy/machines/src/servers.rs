@@ -1,12 +1,14 @@
 //! `trireme server list | remove | reset-quorum`: manages the store members.
 
 use crate::access::{Access, client_of};
+use crate::cli::Output;
 use crate::overview::{self, Overview};
 use crate::records;
 use crate::reset_quorum::reset_quorum;
 use anyhow::{Context as _, bail, ensure};
 use apiserver_server::store_health::{Quorum, host};
 use proto::etcdserverpb::Member;
+use serde_json::json;
 use std::time::Duration;
 use support::Env;
 use tokio::time::timeout;
@@ -16,6 +18,7 @@ use trireme_config::machine::Directories;
 use trireme_config::members::{DEDICATED, Members};
 use trireme_config::pki::Pki;
 use trireme_config::store::Notes;
+use trireme_host::output::print_json;
 
 /// Connect timeout for checking that a server to be removed is really down.
 const CONNECTING: Duration = Duration::from_secs(2);
@@ -23,7 +26,7 @@ const CONNECTING: Duration = Duration::from_secs(2);
 /// Runs the subcommand.
 pub async fn run(action: &ServerAction) -> anyhow::Result<()> {
     match action {
-        ServerAction::List { directories } => list(directories).await,
+        ServerAction::List { directories } => list(directories, Output::Text).await,
         ServerAction::Remove { name, directories } => remove(name, directories).await,
         ServerAction::ResetQuorum { directories } => reset_quorum(directories).await,
     }
@@ -44,7 +47,8 @@ pub fn store(env: &Env, server: &Server) -> anyhow::Result<Members> {
     Members::new(env, &Pki::new(&server.keys.pki), server.store_endpoints(&known))
 }
 
-async fn list(directories: &Directories) -> anyhow::Result<()> {
+/// Lists the servers and store members of this machine's cluster.
+pub async fn list(directories: &Directories, output: Output) -> anyhow::Result<()> {
     let server = directories.server()?;
     let overview = if server.store_only {
         // A dedicated store member has no access to the API, so query the store directly.
@@ -58,12 +62,10 @@ async fn list(directories: &Directories) -> anyhow::Result<()> {
         Overview::of_control_plane(&access).await.0
     };
     if server.external.is_ours() {
-        table(&overview).iter().for_each(|line| println!("{line}"));
-        ensure!(
-            overview.quorum != Quorum::Lost && overview.store.iter().any(|member| member.healthy),
-            "the store has no quorum, or can't be reached; `trireme status` shows more"
-        );
-        return Ok(());
+        return show(&overview, output);
+    }
+    if output == Output::Json {
+        return print_json(&json!({"servers": overview.servers, "external_store": server.external.urls}));
     }
     println!("API SERVER");
     for api in &overview.servers {
@@ -77,6 +79,25 @@ async fn list(directories: &Directories) -> anyhow::Result<()> {
     println!(
         "the cluster has an external store: {}",
         server.external.urls.join(", ")
+    );
+    Ok(())
+}
+
+/// Lists the servers and store members of a cluster that has our own store.
+pub async fn list_of(access: &Access, output: Output) -> anyhow::Result<()> {
+    show(&Overview::of_control_plane(access).await.0, output)
+}
+
+fn show(overview: &Overview, output: Output) -> anyhow::Result<()> {
+    match output {
+        Output::Text => table(overview).iter().for_each(|line| println!("{line}")),
+        Output::Json => print_json(
+            &json!({"servers": overview.servers, "store": overview.store, "quorum": overview.quorum}),
+        )?,
+    }
+    ensure!(
+        overview.quorum != Quorum::Lost && overview.store.iter().any(|member| member.healthy),
+        "the store has no quorum, or can't be reached; `trireme status` shows more"
     );
     Ok(())
 }

@@ -199,7 +199,7 @@ fn about(now: Timestamp, unread: Option<&anyhow::Error>) -> Value {
         ((*program).to_owned(), Value::from(text))
     };
     json!({
-        "trireme": env!("CARGO_PKG_VERSION"),
+        "trireme": crate::version::VERSION,
         "time": now.to_string(),
         "kernel": read("/proc/version"),
         "system": read("/etc/os-release"),

@@ -1,5 +1,6 @@
-//! Three nodes: pods reach each other without translation, and a dead node's pods are replaced.
+//! Three nodes: pods reach each other without translation, and a deleted node's pods are replaced.
 
+mod minikube;
 mod simulated;
 
 use crate::world::{World, get, wait};
@@ -52,13 +53,22 @@ fn pods_of_three_nodes_are_one_network_and_survive_a_dead_node() {
         );
     }
 
+    minikube::services_are_listed(&world, &port);
+    minikube::files_are_copied(&world);
+    minikube::images_are_removed(&world);
+
     let killed = format!("{}-3", world.profile);
-    world.trireme(&["node", "remove", &killed]);
+    let said = world.trireme(&["node", "delete", "m03"]);
+    assert!(
+        said.contains("pod default/hw-"),
+        "the node wasn't drained: {said}"
+    );
     assert!(wait(|| {
         let left = self::pods(&world);
         left.len() == 6 && left.iter().all(|pod| pod.node != killed && pod.running)
     }));
     world.kubectl(&["rollout", "status", "deployment/hw", "--timeout=180s"]);
+    minikube::a_mount_ends_and_its_files_outlive_the_cluster(world);
 }
 
 #[derive(Debug)]

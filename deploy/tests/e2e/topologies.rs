@@ -73,6 +73,7 @@ fn three_servers_survive_a_loss_an_upgrade_and_a_restore() {
         world.trireme(&["backup", "save", &backup, "--key-file", &key]);
     });
     assert!(status(&world)["cluster"]["last_backup"]["time"].is_string());
+    a_server_is_deleted_unless_it_is_needed(&world);
     // The restored servers have the same keys as the lost ones, so both can't run at the same time.
     drop(world);
     let restored = World::topology(
@@ -86,6 +87,26 @@ fn three_servers_survive_a_loss_an_upgrade_and_a_restore() {
     // The nodes of the other cluster are still listed, and get none.
     restored.kubectl(&["run", "fresh", "--image=trireme/hello:1"]);
     restored.kubectl(&["wait", "pod/fresh", "--for=condition=Ready", "--timeout=120s"]);
+}
+
+fn a_server_is_deleted_unless_it_is_needed(world: &World) {
+    let refusal = |name| {
+        text(
+            &world
+                .trireme_command(&["node", "delete", name])
+                .output()
+                .expect("trireme")
+                .stderr,
+        )
+    };
+    assert!(refusal("server-1").contains("is the first server"));
+    world.trireme(&["fault", "kill", "server-3"]);
+    let said = refusal("server-2");
+    assert!(said.contains("would cost the store its quorum"), "{said}");
+    world.trireme(&["node", "delete", "server-3"]);
+    let listed: Value =
+        serde_json::from_str(&world.trireme(&["server", "list", "-o", "json"])).expect("JSON");
+    assert_eq!(listed["store"].as_array().map(Vec::len), Some(2), "{listed}");
 }
 
 #[test]

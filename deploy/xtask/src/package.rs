@@ -50,10 +50,15 @@ pub fn run(root: &Path, options: &[&str]) -> anyhow::Result<()> {
 /// # Errors
 /// When a step fails.
 pub fn pack(root: &Path, binary: PathBuf, platform: Platform) -> anyhow::Result<PathBuf> {
+    let about = shell::output(platform.run(&binary).args(["version", "-o", "json"]))?;
+    let about: serde_json::Value = serde_json::from_str(&about)?;
     let release = Release {
-        version: version(root)?,
+        version: about["version"]
+            .as_str()
+            .context("the program has a version")?
+            .to_owned(),
         platform,
-        time: commit_time(root)?,
+        time: commit_time(&about)?,
         binary,
         directory: shell::target_dir(root)?.join("package"),
     };
@@ -306,24 +311,16 @@ fn kibibytes(directory: &Path) -> anyhow::Result<u64> {
     Ok(sum)
 }
 
-fn version(root: &Path) -> anyhow::Result<String> {
-    let text = shell::output(shell::cargo(root).args(["metadata", "--format-version", "1", "--no-deps"]))?;
-    let metadata: serde_json::Value = serde_json::from_str(&text)?;
-    let packages = metadata["packages"].as_array().context("cargo lists packages")?;
-    let ours = packages.iter().find(|package| package["name"] == "trireme");
-    let version = ours.and_then(|package| package["version"].as_str());
-    Ok(version.context("trireme has a version")?.to_owned())
-}
-
-/// Returns `SOURCE_DATE_EPOCH`, or else the time of the last commit, so that packages don't depend on when they are
+/// Returns `SOURCE_DATE_EPOCH`, or else the time of the program's commit, so that packages don't depend on when they are
 /// built.
-fn commit_time(root: &Path) -> anyhow::Result<String> {
+fn commit_time(about: &serde_json::Value) -> anyhow::Result<String> {
     if let Ok(time) = std::env::var("SOURCE_DATE_EPOCH") {
         return Ok(time);
     }
-    let mut git = Command::new("git");
-    git.current_dir(root).args(["log", "-1", "--format=%ct"]);
-    Ok(shell::output(&mut git)?.trim().to_owned())
+    let time = about["commit_time"].as_i64();
+    Ok(time
+        .context("the program names no commit; set SOURCE_DATE_EPOCH")?
+        .to_string())
 }
 
 /// Returns the newest glibc symbol version that the program uses, which is the oldest glibc that it runs with.

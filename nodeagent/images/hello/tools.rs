@@ -10,6 +10,9 @@ const USAGE: &str = "\
 tools: print WORDS, cat FILES, ls [FOLDERS], env, hostname, get URL, resolve NAME, sleep SECONDS, exit [CODE], help";
 
 pub fn run(words: &[&str]) -> ExitCode {
+    if let ["sh"] = words {
+        return shell();
+    }
     match tool(words) {
         Ok(code) => ExitCode::from(code),
         Err(error) => {
@@ -19,15 +22,25 @@ pub fn run(words: &[&str]) -> ExitCode {
     }
 }
 
-/// Implements `sh -c LINE`: runs commands separated by `;` or `&&`, and returns the last exit code.
+/// Implements `sh -c LINE`: runs commands separated by `;`, `&&` or `||`, and returns the last exit code.
 pub fn run_line(line: &str) -> ExitCode {
     let mut code = ExitCode::SUCCESS;
-    for command in line.replace("&&", ";").split([';', '\n']) {
-        let words: Vec<&str> = command.split_whitespace().collect();
-        match words.as_slice() {
-            [] => {}
-            ["exit", rest @ ..] => return run(&[&["exit"], rest].concat()),
-            words => code = run(words),
+    for list in line.split([';', '\n']) {
+        // Each command keeps its operator's first character, which says when it runs.
+        for command in list.replace("&&", ";&").replace("||", ";|").split(';') {
+            let (is_due, command) = match command.split_at_checked(1) {
+                Some(("&", rest)) => (code == ExitCode::SUCCESS, rest),
+                Some(("|", rest)) => (code != ExitCode::SUCCESS, rest),
+                _ => (true, command),
+            };
+            let words: Vec<&str> = command.split_whitespace().collect();
+            match words.as_slice() {
+                _ if !is_due => {}
+                [] => {}
+                ["exit", ..] => return run(&words),
+                ["exec", rest @ ..] => return run(rest),
+                words => code = run(words),
+            }
         }
     }
     code
@@ -89,6 +102,12 @@ fn tool(words: &[&str]) -> io::Result<u8> {
             out.flush()?;
             std::thread::sleep(Duration::from_secs_f64(seconds.parse().unwrap_or(0.0)));
         }
+        // Clients such as k9s look for a better shell before they start this one.
+        ["command", "-v", name, rest @ ..] => match *name {
+            "sh" if rest.is_empty() => writeln!(out, "/bin/sh")?,
+            "sh" => {}
+            _ => return Ok(1),
+        },
         ["true" | ":"] => {}
         ["exit"] => {}
         ["exit", code] => return Ok(code.parse().unwrap_or(2)),

@@ -23,7 +23,10 @@ pub fn splice(text: &str, before: &Mapping, after: &Mapping) -> Option<String> {
         match (before.get(key), after.get(key)) {
             (old, new) if old == new => push(&mut out, &block.lines),
             (_, None) => {}
-            (old, Some(new)) => out += &list(&block.lines, old, new).or_else(|| entry(key, new))?,
+            (old, Some(new)) => {
+                let replaced = || Some(with_comment(entry(key, new)?, block.lines[0]));
+                out += &list(&block.lines, old, new).or_else(replaced)?;
+            }
         }
         push(&mut out, &block.after);
     }
@@ -96,6 +99,20 @@ fn split<'a>(lines: &[&'a str], starts_block: impl Fn(&str) -> bool) -> (String,
     (head, blocks)
 }
 
+/// Appends the comment at the end of the line `old` to the first line of `entry`.
+fn with_comment(entry: String, old: &str) -> String {
+    let value = old.split_once(':').map_or("", |(_, value)| value);
+    // A `#` between quotes doesn't start a comment.
+    let rest = match value.trim_start().split_at_checked(1) {
+        Some((quote @ ("\"" | "'"), rest)) => rest.split_once(quote).map_or("", |(_, rest)| rest),
+        _ => value,
+    };
+    match rest.find(" #") {
+        Some(at) => entry.replacen('\n', &format!("{}\n", &rest[rest[..at].trim_end().len()..]), 1),
+        None => entry,
+    }
+}
+
 fn key_of(line: &str) -> Option<&str> {
     let (key, _) = line.split_once(':')?;
     let key = key.trim_end().trim_matches(['"', '\'']);
@@ -112,4 +129,24 @@ fn entry(key: &str, value: &Value) -> Option<String> {
 
 fn push(out: &mut String, lines: &[&str]) {
     out.extend(lines.iter().flat_map(|line| [*line, "\n"]));
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::yaml_edit::edit;
+
+    #[test]
+    fn a_changed_key_keeps_its_comment() {
+        for (before, after) in [
+            ("context: old  # mine\n", "context: new  # mine\n"),
+            ("context: \"a # b\" # mine\n", "context: new # mine\n"),
+            ("context: 'a # b'\n", "context: new\n"),
+        ] {
+            let edited = edit(before, &|_| false, |map| {
+                map.insert("context".to_owned(), "new".into());
+                Ok(())
+            });
+            assert_eq!(edited.expect("edited"), after);
+        }
+    }
 }

@@ -1,37 +1,130 @@
-//! Loads images into every node of a cluster, including nodes that are added later.
+//! Loads images into every node of a cluster, including nodes that are added later, and removes them.
 //!
 //! Loaded archives are kept in the profile's directory. Each node's data directory has a hard link to them.
 
 use super::Cluster;
 use crate::image;
-use crate::profile::Machine;
-use anyhow::Context as _;
+use crate::profile::{self, Machine};
+use anyhow::{Context as _, ensure};
 use sha2::{Digest as _, Sha256};
+use std::collections::BTreeSet;
 use std::io::ErrorKind;
-use std::path::PathBuf;
-use trireme_host::files;
+use std::path::{Path, PathBuf};
+use trireme_host::{files, sudo};
+
+/// The images that an agent imports at every start.
+const BUILT_IN: [&str; 2] = ["localhost/trireme/pause:", "docker.io/trireme/hello:"];
+
+/// Removes images from all nodes, and from the archives that agents import when they start.
+///
+/// # Errors
+/// When an image is built in or on no node, or a node's runtime doesn't answer. Nothing is removed then.
+pub fn remove_images(profile: &str, given: &[String]) -> anyhow::Result<()> {
+    sudo::require_root()?;
+    let _guard = profile::lock(profile)?;
+    let cluster = Cluster::open(profile)?;
+    cluster.ensure_started()?;
+    let mut runtimes = Vec::new();
+    for node in cluster.profile.with_runtime() {
+        let socket = cluster.runtime_socket(node);
+        let listed = image::list(&socket)
+            .with_context(|| format!("failed to list the images on node {}", node.name))?;
+        runtimes.push((socket, listed));
+    }
+    let is_listed = |name: &str| {
+        runtimes
+            .iter()
+            .flat_map(|(_, listed)| listed)
+            .any(|image| image.name == name)
+    };
+    let mut names = BTreeSet::new();
+    for given in given {
+        let name = if is_listed(given) {
+            given.clone()
+        } else {
+            image::full_name(given)
+        };
+        ensure!(
+            is_listed(&name),
+            "no node has the image {name}; `trireme image list` lists them"
+        );
+        ensure!(
+            !BUILT_IN.iter().any(|prefix| name.starts_with(prefix)),
+            "{name} is built in, and can't be removed"
+        );
+        names.insert(name);
+    }
+    cluster.forget_archives(&names, &runtimes)?;
+    for (socket, listed) in &runtimes {
+        image::remove(socket, listed, &names)?;
+    }
+    names.iter().for_each(|name| println!("{name} is removed"));
+    Ok(())
+}
 
 impl Cluster {
     /// Imports an image archive into every node, and keeps it for future nodes. Returns the names of its images.
     pub fn load_image(&self, archive: &[u8]) -> anyhow::Result<Vec<String>> {
         let mut names = Vec::new();
-        let file = format!("{}.tar", hex::encode(Sha256::digest(archive)));
         // Import first, so that an archive that a runtime rejects isn't kept.
         for machine in self.profile.with_runtime() {
             names = image::import(&self.runtime_socket(machine), archive)
                 .with_context(|| format!("failed to import the archive on node {}", machine.name))?;
         }
+        self.keep(archive)?;
+        Ok(names)
+    }
+
+    /// Removes the archives that contain one of `names`. The other images of such an archive get an archive each.
+    fn forget_archives(
+        &self,
+        names: &BTreeSet<String>,
+        runtimes: &[(PathBuf, Vec<image::Listed>)],
+    ) -> anyhow::Result<()> {
+        // Servers come before nodes, because they send their archives to nodes that lack them.
+        let of_nodes = self.profile.with_runtime().map(|node| self.own_images(node));
+        let directories = Vec::from_iter(std::iter::once(self.kept()).chain(of_nodes));
+        let mut seen = BTreeSet::new();
+        for directory in &directories {
+            for file in archives_in(directory)? {
+                if !seen.insert(file.clone()) {
+                    continue;
+                }
+                let contained = image::names_in(&directory.join(&file));
+                if contained.is_disjoint(names) {
+                    continue;
+                }
+                for other in contained.difference(names) {
+                    let mut having = runtimes.iter();
+                    let having = having.find(|(_, listed)| listed.iter().any(|image| image.name == *other));
+                    if let Some((socket, _)) = having {
+                        let exported = self.profile.directory().join("exported.tar");
+                        image::export(socket, &[other], &exported)?;
+                        self.keep(&std::fs::read(&exported)?)?;
+                        files::remove(&exported)?;
+                    }
+                }
+                for directory in directories.iter().filter(|directory| directory.exists()) {
+                    files::remove(&directory.join(&file))?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn keep(&self, archive: &[u8]) -> anyhow::Result<()> {
+        let file = format!("{}.tar", hex::encode(Sha256::digest(archive)));
         files::private_directory(&self.kept())?;
         files::write(&self.kept().join(&file), archive, files::PUBLIC)?;
         for machine in self.profile.with_runtime() {
             self.note_image(machine, &file)?;
         }
-        Ok(names)
+        Ok(())
     }
 
     /// Links all loaded archives into a node's data directory. Its agent imports them at startup.
     pub(super) fn give_images(&self, machine: &Machine) -> anyhow::Result<()> {
-        for file in self.kept_files()? {
+        for file in archives_in(&self.kept())? {
             self.note_image(machine, &file)?;
         }
         Ok(())
@@ -43,20 +136,6 @@ impl Cluster {
 
     fn own_images(&self, machine: &Machine) -> PathBuf {
         self.profile.agent_data(machine).join("images")
-    }
-
-    fn kept_files(&self) -> anyhow::Result<Vec<String>> {
-        let entries = match std::fs::read_dir(self.kept()) {
-            Ok(entries) => entries,
-            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
-            Err(error) => return Err(error.into()),
-        };
-        let names = entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));
-        let mut names = names.collect::<std::io::Result<Vec<String>>>()?;
-        // Skip partial files that a crash left behind.
-        names.retain(|name| name.ends_with(".tar"));
-        names.sort();
-        Ok(names)
     }
 
     fn note_image(&self, machine: &Machine, file: &str) -> anyhow::Result<()> {
@@ -76,4 +155,19 @@ impl Cluster {
         };
         noted.with_context(|| format!("failed to put {file} into {}", directory.display()))
     }
+}
+
+/// Returns the file names of the archives in a directory.
+fn archives_in(directory: &Path) -> anyhow::Result<Vec<String>> {
+    let entries = match std::fs::read_dir(directory) {
+        Ok(entries) => entries,
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
+        Err(error) => return Err(error.into()),
+    };
+    let names = entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));
+    let mut names = names.collect::<std::io::Result<Vec<String>>>()?;
+    // Skip partial files that a crash left behind.
+    names.retain(|name| name.ends_with(".tar"));
+    names.sort();
+    Ok(names)
 }

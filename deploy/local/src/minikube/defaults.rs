@@ -12,7 +12,9 @@ use serde_json::{Map, Value};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use trireme_config::config_file;
+use trireme_host::output::print_json;
 use trireme_host::{files, yaml_edit};
+use trireme_machines::cli::Output;
 
 const UP: &str = "up";
 
@@ -38,12 +40,14 @@ pub fn run(command: &Config) -> anyhow::Result<()> {
             defaults.remove(name.as_str());
             return save(&path, &defaults);
         }
-        Config::Get { name } => match defaults.get(name.as_str()) {
+        Config::Get { name, format } => match defaults.get(name.as_str()) {
+            Some(value) if format.output == Output::Json => print_json(value)?,
             Some(value) => print!("{}", yaml::to_string(value)?),
             None => bail!("no default is set for `{name}`"),
         },
-        Config::View if defaults.is_empty() => {}
-        Config::View => print!("{}", yaml::to_string(&defaults)?),
+        Config::View(format) if format.output == Output::Json => print_json(&defaults)?,
+        Config::View(_) if defaults.is_empty() => {}
+        Config::View(_) => print!("{}", yaml::to_string(&defaults)?),
     }
     Ok(())
 }

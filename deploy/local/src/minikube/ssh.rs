@@ -17,13 +17,7 @@ pub fn enter(options: &Ssh) -> anyhow::Result<()> {
     let cluster = Cluster::open(&options.selected.profile)?;
     let profile = &cluster.profile;
     let machine = match &options.machine {
-        Some(name) => profile.machine(name).with_context(|| {
-            let known: Vec<&str> = profile.machines().map(|machine| machine.name.as_str()).collect();
-            format!(
-                "the cluster has no machine `{name}`; machines: {}",
-                known.join(", ")
-            )
-        })?,
+        Some(name) => profile.known_machine(name)?,
         None => profile.with_runtime().next().context("the cluster has no node")?,
     };
     cluster.ensure_started()?;
@@ -34,6 +28,8 @@ pub fn enter(options: &Ssh) -> anyhow::Result<()> {
     } else {
         command.args(&options.command);
     }
+    // On a machine, `trireme` must work on the cluster of that machine, not look for a local one.
+    command.env_remove("TRIREME_PROFILE");
     // These variables point `ctr` at the node's containers.
     command.env("CONTAINERD_ADDRESS", cluster.runtime_socket(machine));
     command.env("CONTAINERD_NAMESPACE", "k8s.io");

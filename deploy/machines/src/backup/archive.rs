@@ -83,7 +83,7 @@ impl Contents {
         let mut contents = Self {
             about: About {
                 format: FORMAT,
-                release: env!("CARGO_PKG_VERSION").to_owned(),
+                release: trireme_host::version::get().to_owned(),
                 time: Timestamp::now().strftime("%Y-%m-%dT%H:%M:%SZ").to_string(),
                 stale: false,
                 members: members::known(keys)?,

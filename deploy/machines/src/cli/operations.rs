@@ -1,6 +1,6 @@
 //! The commands that maintain a cluster.
 
-use crate::cli::{Machine, Target};
+use crate::cli::{Machine, Output, Target};
 use crate::passphrase::Passphrase;
 use clap::{Args, Subcommand};
 use std::path::PathBuf;
@@ -36,11 +36,17 @@ pub struct Keys {
 
 #[derive(Debug, Subcommand)]
 pub enum KeyCommand {
-    /// List this machine's certificates and their expiry
+    /// List the certificates of this machine or of a local cluster, and their expiry
     List {
-        /// Directory with the keys
-        #[arg(long, value_name = "DIRECTORY", default_value = "/etc/trireme")]
-        pki: PathBuf,
+        /// Name of a local cluster
+        #[arg(short, long, env = "TRIREME_PROFILE")]
+        profile: Option<String>,
+        /// Directory with the keys; takes precedence over a profile [default: /etc/trireme]
+        #[arg(long, value_name = "DIRECTORY")]
+        pki: Option<PathBuf>,
+        /// Format of the output
+        #[arg(short, long, value_enum, default_value_t)]
+        output: Output,
     },
     /// Renew this server's certificates now; they are also renewed automatically
     Renew {

@@ -1,0 +1,162 @@
+//! `trireme node delete`: drains a node or a server, takes it out of the cluster and removes its state.
+
+use super::Cluster;
+use crate::machine;
+use crate::profile::{self, Machine, Role};
+use anyhow::{Context as _, bail, ensure};
+use k8s_openapi::api::core::v1::{Node, Pod};
+use kube::ResourceExt as _;
+use kube::api::{Api, DeleteParams, ListParams, Patch, PatchParams};
+use serde_json::json;
+use std::time::Duration;
+use trireme_config::api;
+use trireme_host::output::explain;
+use trireme_host::{command, sudo};
+use trireme_machines::overview::Overview;
+
+/// How long the node's pods get to end. It covers the default grace period of 30 seconds.
+const DRAIN_PATIENCE: Duration = Duration::from_secs(35);
+
+/// # Errors
+/// When there is no such node, the cluster needs it, or the API server rejects a request.
+pub async fn remove_node(profile_name: &str, name: &str) -> anyhow::Result<()> {
+    sudo::require_root()?;
+    let _guard = profile::lock(profile_name)?;
+    let mut cluster = Cluster::open(profile_name)?;
+    let node = cluster.profile.node(name)?.clone();
+    let client = cluster.client()?;
+    if node.role == Role::Server {
+        cluster.remove_server(&client, &node).await?;
+    } else {
+        cluster.drain(&client, &node).await?;
+    }
+    cluster.halt_machine(&node).await?;
+    // The API may be unavailable for a moment after a server has left.
+    api::wait_for(super::START_PATIENCE, || async {
+        Ok(api::forget_node(&client, &node.name)
+            .await
+            .map_err(|error| explain(&error)))
+    })
+    .await?;
+    cluster.forget_machine(&node)?;
+    cluster.profile.nodes.retain(|other| *other != node);
+    cluster.profile.servers.retain(|other| *other != node);
+    cluster.profile.save()?;
+    println!("node {} is removed", node.name);
+    Ok(())
+}
+
+impl Cluster {
+    /// Cordons the node, deletes its pods and waits until they have ended. As in minikube, disruption budgets don't
+    /// hold this up.
+    async fn drain(&self, client: &kube::Client, node: &Machine) -> anyhow::Result<()> {
+        let (nodes, pods) = (Api::<Node>::all(client.clone()), Api::<Pod>::all(client.clone()));
+        let (patching, deleting) = (PatchParams::default(), DeleteParams::default());
+        let cordon = Patch::Merge(json!({"spec": {"unschedulable": true}}));
+        match api::patiently(|| nodes.patch(&node.name, &patching, &cordon)).await {
+            Err(error) if api::is_status(&error, 404) => return Ok(()),
+            cordoned => cordoned.with_context(|| format!("failed to cordon node {}", node.name))?,
+        };
+        let here = ListParams::default().fields(&format!("spec.nodeName={}", node.name));
+        let listed = api::patiently(|| pods.list(&here)).await?;
+        for pod in listed.iter().filter(|pod| is_drained(pod)) {
+            let (namespace, name) = (pod.namespace().unwrap_or_default(), pod.name_any());
+            let pods = Api::<Pod>::namespaced(client.clone(), &namespace);
+            match api::patiently(|| pods.delete(&name, &deleting)).await {
+                Err(error) if !api::is_status(&error, 404) => {
+                    eprintln!("failed to delete pod {namespace}/{name}: {}", explain(&error));
+                }
+                _ => println!("pod {namespace}/{name} is deleted"),
+            }
+        }
+        let ended = api::wait_for(DRAIN_PATIENCE, || async {
+            // Only an agent that works can end pods.
+            if self.processes.find(&node.name).is_none()
+                || api::node_ready(client, &node.name).await?.is_err()
+            {
+                return Ok(Ok(()));
+            }
+            let listed = api::bounded(pods.list(&here)).await?;
+            let left = listed.iter().find(|pod| is_drained(pod));
+            Ok(left.map_or(Ok(()), |pod| Err(format!("pod {} hasn't ended", pod.name_any()))))
+        });
+        if let Err(error) = ended.await {
+            eprintln!("{}; the node is stopped anyway", explain(&error));
+        }
+        Ok(())
+    }
+
+    /// Drains a server, and runs `trireme server remove` for it on another one, as an administrator would.
+    async fn remove_server(&self, client: &kube::Client, server: &Machine) -> anyhow::Result<()> {
+        let profile = &self.profile;
+        ensure!(
+            profile.servers.first() != Some(server),
+            "{} is the first server, which has the keys that these commands use; `trireme delete -p {}` removes the cluster",
+            server.name,
+            profile.name
+        );
+        let address = |machine: &Machine| profile.address_of(machine).to_string();
+        let (overview, _) = Overview::of_control_plane(&self.access()?).await;
+        let is_here = |endpoint: &str| endpoint.starts_with(&format!("{}:", address(server)));
+        let voters = overview.store.iter().filter(|member| !member.learner);
+        let voters = Vec::from_iter(voters.map(|member| (is_here(&member.endpoint), member.healthy)));
+        if profile.has_member(server) && !keeps_quorum(&voters) {
+            bail!(
+                "removing {} would cost the store its quorum; first repair the members that `trireme status` shows as unhealthy",
+                server.name
+            );
+        }
+        let mut others = profile.servers.iter().filter(|other| *other != server);
+        let other = others.find(|other| overview.is_well(&address(other)).is_ok());
+        let other = other.context("no other server is healthy; `trireme status` shows why")?;
+        self.drain(client, server).await?;
+        // A member leaves the store while it still votes. A server without a member must have stopped before.
+        let is_listed = if profile.has_member(server) {
+            voters.iter().any(|(is_here, _)| *is_here)
+        } else {
+            self.halt_machine(server).await?;
+            let is_recorded =
+                |api: &trireme_machines::overview::Part| is_here(&api.name) && api.machine.is_some();
+            overview.servers.iter().any(is_recorded)
+        };
+        if is_listed {
+            let (mut words, program) = (machine::entrance(profile, other), self.program.to_string_lossy());
+            words.extend(["--", &program, "server", "remove", &server.name].map(str::to_owned));
+            command::run("nsenter", &Vec::from_iter(words.iter().map(String::as_str)))?;
+        }
+        Ok(())
+    }
+}
+
+/// Whether a drain deletes the pod. Pods of DaemonSets and static pods would come back at once.
+fn is_drained(pod: &Pod) -> bool {
+    let mut owners = pod.owner_references().iter();
+    !owners.any(|owner| matches!(&*owner.kind, "DaemonSet" | "Node"))
+}
+
+/// Whether the store has a quorum both with and without the member that leaves. Each voter is given by whether it
+/// leaves, and whether it is healthy.
+fn keeps_quorum(voters: &[(bool, bool)]) -> bool {
+    let has_majority = |voters: &[(bool, bool)]| {
+        2 * voters.iter().filter(|(_, is_healthy)| *is_healthy).count() > voters.len()
+    };
+    let staying = Vec::from_iter(voters.iter().copied().filter(|(leaves, _)| !leaves));
+    has_majority(voters) && has_majority(&staying)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::keeps_quorum;
+
+    #[test]
+    fn a_member_leaves_only_if_the_others_keep_a_quorum() {
+        let (up, down) = ((false, true), (false, false));
+        assert!(keeps_quorum(&[(true, true), up, up]));
+        assert!(keeps_quorum(&[(true, false), up, up]));
+        assert!(keeps_quorum(&[(true, true), up]));
+        assert!(!keeps_quorum(&[(true, true), up, down]));
+        assert!(!keeps_quorum(&[(true, false), up]));
+        assert!(!keeps_quorum(&[(true, true)]));
+        assert!(!keeps_quorum(&[]));
+    }
+}

@@ -1,0 +1,40 @@
+//! The main help page. It groups the commands, which clap can't do by itself.
+
+use clap::Command;
+
+/// Each heading with its commands, in the order of the page.
+#[rustfmt::skip]
+pub(super) const GROUPS: [(&str, &[&str]); 6] = [
+    ("Local clusters", &[
+        "up", "start", "stop", "pause", "unpause", "delete", "profile", "config", "node", "logs", "ssh", "cp", "mount", "ip",
+        "kubectl", "update-context", "fault", "chaos",
+    ]),
+    ("Any cluster", &["status", "dashboard", "service", "image", "addons"]),
+    ("Machines", &["init", "join", "leave", "token", "doctor"]),
+    ("Maintenance", &["upgrade", "backup", "restore", "keys", "import", "export", "debug"]),
+    ("Components", &[
+        "server", "agent", "kvstore", "apiserver", "scheduler", "controllers", "balancer", "simulated-nodes",
+    ]),
+    ("This program", &["version", "completion", "man"]),
+];
+
+/// Returns `program` with the grouped help page.
+pub(super) fn grouped(program: Command) -> Command {
+    let names = GROUPS.iter().flat_map(|(_, names)| *names);
+    let width = names.map(|name| name.len()).max().unwrap_or_default();
+    let (header, literal) = (
+        program.get_styles().get_header(),
+        program.get_styles().get_literal(),
+    );
+    let mut page = "{about-with-newline}\n{usage-heading} {usage}\n\n".to_owned();
+    for (heading, names) in GROUPS {
+        page += &format!("{header}{heading}:{header:#}\n");
+        for command in names.iter().filter_map(|name| program.find_subcommand(name)) {
+            let about = command.get_about().map(ToString::to_string).unwrap_or_default();
+            page += &format!("  {literal}{:<width$}{literal:#}  {about}\n", command.get_name());
+        }
+        page.push('\n');
+    }
+    page += &format!("{header}Options:{header:#}\n{{options}}{{after-help}}");
+    program.help_template(page)
+}

@@ -1,0 +1,107 @@
+use super::help::{GROUPS, grouped};
+use super::{Cli, Command, Listing, flags};
+use clap::{CommandFactory as _, Parser as _};
+use trireme_machines::cli::Output;
+
+/// Commands that show text in a form of its own: a log, or a script.
+const WITHOUT_JSON: [&str; 2] = ["logs", "completion"];
+/// Commands that show something about this program or this machine, not about one cluster.
+const WITHOUT_CLUSTER: [&str; 6] = [
+    "completion",
+    "version",
+    "profile list",
+    "config get",
+    "config view",
+    "doctor",
+];
+
+/// Returns the visible commands below `command`, each with the words that lead to it.
+fn all<'a>(command: &'a clap::Command, path: &str) -> Vec<(String, &'a clap::Command)> {
+    let visible = command.get_subcommands().filter(|command| !command.is_hide_set());
+    let with_children = |command: &'a clap::Command| {
+        let path = format!("{path} {}", command.get_name()).trim().to_owned();
+        [all(command, &path), vec![(path, command)]].concat()
+    };
+    visible.flat_map(with_children).collect()
+}
+
+#[test]
+fn the_command_line_is_sound() {
+    Cli::command().debug_assert();
+}
+
+#[test]
+fn everything_behind_kvstore_is_left_to_the_store() {
+    let arguments = ["--name=m1", "-version", "--help", "-V", "word", "--pki"];
+    let parsed = Cli::try_parse_from(["trireme", "kvstore"].into_iter().chain(arguments));
+    let Command::Role(flags::Command::Kvstore(options)) = parsed.expect("anything goes").command else {
+        panic!("another command");
+    };
+    assert_eq!(options.arguments, arguments);
+}
+
+#[test]
+fn the_help_has_each_command_in_one_group() {
+    let program = Cli::command();
+    let visible = program.get_subcommands().filter(|command| !command.is_hide_set());
+    let mut visible: Vec<&str> = visible.map(clap::Command::get_name).collect();
+    let mut listed: Vec<&str> = GROUPS.iter().flat_map(|(_, names)| *names).copied().collect();
+    visible.sort_unstable();
+    listed.sort_unstable();
+    assert_eq!(listed, visible);
+    let page = grouped(Cli::command()).render_help().to_string();
+    assert!(page.contains("Local clusters:\n  up "), "{page}");
+    assert!(
+        page.contains("--version") && page.contains("TRIREME_LOG"),
+        "{page}"
+    );
+}
+
+#[test]
+fn commands_that_show_something_take_the_same_flags() {
+    let program = Cli::command();
+    let mut showing = 0;
+    for (path, command) in all(&program, "") {
+        let flag = |long| command.get_arguments().find(|flag| flag.get_long() == Some(long));
+        let (profile, output) = (flag("profile"), flag("output"));
+        if let Some(profile) = profile {
+            assert_eq!(profile.get_short(), Some('p'), "{path}");
+            assert_eq!(profile.get_env(), Some("TRIREME_PROFILE".as_ref()), "{path}");
+        }
+        if let Some(output) = output {
+            assert_eq!(output.get_short(), Some('o'), "{path}");
+            let values = output.get_possible_values();
+            assert_eq!(
+                Vec::from_iter(values.iter().map(|value| value.get_name())),
+                ["text", "json"],
+                "{path}"
+            );
+        }
+        let about = command.get_about().map(ToString::to_string).unwrap_or_default();
+        let shows = ["List ", "Show ", "Print ", "Check "]
+            .iter()
+            .any(|verb| about.starts_with(verb));
+        if shows && !command.has_subcommands() {
+            assert_eq!(output.is_none(), WITHOUT_JSON.contains(&&*path), "-o of {path}");
+            assert_eq!(
+                profile.is_none(),
+                WITHOUT_CLUSTER.contains(&&*path),
+                "-p of {path}"
+            );
+            showing += 1;
+        }
+    }
+    assert!(showing >= 15, "only {showing} commands were found");
+}
+
+#[test]
+fn a_directory_of_keys_takes_precedence_over_a_profile() {
+    let read = |line: &str| Listing::of(&Cli::command().get_matches_from(line.split(' ')));
+    let local = read("trireme server list -p blue -o json");
+    assert_eq!(
+        (local.profile.as_deref(), local.output),
+        (Some("blue"), Output::Json)
+    );
+    assert_eq!(read("trireme server list -p blue --pki /keys").profile, None);
+    assert_eq!(read("trireme token list -o json").output, Output::Json);
+}
