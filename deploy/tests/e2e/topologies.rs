@@ -101,6 +101,14 @@ fn a_server_is_deleted_unless_it_is_needed(world: &World) {
     };
     assert!(refusal("server-1").contains("is the first server"));
     world.trireme(&["fault", "kill", "server-3"]);
+    // The other two may have to elect a leader first.
+    assert!(wait(|| {
+        let output = world.trireme_command(&["server", "list", "-o", "json"]).output();
+        text(&output.expect("trireme").stdout)
+            .matches("\"healthy\": true")
+            .count()
+            == 4
+    }));
     let said = refusal("server-2");
     assert!(said.contains("would cost the store its quorum"), "{said}");
     world.trireme(&["node", "delete", "server-3"]);
