@@ -2,14 +2,9 @@
 // console and enough of the Kubernetes API to fill its pages, with pods that come and go and a leader that changes.
 // NODES and PORT can be set in the environment.
 
-import { execFileSync } from "node:child_process";
-import { mkdtempSync, readFileSync, rmSync } from "node:fs";
-import { createSecureServer } from "node:http2";
-import { tmpdir } from "node:os";
-import { extname, join } from "node:path";
+import { listen, PORT, serveFile } from "./server.mjs";
 
 const PODS = Number(process.argv[2] ?? 120);
-const PORT = Number(process.env.PORT ?? 8443);
 const NODES = Number(process.env.NODES ?? Math.max(3, Math.ceil(PODS / 12)));
 const HISTORY = 20_000;
 
@@ -146,7 +141,7 @@ function newPod(namespace, app, hash) {
     kind: "Pod",
     apiVersion: "v1",
     metadata: {
-      name, namespace, labels: { app }, creationTimestamp: stamp(Math.random() * 4000),
+      name, namespace, labels: { app, "pod-template-hash": hash }, creationTimestamp: stamp(Math.random() * 4000),
       ownerReferences: [{ apiVersion: "apps/v1", kind: "ReplicaSet", name: `${app}-${hash}`, controller: true }],
     },
     spec: {
@@ -163,8 +158,11 @@ function newPod(namespace, app, hash) {
     },
   };
   const fate = Math.random();
-  if (fate < 0.01) pod.status.reason = "CrashLoopBackOff";
-  else if (fate < 0.03) pod.status.phase = "Pending";
+  if (fate < 0.01) {
+    pod.status.reason = "CrashLoopBackOff";
+    const lastState = { terminated: { exitCode: 1, finishedAt: stamp(20) } };
+    Object.assign(pod.status.containerStatuses[0], { ready: false, restartCount: 4, lastState, state: { waiting: { reason: "CrashLoopBackOff" } } });
+  } else if (fate < 0.03) pod.status.phase = "Pending";
   return put("pods", pod);
 }
 
@@ -175,7 +173,7 @@ for (const namespace of NAMESPACES.slice(0, 4)) {
   for (const app of APPS) {
     const replicas = Math.ceil(PODS / 32);
     const state = { readyReplicas: replicas, updatedReplicas: replicas, availableReplicas: replicas, replicas };
-    const spec = { replicas, selector: { matchLabels: { app } } };
+    const spec = { replicas, selector: { matchLabels: { app } }, template: { spec: { containers: [{ name: app, image: `registry.example.com/${app}:2` }] } } };
     const deployment = put("deployments", {
       kind: "Deployment", apiVersion: "apps/v1", metadata: { name: app, namespace, generation: 1 }, spec,
       status: { ...state, observedGeneration: 1 },
@@ -286,27 +284,6 @@ function members() {
   }));
 }
 
-const TYPES = { ".html": "text/html", ".js": "text/javascript", ".css": "text/css", ".svg": "image/svg+xml", ".woff2": "font/woff2" };
-
-/** As in a JSON merge patch. */
-function merged(before, change) {
-  if (change === null || typeof change !== "object" || Array.isArray(change)) return change;
-  const next = { ...before };
-  for (const [key, value] of Object.entries(change)) {
-    if (value === null) delete next[key];
-    else next[key] = merged(next[key], value);
-  }
-  return next;
-}
-
-/** Every write is a merge. */
-async function write(request, url, resource, found, json) {
-  let text = "";
-  for await (const part of request) text += part;
-  const next = merged(found, JSON.parse(text));
-  json(200, url.searchParams.has("dryRun") ? next : put(resource, next));
-}
-
 function answer(request, response) {
   const url = new URL(request.url, "https://localhost");
   const json = (code, body) => {
@@ -314,21 +291,15 @@ function answer(request, response) {
     response.end(JSON.stringify(body));
   };
   if (url.pathname === "/console/api/store") return json(200, { members: members(), quorum: { state: "kept", spare: 1 } });
-  if (url.pathname.startsWith("/console")) {
-    const name = url.pathname.split("/")[2] || "index.html";
-    const file = new URL(`../dist/${name}`, import.meta.url);
-    response.writeHead(200, {
-      "content-type": TYPES[extname(name)] ?? "text/plain",
-      "content-security-policy": "default-src 'none'; script-src 'self'; style-src 'self'; font-src 'self'; img-src 'self'; connect-src 'self'; worker-src 'self'",
-    });
-    return response.end(readFileSync(file));
-  }
+  if (serveFile(request, response)) return;
+  if (url.pathname.endsWith("/selfsubjectreviews")) return json(201, { status: { userInfo: { username: "developer" } } });
   if (url.pathname === "/version") return json(200, {});
   if (url.pathname === "/api" || url.pathname === "/apis") return json(200, discovery(url.pathname === "/api"));
   if (url.pathname.endsWith("/log")) {
     response.writeHead(200, { "content-type": "text/plain" });
     const line = () => response.write(`${stamp()} GET /items/${Math.floor(Math.random() * 900)} 200 in ${Math.floor(Math.random() * 40)} ms\n`);
-    for (let count = 0; count < 80; count++) line();
+    for (let count = 0; count < Math.min(80, url.searchParams.get("tailLines")); count++) line();
+    if (!url.searchParams.has("follow")) return response.end();
     const more = setInterval(line, 400);
     return response.on("close", () => clearInterval(more));
   }
@@ -345,7 +316,7 @@ function answer(request, response) {
   const asTable = request.headers.accept?.includes("as=Table");
   if (name) {
     const found = objects.get(resource)?.get(`${namespace ?? ""}/${name}`);
-    if (["PUT", "PATCH"].includes(request.method)) return write(request, url, resource, found, json);
+    if (["PUT", "PATCH"].includes(request.method)) return json(405, { message: "Writes need a real cluster: npm run cluster" });
     return found ? json(200, found) : json(404, { message: "not found" });
   }
   if (url.searchParams.get("watch")) {
@@ -368,13 +339,8 @@ function answer(request, response) {
   const limit = Number(url.searchParams.get("limit") ?? 0) || items.length;
   const metadata = { resourceVersion: String(at || revision) };
   if (from + limit < items.length) metadata.continue = `${from + limit}.${at || revision}`;
+  if (metadata.continue && !url.search.includes("Selector")) metadata.remainingItemCount = items.length - from - limit;
   json(200, shown(resource, items.slice(from, from + limit), asTable, metadata));
 }
 
-const folder = mkdtempSync(join(tmpdir(), "console-"));
-const [key, cert] = ["key.pem", "cert.pem"].map((name) => join(folder, name));
-const subject = ["-subj", "/CN=localhost", "-days", "30"];
-execFileSync("openssl", ["req", "-x509", "-newkey", "rsa:2048", "-nodes", "-keyout", key, "-out", cert, ...subject], { stdio: "ignore" });
-const server = createSecureServer({ key: readFileSync(key), cert: readFileSync(cert), allowHTTP1: true }, answer);
-rmSync(folder, { recursive: true });
-server.listen(PORT, "127.0.0.1", () => console.log(`https://127.0.0.1:${PORT}/console/#token=any`));
+listen("#token=any", answer);

@@ -3,6 +3,7 @@
 import { signal } from "@preact/signals";
 import { useMemo } from "preact/hooks";
 import { useFeed, type Feed, type Item } from "./api/feeds";
+import type { Lease, Reference } from "./api/objects";
 import { Order } from "./api/order";
 import { EVENTS } from "./api/paths";
 import { namespace } from "./settings";
@@ -15,7 +16,7 @@ export interface Activity {
   title: string;
   text: string;
   /** What it is about, if that has a page. */
-  about?: { kind: string; apiVersion: string; namespace: string; name: string };
+  about?: Reference;
   count: number;
 }
 
@@ -40,7 +41,7 @@ export const leaderChanges = signal<Activity[]>([]);
 const last = new Map<string, Leadership>();
 
 /** Reads a feed of Leases; called after each of its changes. */
-export function followLeases(feed: Feed) {
+export function followLeases(feed: Feed<Lease>) {
   const found: Activity[] = [];
   for (const { object } of feed.last.changed) {
     if (!object?.spec) continue;
@@ -66,14 +67,14 @@ export function followLeases(feed: Feed) {
   if (found.length) leaderChanges.value = [...found, ...leaderChanges.value].sort((a, b) => b.time - a.time);
 }
 
-export function leadership(lease: any): Leadership | null {
+export function leadership(lease: Lease): Leadership | null {
   const role = ROLES[lease.metadata.name];
-  if (!role) return null;
+  if (!role || !lease.spec) return null;
   return {
     role,
     holder: lease.spec.holderIdentity ?? "",
-    since: Date.parse(lease.spec.acquireTime) || 0,
-    renewed: Date.parse(lease.spec.renewTime) || 0,
+    since: Date.parse(lease.spec.acquireTime ?? "") || 0,
+    renewed: Date.parse(lease.spec.renewTime ?? "") || 0,
     patience: Math.max(5, lease.spec.leaseDurationSeconds ?? 10) * 1000,
     changes: lease.spec.leaseTransitions ?? 0,
   };
@@ -85,18 +86,18 @@ export function shortHolder(holder: string): string {
 }
 
 /** What happened in the chosen namespace up to the time that is shown: the newest entries, newest first. */
-export function useActivity(most = Infinity): { entries: Activity[]; error: Feed["error"] } {
+export function useActivity(most = Infinity): { entries: Activity[]; error: Feed["error"]; cut: boolean } {
   const feed = useFeed(namespace.value ? `/api/v1/namespaces/${namespace.value}/events` : EVENTS, "events", true);
-  const order = useMemo(() => new Order((item) => -item.created), [feed]);
+  const order = useMemo(() => new Order<Activity>((item) => -item.created), [feed]);
   const events = order.of(feed);
   const leaders = leaderChanges.value;
   const until = at.value?.time ?? Infinity;
   const entries = useMemo(() => newest(events, leaders, until, most), [events, leaders, until, most]);
-  return { entries, error: feed.error };
+  return { entries, error: feed.error, cut: feed.rest.cut };
 }
 
 /** Both lists have the newest first. */
-export function newest(events: Item[], leaders: Activity[], until: number, most: number): Activity[] {
+export function newest(events: Pick<Item<Activity>, "object">[], leaders: Activity[], until: number, most: number): Activity[] {
   const entries: Activity[] = [];
   let [event, leader] = [0, 0];
   while (entries.length < most) {
@@ -121,6 +122,6 @@ export function isMadeFor(workload: string, name: string): boolean {
   return name.length > KEPT && name.slice(0, KEPT) === workload.slice(0, KEPT);
 }
 
-export function entriesOf(feed: Feed): Activity[] {
-  return Array.from(feed.items.values(), (item) => item.object as Activity);
+export function entriesOf(feed: Feed<Activity>): Activity[] {
+  return Array.from(feed.items.values(), (item) => item.object);
 }

@@ -3,7 +3,9 @@ import { useEffect, useErrorBoundary, useRef } from "preact/hooks";
 import { discover, isCustom, plural, resources, type Resource } from "./api/discovery";
 import { useFeed } from "./api/feeds";
 import { NAMESPACES } from "./api/paths";
+import { usePolled } from "./api/polling";
 import { signOut, token } from "./api/session";
+import { context, whoAmI } from "./identity";
 import { Apply } from "./pages/apply";
 import { ActivityPage } from "./pages/activity";
 import { List } from "./pages/list";
@@ -14,55 +16,9 @@ import { Finder } from "./parts/finder";
 import { Mark } from "./parts/mark";
 import { Timeline } from "./parts/timeline";
 import { listLink, route, type Route } from "./route";
+import { SECTIONS } from "./sections";
 import { namespace, theme } from "./settings";
 import { at, backToNow } from "./time";
-
-/** What the side bar shows, by group and resource; everything else is in the finder. */
-const SECTIONS: [string, [string, string, string][]][] = [
-  [
-    "Workloads",
-    [
-      ["apps", "deployments", "Deployments"],
-      ["apps", "statefulsets", "StatefulSets"],
-      ["apps", "daemonsets", "DaemonSets"],
-      ["batch", "jobs", "Jobs"],
-      ["batch", "cronjobs", "CronJobs"],
-      ["", "pods", "Pods"],
-    ],
-  ],
-  [
-    "Network",
-    [
-      ["", "services", "Services"],
-      ["networking.k8s.io", "ingresses", "Ingresses"],
-      ["discovery.k8s.io", "endpointslices", "EndpointSlices"],
-      ["networking.k8s.io", "networkpolicies", "NetworkPolicies"],
-    ],
-  ],
-  [
-    "Storage",
-    [
-      ["", "persistentvolumeclaims", "Claims"],
-      ["", "persistentvolumes", "Volumes"],
-      ["storage.k8s.io", "storageclasses", "Classes"],
-    ],
-  ],
-  [
-    "Configuration",
-    [
-      ["", "configmaps", "ConfigMaps"],
-      ["", "secrets", "Secrets"],
-      ["", "serviceaccounts", "ServiceAccounts"],
-    ],
-  ],
-  [
-    "Cluster",
-    [
-      ["", "nodes", "Nodes"],
-      ["", "namespaces", "Namespaces"],
-    ],
-  ],
-];
 
 export function App() {
   return token.value ? <Console key={token.value} /> : <SignIn />;
@@ -101,6 +57,11 @@ function Console() {
     menu.value = false;
     content.current?.focus({ preventScroll: true });
   }, [route.value]);
+  useEffect(() => {
+    const now = route.value;
+    const page = now.page === "object" ? now.object : now.page === "list" ? now.name : now.page;
+    document.title = `${page} · ${context || location.host} · Trireme`;
+  }, [route.value]);
 
   return (
     <div class={`shell ${at.value ? "in-past" : ""} ${menu.value ? "with-menu" : ""}`}>
@@ -120,6 +81,7 @@ function Console() {
         <button type="button" class="find" onClick={() => (finding.value = true)}>
           Search <kbd>Ctrl K</kbd>
         </button>
+        <Identity />
         <a class="quiet-link" href="#/apply">
           Apply YAML
         </a>
@@ -138,6 +100,19 @@ function Console() {
       <Timeline />
       {finding.value && <Finder close={() => (finding.value = false)} />}
     </div>
+  );
+}
+
+/** A token's user doesn't change; this is for the case that the first request fails. */
+const IDENTITY_MS = 60_000;
+
+function Identity() {
+  const { value: user } = usePolled(whoAmI, IDENTITY_MS, "");
+  return (
+    <p class="identity" title={user?.groups && `Groups: ${user.groups.join(", ")}`}>
+      {user && `${user.username} on `}
+      <b>{context}</b> {location.host}
+    </p>
   );
 }
 
@@ -214,8 +189,8 @@ function SideBar() {
 function NamespaceChoice() {
   const feed = useFeed(NAMESPACES, "table", true);
   const names = feed.sorted.map((item) => item.name);
-  // Who may not list namespaces can still name one.
-  if (feed.error) {
+  // Who may not list namespaces, or has too many for a menu, can still name one.
+  if (feed.error || feed.rest.cut) {
     return (
       <input
         class="namespace"

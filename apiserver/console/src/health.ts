@@ -9,7 +9,7 @@ const DONE = new Set(["Completed", "Complete", "Succeeded"]);
 const WAITING =
   /^(Pending|ContainerCreating|PodInitializing|Terminating|Init:\d|Released|Suspended|SchedulingGated|Progressing)/;
 const TROUBLE =
-  /(Error|BackOff|Err|Invalid|Failed|Evicted|OOMKilled|NotReady|Lost|Unknown|False|Unreachable|Deadline|Mismatch)/;
+  /(Error|BackOff|Err|Invalid|Failed|Evicted|OOMKilled|NotReady|Lost|Unknown|False|Unreachable|Deadline|Mismatch|OutOf|ExitCode|Signal)/;
 
 export function healthOf(word: string): Health {
   if (WELL.has(word)) return "ok";
@@ -34,6 +34,9 @@ export function healthReader(columns: Column[]): (cells: Cell[]) => Health {
     const health = status < 0 ? "unknown" : healthOf(String(cells[status]));
     if (health !== "ok" && health !== "unknown") return health;
     const parts = ready < 0 ? null : fraction(cells[ready]);
-    return parts ? (parts[0] < parts[1] ? "pending" : "ok") : health;
+    if (!parts) return health;
+    // A workload has no status. It is down if none of its pods is ready.
+    if (status < 0 && parts[0] === 0 && parts[1] > 0) return "failing";
+    return parts[0] < parts[1] ? "pending" : "ok";
   };
 }

@@ -12,7 +12,7 @@ export class Marks {
   private version = -1;
 
   /** Brings the marks up to date with a feed of Events. An Event that repeats keeps its marks. */
-  follow(source: Pick<Feed, "items" | "last" | "version">) {
+  follow(source: Pick<Feed<Activity>, "items" | "last" | "version">) {
     const { version } = source;
     if (source === this.source && version === this.version) return;
     const next = source === this.source && version === this.version + 1;

@@ -1,7 +1,9 @@
 // Pages are addressed in the fragment, so that every address can be kept and shared.
 
 import { signal } from "@preact/signals";
+import { useState } from "preact/hooks";
 import { find, findKind, type Resource } from "./api/discovery";
+import type { Reference } from "./api/objects";
 
 export type Route =
   | { page: "overview" }
@@ -30,6 +32,21 @@ export function read(hash: string): Route {
   return { page: "overview" };
 }
 
+/** A setting of the page that is kept in its address, such as a filter, so that going back restores it. */
+export function useParameter(name: string): [string, (value: string) => void] {
+  const query = () => new URLSearchParams(location.hash.split("?")[1]);
+  const [, redraw] = useState(0);
+  const set = (value: string) => {
+    const next = query();
+    if (value) next.set(name, value);
+    else next.delete(name);
+    history.replaceState(null, "", location.hash.split("?")[0] + (next.size > 0 ? `?${next}` : ""));
+    redraw((round) => round + 1);
+  };
+  route.value;
+  return [query().get(name) ?? "", set];
+}
+
 export function listLink(group: string, name: string): string {
   return `#/list/${group || "core"}/${name}`;
 }
@@ -48,6 +65,11 @@ export function objectLink(
 export function linkOfKind(apiVersion: string, kind: string, namespace: string, name: string): string | undefined {
   const resource = findKind(apiVersion, kind);
   return resource && objectLink(resource, resource.namespaced ? namespace : "", name);
+}
+
+export function linkTo({ apiVersion, kind, namespace, name }: Reference, tab = ""): string | undefined {
+  const link = linkOfKind(apiVersion, kind, namespace, name);
+  return link && tab ? `${link}/${tab}` : link;
 }
 
 export function resourceOf(route: { group: string; name: string }): Resource | undefined {

@@ -1,8 +1,10 @@
 // CPU and memory in use: from the metrics API where it is served, else from the nodes themselves.
 
-import { useEffect, useRef, useState } from "preact/hooks";
+import { signal, type Signal } from "@preact/signals";
+import { useEffect } from "preact/hooks";
 import { ApiError, getJson } from "./api/client";
-import { find, resources, type Resource } from "./api/discovery";
+import { find, resources } from "./api/discovery";
+import { inLanes } from "./api/polling";
 import { at } from "./time";
 
 export interface Usage {
@@ -13,115 +15,105 @@ export interface Usage {
 }
 
 const EVERY_MS = 10_000;
-const AT_ONCE_MS = 200;
+/** Rows that are only scrolled past are gone before they are asked about. */
+const ROUND_MS = 300;
 /** While something is still unknown. */
 const SOON_MS = 3000;
 /** Without the right to know. */
 const RARELY_MS = 60_000;
-/** So many nodes are asked at the same time. */
-const LANES = 4;
 
-/** What was found out about nodes, however often they come and go on the screen. */
-const ofNodes = new Map<string, { usage: Usage | undefined; next: number }>();
-
-/**
- * What nodes use, as far as it is known; for the past nothing is. Each of them is asked by itself, because for a list the
- * API server would have to ask all nodes.
- */
-export function useNodeUsage(nodes: string[]): (node: string) => Usage | undefined {
-  const wanted = useRef(nodes);
-  wanted.current = nodes;
-  const [, show] = useState(0);
-  const past = at.value !== null;
-  useRepeated(async (ended) => {
-    if (past) return EVERY_MS;
-    // The page is still being filled.
-    if (wanted.current.length === 0 || resources.value.length === 0) return AT_ONCE_MS;
-    const now = Date.now();
-    const due = wanted.current.filter((node) => (ofNodes.get(node)?.next ?? 0) <= now);
-    const lane = async () => {
-      for (let node; !ended() && (node = due.shift()); ) await askNode(node);
-    };
-    const any = due.length > 0;
-    await Promise.all(Array.from({ length: LANES }, lane));
-    if (any && !ended()) show(now);
-    return SOON_MS;
-  }, [past]);
-  return (node) => (past ? undefined : ofNodes.get(node)?.usage);
+interface PodName {
+  namespace: string;
+  name: string;
 }
 
-async function askNode(node: string) {
-  const metrics = find("metrics.k8s.io", "nodes");
+interface Subject {
+  node: string;
+  pod: PodName | undefined;
+  usage: Signal<Usage | undefined>;
+  /** How many parts of the page show it. */
+  users: number;
+  due: number;
+}
+
+interface Metrics {
+  usage: Record<string, string>;
+}
+
+/** A node or a pod in the kubelet's summary. */
+interface Stats {
+  podRef?: PodName;
+  cpu?: { time?: string; usageNanoCores?: number; usageCoreNanoSeconds?: number };
+  memory?: { workingSetBytes?: number };
+}
+
+const subjects = new Map<string, Subject>();
+let asking = false;
+
+/**
+ * What a node uses, or a pod on it, as far as that is known; for the past nothing is. Only what is on the screen is asked
+ * about, one by one, because for a list the API server would have to ask all nodes.
+ */
+export function useUsage(node: string | undefined, pod?: PodName): Usage | undefined {
+  const key = node && !at.value ? `${node} ${pod?.namespace}/${pod?.name}` : "";
+  if (key && !subjects.has(key)) subjects.set(key, { node: node!, pod, usage: signal(), users: 0, due: Date.now() });
+  const subject = subjects.get(key);
+  useEffect(() => {
+    if (!subject) return;
+    subject.users += 1;
+    if (!asking) void askWhileShown();
+    return () => void (subject.users -= 1);
+  }, [subject]);
+  return subject?.usage.value;
+}
+
+async function askWhileShown() {
+  asking = true;
+  while (subjects.size > 0) {
+    await new Promise((resolve) => setTimeout(resolve, ROUND_MS));
+    const now = Date.now();
+    for (const [key, { users, due }] of subjects) {
+      if (users > 0 || now < due + RARELY_MS) continue;
+      subjects.delete(key);
+      samples.delete(key);
+    }
+    if (document.hidden || resources.value.length === 0) continue;
+    await inLanes([...subjects].filter(([, { users, due }]) => users > 0 && due <= now), ([key, subject]) => update(key, subject));
+  }
+  asking = false;
+}
+
+async function update(key: string, subject: Subject) {
+  if (subject.users === 0) return;
   let usage: Usage | undefined;
   let wait = EVERY_MS;
   try {
-    if (metrics) usage = total([await getJson(`/apis/metrics.k8s.io/${metrics.version}/nodes/${encodeURIComponent(node)}`)]);
-    else usage = ofSummary(node, (await summary(node)).node);
-    if (usage.cpu === undefined) wait = SOON_MS;
+    usage = await ask(key, subject);
+    if (usage?.cpu === undefined) wait = SOON_MS;
   } catch (error) {
-    if (isForbidden(error)) wait = RARELY_MS;
+    if (error instanceof ApiError && error.code === 403) wait = RARELY_MS;
   }
-  ofNodes.set(node, { usage, next: Date.now() + wait });
+  subject.usage.value = usage;
+  subject.due = Date.now() + wait;
 }
 
-/** What a pod uses. */
-export function usePodUsage(namespace: string, name: string, node: string | undefined): Usage | undefined {
-  const [usage, setUsage] = useState<Usage>();
-  const past = at.value !== null;
-  const metrics = find("metrics.k8s.io", "pods");
-  useRepeated(async (ended) => {
-    if (past || !node) return EVERY_MS;
-    try {
-      const found = await askPod(metrics, namespace, name, node);
-      if (!ended()) setUsage(found);
-      return found?.cpu === undefined ? SOON_MS : EVERY_MS;
-    } catch (error) {
-      return isForbidden(error) ? RARELY_MS : EVERY_MS;
-    }
-  }, [past, metrics?.version, namespace, name, node]);
-  return past ? undefined : usage;
-}
-
-/** Calls `look` while the page is visible, again after as many milliseconds as it returns. */
-function useRepeated(look: (ended: () => boolean) => Promise<number>, inputs: unknown[]) {
-  useEffect(() => {
-    let next: ReturnType<typeof setTimeout>;
-    let ended = false;
-    const again = async () => {
-      const wait = document.hidden ? SOON_MS : await look(() => ended);
-      if (!ended) next = setTimeout(again, wait);
-    };
-    void again();
-    return () => {
-      ended = true;
-      clearTimeout(next);
-    };
-  }, inputs);
-}
-
-function isForbidden(error: unknown): boolean {
-  return error instanceof ApiError && error.code === 403;
-}
-
-async function askPod(metrics: Resource | undefined, namespace: string, name: string, node: string): Promise<Usage | undefined> {
+async function ask(key: string, { node, pod }: Subject): Promise<Usage | undefined> {
+  const metrics = find("metrics.k8s.io", pod ? "pods" : "nodes");
   if (metrics) {
-    const path = `/apis/metrics.k8s.io/${metrics.version}/namespaces/${namespace}/pods/${name}`;
-    return total((await getJson(path)).containers);
+    const root = `/apis/metrics.k8s.io/${metrics.version}`;
+    if (!pod) return total([await getJson<Metrics>(`${root}/nodes/${encodeURIComponent(node)}`)]);
+    return total((await getJson<{ containers?: Metrics[] }>(`${root}/namespaces/${pod.namespace}/pods/${pod.name}`)).containers);
   }
-  const pods: any[] = (await summary(node)).pods ?? [];
-  const pod = pods.find(({ podRef }) => podRef.namespace === namespace && podRef.name === name);
-  return pod && ofSummary(`${namespace}/${name}`, pod);
-}
-
-function summary(node: string): Promise<any> {
-  return getJson(`/api/v1/nodes/${encodeURIComponent(node)}/proxy/stats/summary`);
+  const summary = await getJson<{ node: Stats; pods?: Stats[] }>(`/api/v1/nodes/${encodeURIComponent(node)}/proxy/stats/summary`);
+  const stats = pod ? summary.pods?.find(({ podRef }) => podRef?.namespace === pod.namespace && podRef.name === pod.name) : summary.node;
+  return stats && ofSummary(key, stats);
 }
 
 /** CPU time used until a moment, in milliseconds both, by node or pod. */
 const samples = new Map<string, { used: number; time: number }>();
 
-function ofSummary(key: string, { cpu, memory }: any): Usage {
-  const sample = { used: (cpu?.usageCoreNanoSeconds ?? 0) / 1e6, time: Date.parse(cpu?.time) };
+function ofSummary(key: string, { cpu, memory }: Stats): Usage {
+  const sample = { used: (cpu?.usageCoreNanoSeconds ?? 0) / 1e6, time: Date.parse(cpu?.time ?? "") };
   const before = samples.get(key);
   samples.set(key, sample);
   let cores: number | undefined;
@@ -130,7 +122,7 @@ function ofSummary(key: string, { cpu, memory }: any): Usage {
   return { cpu: cores, memory: memory?.workingSetBytes ?? 0 };
 }
 
-function total(parts: any[] = []): Usage {
+function total(parts: Metrics[] = []): Usage {
   const sum = (name: string) => parts.reduce((sum, { usage }) => sum + quantity(usage[name]), 0);
   return { cpu: sum("cpu"), memory: sum("memory") };
 }

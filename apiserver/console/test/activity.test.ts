@@ -4,7 +4,7 @@ import { isMadeFor, newest, type Activity } from "../src/activity";
 const entry = (time: number): Activity => ({ key: String(time), time, tone: "normal", title: "", text: "", count: 1 });
 
 test("Events and changes of leaders are merged, the newest first", () => {
-  const events = [9, 7, 3].map((time): any => ({ object: entry(time) }));
+  const events = [9, 7, 3].map((time) => ({ object: entry(time) }));
   const leaders = [8, 7, 1].map(entry);
   const times = (until: number, most: number) => newest(events, leaders, until, most).map(({ time }) => time);
   expect(times(Infinity, Infinity)).toEqual([9, 8, 7, 7, 3, 1]);

@@ -5,7 +5,7 @@ import { vi } from "vitest";
 const kept = new Map<string, string>();
 
 vi.stubGlobal("document", { hidden: true, documentElement: { dataset: {} } });
-vi.stubGlobal("location", { hash: "" });
+vi.stubGlobal("location", { hash: "", search: "" });
 vi.stubGlobal("localStorage", {
   getItem: (key: string) => kept.get(key) ?? null,
   setItem: (key: string, value: string) => kept.set(key, value),

@@ -28,6 +28,8 @@ test("lists without a status are judged by what is ready", () => {
   const health = healthReader([column("Name"), column("Ready")]);
   expect(health(["web", "3/3"])).toBe("ok");
   expect(health(["web", "2/3"])).toBe("pending");
+  expect(health(["web", "0/1"])).toBe("failing");
+  expect(health(["web", "0/0"])).toBe("ok");
 });
 
 test("only whole fractions are fractions", () => {

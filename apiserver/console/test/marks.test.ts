@@ -1,5 +1,9 @@
 import { expect, test } from "vitest";
+import type { Activity } from "../src/activity";
+import type { Item } from "../src/api/feeds";
 import { Marks } from "../src/marks";
+
+const event = (time: number, tone = "normal") => ({ key: "a", object: { time, tone } }) as Item<Activity>;
 
 test("what happened within a second has one mark of each tone", () => {
   const marks = new Marks();
@@ -8,8 +12,8 @@ test("what happened within a second has one mark of each tone", () => {
     { time: 10_900, tone: "normal" },
     { time: 10_100, tone: "failing" },
     { time: 15_000, tone: "normal" },
-  ].map((object, index) => [String(index), { object }] as const);
-  marks.follow({ items: new Map(events) as any, last: { changed: [], gone: [] }, version: 4 });
+  ] as const;
+  marks.follow({ items: new Map(events.map(({ time, tone }) => [String(time), event(time, tone)])), last: { changed: [], gone: [] }, version: 4 });
   marks.add({ time: 20_000, tone: "leader" });
   const { normal, failing, leader } = marks.places(10_000, 10_000, 100);
   expect([[...normal], [...failing], [...leader]]).toEqual([[0, 50], [0], [100]]);
@@ -17,7 +21,6 @@ test("what happened within a second has one mark of each tone", () => {
 
 test("an Event that repeats keeps its marks until the history has moved on", () => {
   const marks = new Marks();
-  const event = (time: number): any => ({ key: "a", object: { time, tone: "normal" } });
   const source = { items: new Map([["a", event(1000)]]), last: { changed: [event(1000)], gone: [] }, version: 1 };
   marks.follow(source);
   source.items.set("a", event(3000));

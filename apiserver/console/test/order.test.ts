@@ -3,7 +3,7 @@ import type { Item } from "../src/api/feeds";
 import { Order } from "../src/api/order";
 
 function item(name: string, value: number): Item {
-  return { key: name, namespace: "", name, cells: [value], health: "ok", created: 0, leaving: false, owner: "" };
+  return { key: name, namespace: "", name, cells: [value], health: "ok", created: 0, leaving: false, owner: "", object: undefined };
 }
 
 class List {

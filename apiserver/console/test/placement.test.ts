@@ -4,7 +4,7 @@ import type { Health } from "../src/health";
 import { Placement } from "../src/placement";
 
 function pod(name: string, node: string, health: Health = "ok"): Item {
-  return { key: `default/${name}`, namespace: "default", name, cells: [name, node], health, created: 0, leaving: false, owner: "" };
+  return { key: `default/${name}`, namespace: "default", name, cells: [name, node], health, created: 0, leaving: false, owner: "", object: undefined };
 }
 
 class List {

@@ -1,5 +1,6 @@
 // Requests to the Kubernetes API, as the user.
 
+import { itemsOf, type KubeObject, type ObjectList } from "./objects";
 import { endSession, token } from "./session";
 
 /** An answer that isn't a success, in the server's words. */
@@ -34,12 +35,34 @@ export async function errorOf(response: Response): Promise<ApiError> {
   }
 }
 
-export async function getJson<T = any>(path: string, accept?: string): Promise<T> {
+export async function getJson<T = ObjectList>(path: string, accept?: string): Promise<T> {
   const response = await request(path, accept ? { headers: { Accept: accept } } : {});
   return response.json();
 }
 
-export async function send<T = any>(
+/** Null if there is no such object. */
+export async function getIfThere<T = KubeObject>(path: string): Promise<T | null> {
+  try {
+    return await getJson<T>(path);
+  } catch (error) {
+    if (error instanceof ApiError && error.code === 404) return null;
+    throw error;
+  }
+}
+
+/** The first `limit` objects of a list, and whether there are more. */
+export async function firstOf<T extends KubeObject>(path: string, limit: number): Promise<{ items: T[]; more: boolean }> {
+  const list = await getJson<ObjectList<T>>(withQuery(path, { limit }));
+  return { items: itemsOf(list), more: Boolean(list.metadata.continue) };
+}
+
+/** The length of a list without a selector, from its first object and the API server's count of the rest. */
+export async function lengthOf(path: string): Promise<number> {
+  const { items, metadata } = await getJson(withQuery(path, { limit: 1 }));
+  return items.length + (metadata.remainingItemCount ?? 0);
+}
+
+export async function send<T = KubeObject>(
   method: string,
   path: string,
   body: unknown,

@@ -2,6 +2,7 @@
 
 import { signal } from "@preact/signals";
 import { getJson } from "./client";
+import type { Reference } from "./objects";
 
 export interface Resource {
   group: string;
@@ -13,12 +14,22 @@ export interface Resource {
   shortNames: string[];
 }
 
+interface Discovery {
+  items: {
+    metadata?: { name?: string };
+    versions: {
+      version: string;
+      resources?: { resource: string; scope: string; verbs: string[]; shortNames?: string[]; responseKind: { kind: string } }[];
+    }[];
+  }[];
+}
+
 const ACCEPT = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
 
 export const resources = signal<Resource[]>([]);
 
 export async function discover() {
-  const documents = await Promise.all([getJson("/api", ACCEPT), getJson("/apis", ACCEPT)]);
+  const documents = await Promise.all(["/api", "/apis"].map((path) => getJson<Discovery>(path, ACCEPT)));
   const found: Resource[] = [];
   for (const group of documents.flatMap((document) => document.items)) {
     // The first version is the preferred one.
@@ -60,6 +71,13 @@ export function pathOf(
   const root = resource.group ? `/apis/${resource.group}/${resource.version}` : `/api/${resource.version}`;
   const scope = resource.namespaced && namespace ? `/namespaces/${encodeURIComponent(namespace)}` : "";
   return `${root}${scope}/${resource.name}${name ? `/${encodeURIComponent(name)}` : ""}`;
+}
+
+/** The path of an object that is known by its kind, or without a name that of its list. */
+export function pathTo({ apiVersion, kind, namespace, name }: Reference): string {
+  const resource = findKind(apiVersion, kind);
+  if (!resource) throw new Error(`This cluster doesn't serve ${kind} in ${apiVersion}.`);
+  return pathOf({ ...resource, version: apiVersion.slice(apiVersion.indexOf("/") + 1) }, namespace, name);
 }
 
 /** `NetworkPolicies` for `NetworkPolicy`: the resource's name, written as its kind is. */

@@ -1,9 +1,12 @@
 // Follows lists of objects: pages first, then a watch. It runs beside the page, so that tens of thousands of objects
-// never hold up the screen, and passes on only what the page shows.
+// never hold up the screen, and passes on only what the page shows. Of a long list it reads only the start.
 
 import type { Activity } from "../activity";
+import { matches } from "../filter";
 import { healthReader, type Health } from "../health";
 import type { Cell, Column, FeedMessage, FeedOrder, Item } from "./feeds";
+import { controllerOf, itemsOf, type KubeEvent, type KubeObject, type Metadata, type ObjectList } from "./objects";
+import { Window } from "./window";
 
 const PAGE = 500;
 /** Changes are passed on together, at most this often; the page has more to do for long lists. */
@@ -35,6 +38,15 @@ interface Failure {
   message: string;
 }
 
+interface Table extends Pick<ObjectList, "metadata"> {
+  kind: "Table";
+  columnDefinitions?: Column[];
+  rows?: { cells: Cell[]; object: { metadata: Metadata } }[];
+}
+
+/** A page of a list, or what a watch sends. */
+type Found = Table | ObjectList | KubeObject;
+
 class Feed {
   private readonly changed = new Map<string, Item>();
   private readonly gone = new Set<string>();
@@ -44,7 +56,7 @@ class Feed {
   /** Where the watch goes on; empty when the list has to be read again. */
   private version = "";
   private failures = 0;
-  private readonly known = new Set<string>();
+  private window = new Window(0);
   private flushed = 0;
 
   constructor(
@@ -77,23 +89,28 @@ class Feed {
   }
 
   private get pause(): number {
-    return this.known.size > LONG ? LONG_BEAT_MS : BEAT_MS;
+    return this.window.keys.size > LONG ? LONG_BEAT_MS : BEAT_MS;
   }
 
   private async list(): Promise<string> {
     let next = "";
     let first = true;
-    this.known.clear();
+    this.window = new Window(this.order.most);
     for (;;) {
-      const query: Record<string, string> = { limit: String(PAGE) };
+      const query: Record<string, string> = { limit: String(Math.min(PAGE, this.order.most)) };
       if (next) query.continue = next;
       else if (this.order.revision !== null) {
         query.resourceVersion = String(this.order.revision);
         query.resourceVersionMatch = "Exact";
       }
-      const list = await (await this.fetch(query)).json();
+      const list: Table | ObjectList = await (await this.fetch(query)).json();
       next = list.metadata?.continue ?? "";
-      this.take(list);
+      const items = this.itemsOf(list);
+      this.take(items, "ADDED");
+      if (next && this.window.full) {
+        this.window.endAt(items.at(-1)?.key ?? "", this.order.words.length > 0 ? undefined : list.metadata.remainingItemCount);
+        next = "";
+      }
       const due = first || !next || performance.now() - this.flushed > this.pause;
       this.flush({ reset: first, complete: !next, partial: !due });
       first = false;
@@ -118,14 +135,14 @@ class Feed {
         rest = lines.pop() ?? "";
         for (const line of lines) {
           if (!line) continue;
-          const event = JSON.parse(line);
+          const event: { type: string; object: Found } = JSON.parse(line);
           if (event.type === "ERROR") {
             this.version = "";
             return;
           }
           this.version = event.object.metadata?.resourceVersion || this.version;
           if (event.type === "BOOKMARK") continue;
-          this.take(event.object, event.type === "DELETED");
+          this.take(this.itemsOf(event.object), event.type);
         }
         this.beat ??= setTimeout(() => this.flush({}), this.pause);
       }
@@ -152,36 +169,48 @@ class Feed {
     throw { code: response.status, message: status.message ?? `HTTP ${response.status}` };
   }
 
-  private take(found: any, deleted = false) {
-    let items: Item[];
+  private itemsOf(found: Found): Item[] {
     if (found.kind === "Table") {
-      if (found.columnDefinitions?.length) {
-        this.columns = found.columnDefinitions.map(({ name, type, priority }: any) => ({ name, type, priority }));
-        this.health = healthReader(this.columns!);
+      const { columnDefinitions, rows } = found as Table;
+      if (columnDefinitions?.length) {
+        this.columns = columnDefinitions.map(({ name, type, priority }) => ({ name, type, priority }));
+        this.health = healthReader(this.columns);
       }
-      items = (found.rows ?? []).map((row: any) => trimmed(row.object.metadata, row.cells, this.health(row.cells)));
-    } else {
-      // The items of a built-in list have their type only in the list.
-      const typed = (object: any) => ({ apiVersion: found.apiVersion, kind: found.kind.replace(/List$/, ""), ...object });
-      const objects = found.items?.map(typed) ?? [found];
-      items = objects.map((object: any) => {
-        const item = trimmed(object.metadata, [], "unknown");
-        if (this.order.view !== "events") return { ...item, object: lighter(object) };
-        const event = entry(object);
-        return { ...item, created: event.time, object: event };
-      });
+      return (rows ?? []).map((row) => trimmed(row.object.metadata, row.cells, this.health(row.cells)));
     }
+    const objects = "name" in found.metadata ? [found as KubeObject] : itemsOf(found as ObjectList);
+    return objects.map((object) => {
+      const item = trimmed(object.metadata, [], "unknown");
+      if (this.order.view !== "events") return { ...item, object: lighter(object) };
+      const event = entry(object as KubeEvent);
+      return { ...item, created: event.time, object: event };
+    });
+  }
+
+  private take(items: Item[], type: string) {
     for (const item of items) {
-      if (deleted) {
-        this.known.delete(item.key);
-        this.changed.delete(item.key);
-        this.gone.add(item.key);
-      } else {
-        this.known.add(item.key);
-        this.gone.delete(item.key);
-        this.changed.set(item.key, item);
+      const wanted = matches(item, this.order.words);
+      if (!wanted && !this.window.keys.has(item.key)) continue;
+      if (this.order.view === "events" && type !== "DELETED") {
+        this.keep(item);
+        const oldest = this.window.renew(item.key);
+        if (oldest) this.drop(oldest);
+        continue;
       }
+      const verdict = this.window.take(item.key, wanted ? type : "DELETED");
+      if (verdict === "keep") this.keep(item);
+      else if (verdict === "drop") this.drop(item.key);
     }
+  }
+
+  private keep(item: Item) {
+    this.gone.delete(item.key);
+    this.changed.set(item.key, item);
+  }
+
+  private drop(key: string) {
+    this.changed.delete(key);
+    this.gone.add(key);
   }
 
   private flush({ partial = false, reset, complete }: Partial<FeedMessage>) {
@@ -194,7 +223,7 @@ class Feed {
       this.post({
         changed: changed.slice(from, from + PART),
         ...(from === 0 && { columns: this.columns, gone: [...this.gone], reset }),
-        ...(last && { complete }),
+        ...(last && { complete, rest: { cut: this.window.cut, beyond: this.window.beyond } }),
         partial: partial || !last,
       });
     }
@@ -208,26 +237,27 @@ class Feed {
   }
 }
 
-function trimmed(metadata: any, cells: Cell[], health: Health): Item {
-  const owner = metadata.ownerReferences?.find((reference: any) => reference.controller);
+function trimmed(metadata: Metadata, cells: Cell[], health: Health): Item {
+  const owner = controllerOf({ metadata });
   return {
     key: `${metadata.namespace ?? ""}/${metadata.name}`,
     namespace: metadata.namespace ?? "",
     name: metadata.name,
     cells,
     health,
-    created: Date.parse(metadata.creationTimestamp) || 0,
+    created: Date.parse(metadata.creationTimestamp ?? "") || 0,
     leaving: Boolean(metadata.deletionTimestamp),
     owner: owner ? `${owner.kind}/${owner.name}` : "",
+    object: undefined,
   };
 }
 
-function entry(event: any): Activity {
+function entry(event: KubeEvent): Activity {
   const time = event.series?.lastObservedTime ?? event.lastTimestamp ?? event.eventTime;
-  const { kind, apiVersion, namespace, name } = event.involvedObject;
+  const { kind = "", apiVersion, namespace, name = "" } = event.involvedObject;
   return {
-    key: event.metadata.uid,
-    time: Date.parse(time ?? event.metadata.creationTimestamp) || 0,
+    key: event.metadata.uid ?? event.metadata.name,
+    time: Date.parse(time ?? event.metadata.creationTimestamp ?? "") || 0,
     tone: event.type === "Warning" ? "failing" : "normal",
     title: event.reason ?? "",
     text: event.message ?? "",
@@ -236,7 +266,7 @@ function entry(event: any): Activity {
   };
 }
 
-function lighter(object: any) {
+function lighter(object: KubeObject) {
   delete object.metadata?.managedFields;
   return object;
 }

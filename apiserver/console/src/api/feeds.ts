@@ -2,8 +2,10 @@
 
 import { effect, signal } from "@preact/signals";
 import { useEffect, useMemo, useRef } from "preact/hooks";
+import type { Activity } from "../activity";
 import type { Health } from "../health";
 import { at } from "../time";
+import type { KubeObject } from "./objects";
 import { Order } from "./order";
 import { LEASES } from "./paths";
 import { endSession, token } from "./session";
@@ -16,7 +18,7 @@ export interface Column {
   priority: number;
 }
 
-export interface Item {
+export interface Item<T = unknown> {
   /** `namespace/name`. */
   key: string;
   namespace: string;
@@ -28,18 +30,19 @@ export interface Item {
   leaving: boolean;
   /** `Kind/name` of the controller that made it. */
   owner: string;
-  object?: any;
+  /** Rows of a table have none. */
+  object: T;
   /** What filters look at, once one has. */
   text?: string;
 }
 
 export type FeedOrder =
   | { type: "token"; token: string }
-  | { type: "open"; id: number; path: string; view: View; revision: number | null }
+  | { type: "open"; id: number; path: string; view: View; revision: number | null; most: number; words: string[] }
   | { type: "close"; id: number };
 
-export interface Changes {
-  changed: Item[];
+export interface Changes<T = unknown> {
+  changed: Item<T>[];
   /** Keys. */
   gone: string[];
 }
@@ -51,8 +54,28 @@ export interface FeedMessage extends Partial<Changes> {
   /** More follows, and the page waits for it. */
   partial?: boolean;
   complete?: boolean;
+  rest?: Rest;
   error?: { code: number; message: string };
 }
+
+/** What a feed doesn't hold of its list. */
+export interface Rest {
+  cut: boolean;
+  /** How many objects, if the API server counts them. */
+  beyond: number | undefined;
+}
+
+export interface FeedOptions {
+  /** Always the present, whatever time the console shows. */
+  live?: boolean;
+  /** How many objects are listed. */
+  most?: number;
+  /** Only rows that match these words count. The list is read until `most` are found, or to its end. */
+  words?: string[];
+}
+
+/** How many objects of a list a feed reads by default: four pages, some megabytes. */
+export const MOST = 2000;
 
 /** Rows as `kubectl get` prints them, whole objects, or Events as activity. */
 type View = "table" | "object" | "events";
@@ -90,20 +113,21 @@ setInterval(() => {
   fetch("/version").catch(() => {});
 }, SILENCE_MS / 2);
 
-export class Feed {
+export class Feed<T = unknown> {
   readonly id = ++lastId;
   /** Rises with every change: reading it subscribes a component. */
   readonly changes = signal(0);
-  readonly items = new Map<string, Item>();
+  readonly items = new Map<string, Item<T>>();
   columns: Column[] = [];
   complete = false;
+  rest: Rest = { cut: false, beyond: 0 };
   error: FeedMessage["error"];
   /** What the last change consisted of. */
-  last: Changes = { changed: [], gone: [] };
+  last: Changes<T> = { changed: [], gone: [] };
   /** What the next one will consist of. */
-  private readonly changed = new Map<string, Item>();
+  private readonly changed = new Map<string, Item<T>>();
   private readonly gone = new Set<string>();
-  private readonly byName = new Order((item) => item.key);
+  private readonly byName = new Order<T>((item) => item.key);
   private listed: Set<string> | undefined;
   users = 0;
 
@@ -123,7 +147,8 @@ export class Feed {
       if (message.reset) this.listed = new Set();
       if (message.columns) this.columns = message.columns;
       for (const key of message.gone ?? []) this.remove(key);
-      for (const item of message.changed ?? []) this.put(item);
+      for (const item of message.changed ?? []) this.put(item as Item<T>);
+      if (message.rest) this.rest = message.rest;
       if (message.complete && this.listed) {
         for (const key of this.items.keys()) if (!this.listed.has(key)) this.remove(key);
         this.listed = undefined;
@@ -137,7 +162,7 @@ export class Feed {
     this.changes.value += 1;
   }
 
-  private put(item: Item) {
+  private put(item: Item<T>) {
     this.items.set(item.key, item);
     this.listed?.add(item.key);
     this.changed.set(item.key, item);
@@ -155,7 +180,7 @@ export class Feed {
   }
 
   /** By namespace and name. */
-  get sorted(): Item[] {
+  get sorted(): Item<T>[] {
     return this.byName.of(this);
   }
 
@@ -165,14 +190,14 @@ export class Feed {
   }
 }
 
-export function openFeed(path: string, view: View, revision: number | null): Feed {
-  const source = `${view} ${revision ?? "now"} ${path}`;
+export function openFeed(path: string, view: View, revision: number | null, { most = MOST, words = [] }: FeedOptions = {}): Feed {
+  const source = `${view} ${revision ?? "now"} ${most} ${JSON.stringify(words)} ${path}`;
   let feed = feeds.get(source);
   if (!feed) {
     feed = new Feed(source);
     feeds.set(source, feed);
     byId.set(feed.id, feed);
-    const order: FeedOrder = { type: "open", id: feed.id, path, view, revision };
+    const order: FeedOrder = { type: "open", id: feed.id, path, view, revision, most, words };
     worker.postMessage(order);
   }
   return feed;
@@ -189,10 +214,14 @@ function release(feed: Feed) {
   }, LINGER_MS);
 }
 
-/** The list behind a path at the time that the console shows; `live` ones are always of now. */
-export function useFeed(path: string, view: View, live = false): Feed {
-  const revision = live ? null : (at.value?.revision ?? null);
-  const feed = useMemo(() => openFeed(path, view, revision), [path, view, revision]);
+/** The list behind a path at the time that the console shows. `true` is short for `{ live: true }`. */
+export function useFeed(path: string, view: "table", options?: FeedOptions | boolean): Feed;
+export function useFeed(path: string, view: "events", options?: FeedOptions | boolean): Feed<Activity>;
+export function useFeed<T extends KubeObject = KubeObject>(path: string, view: "object", options?: FeedOptions | boolean): Feed<T>;
+export function useFeed(path: string, view: View, given: FeedOptions | boolean = {}): unknown {
+  const options = typeof given === "boolean" ? { live: given } : given;
+  const revision = options.live ? null : (at.value?.revision ?? null);
+  const feed = useMemo(() => openFeed(path, view, revision, options), [path, view, revision, options.most, options.words?.join(" ")]);
   useEffect(() => {
     feed.users += 1;
     return () => release(feed);

@@ -5,31 +5,31 @@ import type { Changes, Item } from "./feeds";
 type Value = string | number;
 
 /** Items by a value, then by name. */
-export class Order {
-  private rows: Item[] = [];
+export class Order<T = unknown> {
+  private rows: Item<T>[] = [];
   private version = -1;
 
-  constructor(private readonly value: (item: Item) => Value) {}
+  constructor(private readonly value: (item: Item<T>) => Value) {}
 
   /** The items of a feed, which has to be the same one each time. */
-  of(feed: { items: Map<string, Item>; last: Changes; version: number }): Item[] {
+  of(feed: { items: Map<string, Item<T>>; last: Changes<T>; version: number }): Item<T>[] {
     if (feed.version === this.version + 1) this.rows = this.merged(feed.last);
     else if (feed.version !== this.version) this.rows = this.sorted([...feed.items.values()]);
     this.version = feed.version;
     return this.rows;
   }
 
-  private sorted(items: Item[]): Item[] {
-    const pairs = items.map((item): Pair => [this.value(item), item]);
+  private sorted(items: Item<T>[]): Item<T>[] {
+    const pairs = items.map((item): [Value, Item<T>] => [this.value(item), item]);
     return pairs.sort(compare).map(([, item]) => item);
   }
 
-  private merged({ changed, gone }: Changes): Item[] {
+  private merged({ changed, gone }: Changes<T>): Item<T>[] {
     if (changed.length === 0 && gone.length === 0) return this.rows;
     const moved = new Set(gone);
     for (const item of changed) moved.add(item.key);
     const kept = this.rows.filter((item) => !moved.has(item.key));
-    const rows: Item[] = [];
+    const rows: Item<T>[] = [];
     let from = 0;
     for (const item of this.sorted(changed)) {
       const to = this.place(kept, item, from);
@@ -41,7 +41,7 @@ export class Order {
   }
 
   /** Where an item belongs, at `from` or after it. */
-  private place(rows: Item[], item: Item, from: number): number {
+  private place(rows: Item<T>[], item: Item<T>, from: number): number {
     const pair: Pair = [this.value(item), item];
     let to = rows.length;
     while (from < to) {

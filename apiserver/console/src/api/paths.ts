@@ -7,5 +7,11 @@ export const NODES = "/api/v1/nodes";
 export const NAMESPACES = "/api/v1/namespaces";
 export const API_SERVERS =
   "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices?labelSelector=kubernetes.io%2Fservice-name%3Dkubernetes";
+
+/** The path of a list of the core group, in all namespaces if none is given. */
+export function coreList(resource: string, namespace = ""): string {
+  return `/api/v1${namespace && `/namespaces/${encodeURIComponent(namespace)}`}/${resource}`;
+}
+
 /** Of the API server that is asked; needs a right of its own. */
 export const STORE = "/console/api/store";

@@ -23,7 +23,7 @@ const COLUMNS: GridColumn<Activity>[] = [
 const MOST = 200;
 
 export function ActivityPage() {
-  const { entries, error } = useActivity();
+  const { entries, error, cut } = useActivity();
   const [filter, setFilter] = useState("");
   const [onlyWarnings, setOnlyWarnings] = useState(false);
   const rows = useMemo(() => {
@@ -42,6 +42,7 @@ export function ActivityPage() {
         <label class="check">
           <input type="checkbox" checked={onlyWarnings} onChange={() => setOnlyWarnings(!onlyWarnings)} /> Warnings only
         </label>
+        {cut && <span class="quiet">There are more Events than these and the new ones. Choose a namespace to see its own.</span>}
         <input
           type="search"
           placeholder="Filter"

@@ -6,7 +6,6 @@ const EXAMPLE = `apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: hello
-  namespace: default
 spec:
   replicas: 2
   selector:

@@ -1,7 +1,8 @@
-import { useState } from "preact/hooks";
+import { withQuery } from "../api/client";
 import { find, pathOf, plural, resources } from "../api/discovery";
 import { useFeed } from "../api/feeds";
 import { ResourceTable } from "../parts/resource-table";
+import { useParameter } from "../route";
 import { namespace } from "../settings";
 
 export function List({ group, name }: { group: string; name: string }) {
@@ -13,8 +14,9 @@ export function List({ group, name }: { group: string; name: string }) {
 }
 
 function Known({ resource }: { resource: NonNullable<ReturnType<typeof find>> }) {
-  const [filter, setFilter] = useState("");
-  const path = pathOf(resource, namespace.value);
+  const [filter, setFilter] = useParameter("filter");
+  const [labels, setLabels] = useParameter("labels");
+  const path = withQuery(pathOf(resource, namespace.value), { labelSelector: labels });
   const feed = useFeed(path, "table");
   feed.changes.value;
   const counts = { failing: 0, pending: 0 };
@@ -26,7 +28,13 @@ function Known({ resource }: { resource: NonNullable<ReturnType<typeof find>> })
       <header class="page-head">
         <h1>{plural(resource)}</h1>
         <p class="counts">
-          <b>{feed.items.size.toLocaleString()}</b>
+          {!feed.error && (
+            <b>
+              {(feed.items.size + (feed.rest.beyond ?? 0)).toLocaleString()}
+              {feed.rest.beyond === undefined && "+"}
+            </b>
+          )}
+          {feed.rest.cut && counts.pending + counts.failing > 0 && <span class="quiet">among the first:</span>}
           {counts.pending > 0 && <span class="state pending">{counts.pending.toLocaleString()} pending</span>}
           {counts.failing > 0 && <span class="state failing">{counts.failing.toLocaleString()} failing</span>}
           {!feed.complete && <span class="quiet">loading…</span>}
@@ -38,8 +46,18 @@ function Known({ resource }: { resource: NonNullable<ReturnType<typeof find>> })
           value={filter}
           onInput={(event) => setFilter(event.currentTarget.value)}
         />
+        <input
+          class="labels"
+          placeholder="Labels: app=web, tier!=db"
+          title="A label selector, as for kubectl -l. Press Enter."
+          aria-label="Labels"
+          key={labels}
+          defaultValue={labels}
+          onChange={(event) => setLabels(event.currentTarget.value.trim())}
+        />
       </header>
       <ResourceTable
+        key={path}
         resource={resource}
         path={path}
         filter={filter}

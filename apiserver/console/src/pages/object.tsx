@@ -2,11 +2,12 @@
 
 import type { ComponentChildren } from "preact";
 import { lazy, Suspense } from "preact/compat";
-import { useState } from "preact/hooks";
 import { withQuery } from "../api/client";
 import { pathOf, plural, resources, type Resource } from "../api/discovery";
 import { useFeed } from "../api/feeds";
-import { PODS } from "../api/paths";
+import { is, isWorkload, type KubeObject, type Pod } from "../api/objects";
+import { coreList, PODS } from "../api/paths";
+import { labelsText, selectorText } from "../api/selectors";
 import { Actions } from "../parts/actions";
 import { Logs } from "../parts/logs";
 import { ResourceTable } from "../parts/resource-table";
@@ -16,6 +17,9 @@ import { Summary } from "./summary";
 
 const Terminal = lazy(() => import("../parts/terminal"));
 const Yaml = lazy(() => import("../parts/yaml"));
+
+/** So many of a workload's pods can be chosen on its page of logs. */
+const MOST_LOGGED = 100;
 
 type ObjectRoute = Extract<Route, { page: "object" }>;
 
@@ -29,7 +33,7 @@ function Known({ route, resource }: { route: ObjectRoute; resource: Resource }) 
   const list = pathOf(resource, route.namespace);
   const feed = useFeed(withQuery(list, { fieldSelector: `metadata.name=${route.object}` }), "object");
   const object = feed.sorted[0]?.object;
-  const podsPath = object && podsOf(resource, object);
+  const podsPath = object && podsOf(object);
   const isPod = resource.group === "" && resource.name === "pods";
   const tabs = [
     ["", "Summary"],
@@ -46,8 +50,9 @@ function Known({ route, resource }: { route: ObjectRoute; resource: Resource }) 
   } else if (route.tab === "pods" && podsPath) {
     const pods = { group: "", version: "v1", name: "pods", kind: "Pod", namespaced: true };
     body = <ResourceTable resource={pods} path={podsPath} withNamespace={!route.namespace} />;
-  } else if (route.tab === "logs") body = isPod ? <Logs pod={object} /> : <LogsOfOne path={podsPath!} />;
-  else if (route.tab === "terminal") body = <Terminal pod={object} />;
+  } else if (route.tab === "logs" && is(object, "Pod")) body = <Logs pods={[object]} name={route.object} />;
+  else if (route.tab === "logs" && podsPath) body = <LogsOfAll path={podsPath} name={route.object} />;
+  else if (route.tab === "terminal" && is(object, "Pod")) body = <Terminal pod={object} />;
   else if (route.tab === "yaml") body = <Yaml object={object} />;
   else body = <Summary resource={resource} object={object} />;
 
@@ -80,46 +85,18 @@ function Known({ route, resource }: { route: ObjectRoute; resource: Resource }) 
 }
 
 /** The list of pods that belong to an object, if it has any. */
-function podsOf(resource: Resource, object: any): string | undefined {
-  const namespace = object.metadata.namespace;
-  if (resource.name === "nodes" && !resource.group) {
-    return withQuery(PODS, { fieldSelector: `spec.nodeName=${object.metadata.name}` });
-  }
-  const selector = object.spec?.selector;
-  if (!selector || !namespace || (resource.group !== "" && !["apps", "batch"].includes(resource.group))) return;
-  if (resource.name === "persistentvolumeclaims") return;
-  const labels = selectorText(selector);
-  return labels && withQuery(`/api/v1/namespaces/${namespace}/pods`, { labelSelector: labels });
+function podsOf(object: KubeObject): string | undefined {
+  if (is(object, "Node")) return withQuery(PODS, { fieldSelector: `spec.nodeName=${object.metadata.name}` });
+  const pods = coreList("pods", object.metadata.namespace);
+  if (is(object, "networking.k8s.io/NetworkPolicy")) return withQuery(pods, { labelSelector: selectorText(object.spec.podSelector) });
+  let labelSelector = "";
+  if (is(object, "Service")) labelSelector = labelsText(object.spec.selector);
+  else if (isWorkload(object)) labelSelector = selectorText(object.spec.selector);
+  return labelSelector ? withQuery(pods, { labelSelector }) : undefined;
 }
 
-export function selectorText(selector: any): string {
-  const labels = selector.matchLabels ?? (selector.matchExpressions ? {} : selector);
-  const parts = Object.entries(labels).map(([key, value]) => `${key}=${value}`);
-  for (const { key, operator, values } of selector.matchExpressions ?? []) {
-    if (operator === "Exists") parts.push(key);
-    else if (operator === "DoesNotExist") parts.push(`!${key}`);
-    else parts.push(`${key} ${operator === "In" ? "in" : "notin"} (${values.join(",")})`);
-  }
-  return parts.join(",");
-}
-
-function LogsOfOne({ path }: { path: string }) {
-  const feed = useFeed(path, "object");
-  const [chosen, choose] = useState("");
-  const pods = feed.sorted;
-  const pod = pods.find((item) => item.name === chosen) ?? pods[0];
-  if (!pod) return <p class="empty">{feed.complete ? "It has no pods." : "Loading…"}</p>;
-  return (
-    <Logs
-      key={pod.key}
-      pod={pod.object}
-      choice={
-        <select aria-label="Pod" value={pod.name} onChange={(event) => choose(event.currentTarget.value)}>
-          {pods.map((item) => (
-            <option key={item.key}>{item.name}</option>
-          ))}
-        </select>
-      }
-    />
-  );
+function LogsOfAll({ path, name }: { path: string; name: string }) {
+  const feed = useFeed<Pod>(path, "object", { most: MOST_LOGGED });
+  if (feed.items.size === 0) return <p class="empty">{feed.error?.message ?? (feed.complete ? "It has no pods." : "Loading…")}</p>;
+  return <Logs pods={feed.sorted.map((item) => item.object)} name={name} />;
 }

@@ -1,13 +1,17 @@
-// The whole cluster on one page: the store, the control plane, nodes with their pods, workloads, and recent activity.
+// The whole cluster on one page: its problems, the store, the control plane, nodes with their pods, workloads, and recent activity.
 // Parts that the user may not see are left out.
 
 import { useMemo, useState, useLayoutEffect, useRef } from "preact/hooks";
-import { connected, useFeed, type Item } from "../api/feeds";
-import { API_SERVERS, LEASES, NODES, PODS } from "../api/paths";
+import { lengthOf, withQuery } from "../api/client";
+import { connected, MOST, useFeed, type Item } from "../api/feeds";
+import type { EndpointSlice, Lease } from "../api/objects";
+import { API_SERVERS, coreList, LEASES, NODES } from "../api/paths";
+import { usePolled } from "../api/polling";
 import { leadership, shortHolder, useActivity, type Leadership } from "../activity";
-import { fraction } from "../health";
+import { readiness } from "../diagnosis/suspects";
 import { ActivityList } from "../parts/activity-list";
-import { PodMarks } from "../parts/pod-marks";
+import { Legend, PodMarks } from "../parts/pod-marks";
+import { Problems, type Lists } from "../parts/problems";
 import { Placement, RANK, type Place } from "../placement";
 import { Share } from "../parts/resource-table";
 import { Store, useStore } from "../parts/store";
@@ -15,19 +19,43 @@ import { objectLink } from "../route";
 import { namespace } from "../settings";
 import { standsStill, withDeadServers, type StoreHealth } from "../store-health";
 import { at, duration, shownTime } from "../time";
-import { bytes, useNodeUsage } from "../usage";
+import { bytes, useUsage } from "../usage";
 import { count } from "../words";
 
 const RECENT = 60;
+/** No selector finds the nodes that aren't ready, so their rows are read, up to the size of the largest supported cluster. */
+const MOST_NODES = 5000;
+const MOST_PENDING = 500;
+const COUNT_EVERY_MS = 15_000;
+
+/** The lists behind the overview, and the number of pods. Beyond `MOST` pods, only the pending ones are read. */
+function useLists(): Lists & { podCount: number } {
+  const all = coreList("pods", namespace.value);
+  const counted = usePolled(() => lengthOf(all), COUNT_EVERY_MS, all);
+  const known = counted.value !== undefined || counted.error !== undefined;
+  const large = (counted.value ?? 0) > MOST;
+  const few = known && !large;
+  const pods = useFeed(few ? all : withQuery(all, { fieldSelector: "status.phase=Pending" }), "table", { most: few ? MOST : MOST_PENDING });
+  const nodes = useFeed(NODES, "table", { most: MOST_NODES });
+  const apps = `/apis/apps/v1${namespace.value && `/namespaces/${namespace.value}`}`;
+  const workloads: Lists["workloads"] = [
+    ["Deployment", useFeed(`${apps}/deployments`, "table")],
+    ["StatefulSet", useFeed(`${apps}/statefulsets`, "table")],
+    ["DaemonSet", useFeed(`${apps}/daemonsets`, "table")],
+  ];
+  return { pods, large, known, nodes, workloads, podCount: large ? counted.value! : pods.items.size };
+}
 
 export function Overview() {
   const view = useStore();
+  const lists = useLists();
   const store = at.value === null ? view.store : undefined;
   // Without writes or without a connection, the objects still say what was true before.
   const outdated = at.value === null && (!connected.value || (!!store && (!view.current || standsStill(store))));
   return (
-    <div class="with-activity">
+    <div class="with-activity overview">
       <h1 class="hidden">Overview</h1>
+      {at.value === null && <Problems lists={lists} view={view} outdated={outdated} />}
       <div class={`panels ${outdated ? "outdated" : ""}`}>
         <Store view={view} />
         {outdated && (
@@ -36,8 +64,8 @@ export function Overview() {
           </p>
         )}
         <ControlPlane store={store} />
-        <Workloads />
-        <Nodes />
+        <Workloads lists={lists} />
+        <Nodes lists={lists} podCount={lists.podCount} />
       </div>
       <RecentActivity />
     </div>
@@ -45,12 +73,12 @@ export function Overview() {
 }
 
 function ControlPlane({ store }: { store?: StoreHealth }) {
-  const leases = useFeed(LEASES, "object");
-  const slices = useFeed(API_SERVERS, "object");
+  const leases = useFeed<Lease>(LEASES, "object");
+  const slices = useFeed<EndpointSlice>(API_SERVERS, "object");
   const leaders = leases.sorted.flatMap((item) => leadership(item.object) ?? []);
   const listed = slices.sorted.flatMap(({ object }) => {
     const port = object.ports?.[0]?.port ?? 6443;
-    return (object.endpoints ?? []).flatMap((endpoint: any) =>
+    return (object.endpoints ?? []).flatMap((endpoint) =>
       endpoint.addresses.map((address: string) => ({
         address: `${address}:${port}`,
         ready: endpoint.conditions?.ready !== false,
@@ -106,9 +134,7 @@ function Leader({ leader }: { leader: Leadership }) {
 
 const EMPTY: Place = { pods: [], worst: 3 };
 
-function Nodes() {
-  const nodes = useFeed(NODES, "table");
-  const pods = useFeed(namespace.value ? `/api/v1/namespaces/${namespace.value}/pods` : PODS, "table");
+function Nodes({ lists: { nodes, pods, large }, podCount }: { lists: Lists; podCount: number }) {
   const [nodeChanges, podChanges] = [nodes.changes.value, pods.changes.value];
 
   const [placement] = useState(() => new Placement());
@@ -146,16 +172,17 @@ function Nodes() {
         <h2 id="nodes">{withNodes ? "Nodes" : "Pods"}</h2>
         <p class="counts">
           {withNodes && (
-            <span class={`state ${ready < ranked.length ? "failing" : "ok"}`}>
+            <span class={`state ${ready < ranked.length ? "failing" : nodes.complete && !nodes.error && !nodes.rest.cut ? "ok" : "unknown"}`}>
               {ready.toLocaleString()} of {ranked.length.toLocaleString()} ready
             </span>
           )}
           <span>
-            <b>{pods.items.size.toLocaleString()}</b> {pods.items.size === 1 ? "pod" : "pods"}
+            <b>{podCount.toLocaleString()}</b> {podCount === 1 ? "pod" : "pods"}
           </span>
-          {counts.pending > 0 && <span class="state pending">{counts.pending.toLocaleString()} pending</span>}
-          {counts.failing > 0 && <span class="state failing">{counts.failing.toLocaleString()} failing</span>}
+          {counts.pending > 0 && <span class="state pending">{counts.pending.toLocaleString()}{pods.rest.cut && "+"} pending</span>}
+          {counts.failing > 0 && !large && <span class="state failing">{counts.failing.toLocaleString()} failing</span>}
         </p>
+        {large ? <p class="quiet">Of so many pods, only pending ones are drawn. A node's page has all of its own.</p> : <Legend />}
       </header>
       {withNodes && (nodes.error ?? pods.error) && <p class="problem">{(nodes.error ?? pods.error)!.message}</p>}
       {unplaced.length > 0 && (
@@ -204,14 +231,12 @@ function Cards({ nodes, most, placement }: { nodes: Item[]; most: number; placem
   const first = Math.max(0, Math.floor((view.top - 200) / (height + GAP)));
   const last = Math.min(rows, Math.ceil(view.bottom / (height + GAP)));
   const shown = nodes.slice(first * across, last * across);
-  const usage = useNodeUsage(shown.map((node) => node.name));
   return (
     <div class="cards" ref={box} style={{ height: `${rows * (height + GAP)}px` }}>
       {shown.map((node, index) => {
         const { health } = node;
         const { pods } = placement.nodes.get(node.name) ?? EMPTY;
         const place = first * across + index;
-        const used = usage(node.name);
         return (
           <a
             key={node.name}
@@ -228,10 +253,8 @@ function Cards({ nodes, most, placement }: { nodes: Item[]; most: number; placem
             <p class="quiet">
               {health === "failing" || health === "pending" ? (
                 <span class={`state ${health}`}>{String(node.cells[1])}</span>
-              ) : used ? (
-                `${used.cpu === undefined ? "" : `${used.cpu.toFixed(2)} CPU  `}${bytes(used.memory)}`
               ) : (
-                count(pods.length, "pod")
+                <InUse node={node.name} />
               )}
             </p>
           </a>
@@ -241,28 +264,23 @@ function Cards({ nodes, most, placement }: { nodes: Item[]; most: number; placem
   );
 }
 
-const KINDS = [
-  { group: "apps", name: "deployments" },
-  { group: "apps", name: "statefulsets" },
-  { group: "apps", name: "daemonsets" },
-];
+function InUse({ node }: { node: string }) {
+  const used = useUsage(node);
+  return <>{used ? `uses ${used.cpu === undefined ? "" : `${used.cpu.toFixed(2)} CPU, `}${bytes(used.memory)}` : "Ready"}</>;
+}
+
 const MOST_WORKLOADS = 36;
 
 /** Those that aren't complete come first; of many, the others are only counted. */
-function Workloads() {
-  const space = namespace.value ? `/namespaces/${namespace.value}` : "";
-  const deployments = useFeed(`/apis/apps/v1${space}/deployments`, "table");
-  const statefulSets = useFeed(`/apis/apps/v1${space}/statefulsets`, "table");
-  const daemonSets = useFeed(`/apis/apps/v1${space}/daemonsets`, "table");
-  const workloads = [deployments, statefulSets, daemonSets].flatMap((feed, kind) => {
-    const place = (name: string) => feed.column(name);
-    const [ready, desired] = [place("Ready"), place("Desired")];
-    return feed.sorted.map((item) => {
-      // DaemonSets print two numbers.
-      const parts = fraction(item.cells[ready]) ?? [Number(item.cells[ready]), Number(item.cells[desired])];
-      return { item, resource: KINDS[kind]!, parts: parts as [number, number], complete: parts[0] >= parts[1] };
-    });
-  });
+function Workloads({ lists }: { lists: Lists }) {
+  const workloads = lists.workloads.flatMap(([kind, feed]) =>
+    feed.sorted.map((item) => {
+      const parts = readiness(feed, item.cells);
+      return { item, resource: { group: "apps", name: `${kind.toLowerCase()}s` }, parts, complete: parts[0] >= parts[1] };
+    }),
+  );
+  const whole = lists.workloads.every(([, feed]) => !feed.rest.cut && !feed.error);
+  const down = workloads.some(({ parts }) => parts[0] === 0 && parts[1] > 0);
   const incomplete = workloads.filter((workload) => !workload.complete);
   const shown = [...incomplete, ...workloads.filter((workload) => workload.complete)].slice(0, MOST_WORKLOADS);
   if (workloads.length === 0) return null;
@@ -271,9 +289,10 @@ function Workloads() {
       <header>
         <h2 id="workloads">Workloads</h2>
         <p class="counts">
-          <span class={`state ${incomplete.length > 0 ? "pending" : "ok"}`}>
+          <span class={`state ${down ? "failing" : incomplete.length > 0 ? "pending" : whole ? "ok" : "unknown"}`}>
             {(workloads.length - incomplete.length).toLocaleString()} of {workloads.length.toLocaleString()} ready
           </span>
+          {!whole && <span class="quiet">of those that were read</span>}
         </p>
       </header>
       <ul class="workloads">
@@ -283,7 +302,7 @@ function Workloads() {
               {item.name}
               {!namespace.value && <span class="quiet"> {item.namespace}</span>}
             </a>
-            <Share parts={parts} />
+            <Share parts={parts} failing={parts[0] === 0 && parts[1] > 0} />
           </li>
         ))}
       </ul>

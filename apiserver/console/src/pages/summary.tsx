@@ -1,31 +1,45 @@
-// An object at a glance: first what only its kind has, then what all have, and what happened to it.
+// An object at a glance: what is wrong with it, what only its kind has, what all have, and what happened to it.
 
-import { Fragment, type ComponentChildren } from "preact";
-import { useState } from "preact/hooks";
-import { send, withQuery } from "../api/client";
+import { Fragment } from "preact";
 import { entriesOf, isMadeFor } from "../activity";
-import { pathOf, type Resource } from "../api/discovery";
+import { withQuery } from "../api/client";
+import type { Resource } from "../api/discovery";
 import { useFeed } from "../api/feeds";
+import { conditionsOf, is, podTemplateOf, type Condition, type KubeObject } from "../api/objects";
 import { EVENTS } from "../api/paths";
-import { useMay } from "../api/rights";
 import { healthOf } from "../health";
+import { Data } from "../kinds/data";
+import { Fields } from "../kinds/fields";
+import { IngressSummary, ServiceSummary } from "../kinds/network";
+import { NodeSummary } from "../kinds/node";
+import { Part, usePrinted } from "../kinds/parts";
+import { Containers, PodSummary } from "../kinds/pod";
+import { AutoscalerSummary, BindingSummary, NetworkPolicySummary, QuotaSummary, RoleSummary } from "../kinds/policies";
+import { Related } from "../kinds/related";
+import { Jobs, Replicas, Rollout } from "../kinds/workloads";
 import { ActivityList } from "../parts/activity-list";
-import { Name } from "../parts/name";
-import { PodMarks } from "../parts/pod-marks";
-import { Age, isNothing, Share } from "../parts/resource-table";
-import { linkOfKind, objectLink } from "../route";
-import { NARROW } from "../settings";
+import { Diagnosis } from "../parts/findings";
+import { Age, isNothing } from "../parts/resource-table";
 import { at, dateTime } from "../time";
-import { bytes, cores, quantity, useNodeUsage, usePodUsage } from "../usage";
-import { selectorText } from "./object";
 
-export function Summary({ resource, object }: { resource: Resource; object: any }) {
-  const kind = `${resource.group}/${resource.name}`;
+const RBAC = "rbac.authorization.k8s.io";
+const MOST_EVENTS = 100;
+
+interface Props {
+  resource: Resource;
+  object: KubeObject;
+}
+
+export function Summary({ resource, object }: Props) {
+  const template = is(object, "Pod") ? undefined : podTemplateOf(object)?.spec;
   return (
     <div class="with-activity">
       <div class="summary">
-        <OfItsKind kind={kind} resource={resource} object={object} />
-        <Conditions conditions={object.status?.conditions} />
+        {!at.value && <Diagnosis object={object} />}
+        <OfItsKind resource={resource} object={object} />
+        {template && <Containers spec={template} />}
+        <Related object={object} />
+        <Conditions conditions={conditionsOf(object)} />
         <About object={object} />
       </div>
       <Recent resource={resource} object={object} />
@@ -33,37 +47,30 @@ export function Summary({ resource, object }: { resource: Resource; object: any 
   );
 }
 
-function OfItsKind({ kind, resource, object }: { kind: string; resource: Resource; object: any }) {
-  switch (kind) {
-    case "apps/deployments":
-      return <Rollout deployment={object} />;
-    case "/pods":
-      return <Pod pod={object} />;
-    case "/nodes":
-      return <Node node={object} />;
-    case "/services":
-      return <Service service={object} />;
-    case "apps/statefulsets":
-    case "apps/daemonsets":
-    case "apps/replicasets":
-      return <Replicas kind={resource.kind} object={object} />;
-    case "networking.k8s.io/ingresses":
-      return <Ingress ingress={object} />;
-    case "/configmaps":
-    case "/secrets":
-      return <Data object={object} secret={kind === "/secrets"} />;
-    default:
-      return <Printed resource={resource} object={object} />;
-  }
-}
-
-function usePrinted(resource: Parameters<typeof pathOf>[0], { metadata: { namespace, name } }: any) {
-  const feed = useFeed(withQuery(pathOf(resource, namespace), { fieldSelector: `metadata.name=${name}` }), "table");
-  return { feed, cells: feed.sorted[0]?.cells ?? [] };
+function OfItsKind({ resource, object }: Props) {
+  if (is(object, "Pod")) return <PodSummary pod={object} />;
+  if (is(object, "Node")) return <NodeSummary node={object} />;
+  if (is(object, "Service")) return <ServiceSummary service={object} />;
+  if (is(object, "apps/Deployment")) return <Rollout deployment={object} />;
+  if (is(object, "apps/StatefulSet", "apps/DaemonSet", "apps/ReplicaSet")) return <Replicas object={object} />;
+  if (is(object, "networking.k8s.io/Ingress")) return <IngressSummary ingress={object} />;
+  if (is(object, "networking.k8s.io/NetworkPolicy")) return <NetworkPolicySummary policy={object} />;
+  if (is(object, "autoscaling/HorizontalPodAutoscaler")) return <AutoscalerSummary autoscaler={object} />;
+  if (is(object, `${RBAC}/RoleBinding`, `${RBAC}/ClusterRoleBinding`)) return <BindingSummary binding={object} />;
+  if (is(object, `${RBAC}/Role`, `${RBAC}/ClusterRole`)) return <RoleSummary role={object} />;
+  if (is(object, "ResourceQuota")) return <QuotaSummary quota={object} />;
+  if (is(object, "ConfigMap", "Secret")) return <Data object={object} secret={resource.name === "secrets"} />;
+  return (
+    <>
+      <Printed resource={resource} object={object} />
+      {is(object, "batch/CronJob") && <Jobs cronJob={object} />}
+      {!podTemplateOf(object) && <Fields object={object} />}
+    </>
+  );
 }
 
 /** The columns of `kubectl get -o wide`, which every kind has, custom ones included. */
-function Printed({ resource, object }: { resource: Resource; object: any }) {
+function Printed({ resource, object }: Props) {
   const { feed, cells } = usePrinted(resource, object);
   const facts = feed.columns
     .map((column, place) => [column.name, cells[place]] as const)
@@ -90,7 +97,7 @@ function Printed({ resource, object }: { resource: Resource; object: any }) {
 }
 
 /** Events about the object, and for workloads about all that they made. */
-function Recent({ resource, object }: { resource: Resource; object: any }) {
+function Recent({ resource, object }: Props) {
   const { namespace, uid, name } = object.metadata;
   const workload = ["apps", "batch"].includes(resource.group);
   let about: string | undefined = `involvedObject.uid=${uid}`;
@@ -102,7 +109,8 @@ function Recent({ resource, object }: { resource: Resource; object: any }) {
   const until = at.value?.time ?? Infinity;
   const entries = entriesOf(feed)
     .filter((entry) => entry.time <= until && (!workload || isMadeFor(name, entry.about!.name)))
-    .sort((a, b) => b.time - a.time);
+    .sort((a, b) => b.time - a.time)
+    .slice(0, MOST_EVENTS);
   return (
     <aside class="activity" aria-labelledby="activity">
       <header>
@@ -113,331 +121,12 @@ function Recent({ resource, object }: { resource: Resource; object: any }) {
     </aside>
   );
 }
-function Part({ title, children }: { title: string; children: ComponentChildren }) {
-  return (
-    <section class="part">
-      <h2>{title}</h2>
-      {children}
-    </section>
-  );
-}
-
-const REVISION = "deployment.kubernetes.io/revision";
-
-/** Old and new ReplicaSets with their pods, as the new one takes over. */
-function Rollout({ deployment }: { deployment: any }) {
-  const { namespace, name, uid } = deployment.metadata;
-  const selected = { labelSelector: selectorText(deployment.spec.selector) };
-  const feed = useFeed(withQuery(`/apis/apps/v1/namespaces/${namespace}/replicasets`, selected), "object");
-  const pods = useFeed(withQuery(`/api/v1/namespaces/${namespace}/pods`, selected), "table");
-  const [failed, fail] = useState("");
-  const sets = feed.sorted
-    .map((item) => item.object)
-    .filter((set) => set.metadata.ownerReferences?.some((owner: any) => owner.uid === uid))
-    .sort((a, b) => Number(b.metadata.annotations?.[REVISION]) - Number(a.metadata.annotations?.[REVISION]));
-  const wanted = deployment.spec.replicas ?? 1;
-  const { updatedReplicas = 0, availableReplicas = 0, replicas = 0 } = deployment.status ?? {};
-  const seen = deployment.status?.observedGeneration >= deployment.metadata.generation;
-  const done = seen && updatedReplicas === wanted && availableReplicas === wanted && replicas === wanted;
-  const mayChange = useMay("patch", { group: "apps", name: "deployments" }, deployment);
-  const failing = pods.sorted.filter((pod) => pod.health === "failing").length;
-  const rollBack = (set: any) => {
-    const template = structuredClone(set.spec.template);
-    delete template.metadata.labels["pod-template-hash"];
-    const change = [{ op: "replace", path: "/spec/template", value: template }];
-    const target = `/apis/apps/v1/namespaces/${namespace}/deployments/${name}`;
-    send("PATCH", target, change, "application/json-patch+json").then(
-      () => fail(""),
-      (error) => fail(error.message),
-    );
-  };
-  return (
-    <Part title="Rollout">
-      <p class={`rollout-state state ${done ? "ok" : "pending"}`} role="status">
-        {done
-          ? `Complete: ${wanted} of ${wanted} updated and available`
-          : `In progress: ${updatedReplicas} of ${wanted} updated, ${availableReplicas} available`}
-        {failing > 0 && <span class="problem">, {failing} failing</span>}
-      </p>
-      {failed && <p class="problem">{failed}</p>}
-      <table class="rollout">
-        <tbody>
-          {sets.slice(0, 6).map((set, index) => {
-            const { replicas = 0, readyReplicas = 0 } = set.status ?? {};
-            return (
-              <tr key={set.metadata.uid}>
-                <th>Revision {set.metadata.annotations?.[REVISION] ?? "?"}</th>
-                <td>
-                  <PodMarks
-                    pods={pods.sorted.filter((pod) => pod.owner === `ReplicaSet/${set.metadata.name}`)}
-                    width={NARROW.matches ? 100 : 280}
-                  />
-                </td>
-                <td class="figure">
-                  {readyReplicas}/{replicas}
-                </td>
-                <td class="images">{set.spec.template.spec.containers.map((container: any) => container.image).join(", ")}</td>
-                <td>
-                  <Age since={Date.parse(set.metadata.creationTimestamp)} />
-                </td>
-                <td>
-                  {index > 0 && !at.value && mayChange && (
-                    <button type="button" onClick={() => rollBack(set)}>
-                      Roll back
-                    </button>
-                  )}
-                </td>
-              </tr>
-            );
-          })}
-        </tbody>
-      </table>
-    </Part>
-  );
-}
-
-function Replicas({ kind, object }: { kind: string; object: any }) {
-  const { namespace, name } = object.metadata;
-  const selected = { labelSelector: selectorText(object.spec.selector) };
-  const pods = useFeed(withQuery(`/api/v1/namespaces/${namespace}/pods`, selected), "table");
-  const status = object.status ?? {};
-  const all = object.spec.replicas ?? status.desiredNumberScheduled ?? 0;
-  const ready = status.readyReplicas ?? status.numberReady ?? 0;
-  const updated = status.updatedReplicas ?? status.updatedNumberScheduled;
-  return (
-    <Part title="Pods">
-      <p>
-        <Share parts={[ready, all]} /> ready
-        {updated !== undefined && <span class="quiet">, {updated} updated</span>}
-      </p>
-      <PodMarks pods={pods.sorted.filter((pod) => pod.owner === `${kind}/${name}`)} width={NARROW.matches ? 330 : 600} />
-    </Part>
-  );
-}
-
-function Pod({ pod }: { pod: any }) {
-  const usage = usePodUsage(pod.metadata.namespace, pod.metadata.name, pod.spec.nodeName);
-  const { feed, cells } = usePrinted({ group: "", version: "v1", name: "pods", namespaced: true }, pod);
-  // Says more than the phase: `CrashLoopBackOff` is `Running` there.
-  const status = String(cells[feed.column("Status")] ?? pod.status?.phase ?? "");
-  const statuses = [...(pod.status?.initContainerStatuses ?? []), ...(pod.status?.containerStatuses ?? [])];
-  const containers = [...(pod.spec.initContainers ?? []), ...pod.spec.containers];
-  const sum = (kind: "requests" | "limits", name: string) =>
-    pod.spec.containers.reduce((sum: number, one: any) => sum + quantity(one.resources?.[kind]?.[name]), 0);
-  return (
-    <>
-      <Part title="Status">
-        <dl class="facts">
-          <dt>Status</dt>
-          <dd>
-            <span class={`state ${healthOf(status)}`}>{status}</span>
-            {pod.status?.message && <span class="quiet"> {pod.status.message}</span>}
-          </dd>
-          <dt>Node</dt>
-          <dd>
-            {pod.spec.nodeName ? (
-              <a href={objectLink({ group: "", name: "nodes" }, "", pod.spec.nodeName)}>{pod.spec.nodeName}</a>
-            ) : (
-              "none yet"
-            )}
-          </dd>
-          <dt>Address</dt>
-          <dd>{pod.status?.podIP ?? "none yet"}</dd>
-          {usage && (
-            <>
-              <dt>CPU</dt>
-              <dd>
-                <Used used={usage.cpu} of={sum("limits", "cpu") || sum("requests", "cpu")} show={cores} />
-              </dd>
-              <dt>Memory</dt>
-              <dd>
-                <Used used={usage.memory} of={sum("limits", "memory") || sum("requests", "memory")} show={bytes} />
-              </dd>
-            </>
-          )}
-        </dl>
-      </Part>
-      <Part title="Containers">
-        <table class="containers">
-          <thead>
-            <tr>
-              <th>Name</th>
-              <th>State</th>
-              <th>Restarts</th>
-              <th>Image</th>
-            </tr>
-          </thead>
-          <tbody>
-            {containers.map((container) => {
-              const status = statuses.find(({ name }) => name === container.name);
-              const [state = "pending", detail] = Object.entries<any>(status?.state ?? {})[0] ?? [];
-              const word = state === "running" ? (status.ready ? "Running" : "Running, not ready") : (detail?.reason ?? state);
-              return (
-                <tr key={container.name}>
-                  <th>{container.name}</th>
-                  <td>
-                    <span class={`state ${healthOf(word)}`}>{word}</span>
-                    {detail?.message && <span class="quiet"> {detail.message}</span>}
-                  </td>
-                  <td class="figure">{status?.restartCount ?? 0}</td>
-                  <td class="images">{container.image}</td>
-                </tr>
-              );
-            })}
-          </tbody>
-        </table>
-      </Part>
-    </>
-  );
-}
-
-function Used({ used, of, show }: { used: number | undefined; of: number; show: (value: number) => string }) {
-  if (used === undefined) return <span class="quiet">{of > 0 ? show(of) : "…"}</span>;
-  return (
-    <span class="used">
-      {of > 0 && <meter min={0} max={of} high={of * 0.9} optimum={0} value={used} />}
-      {show(used)}
-      {of > 0 && <span class="quiet"> of {show(of)}</span>}
-    </span>
-  );
-}
-
-function Node({ node }: { node: any }) {
-  const name = node.metadata.name;
-  const usage = useNodeUsage([name])(name);
-  const allocatable = node.status?.allocatable ?? {};
-  const info = node.status?.nodeInfo ?? {};
-  return (
-    <Part title="Machine">
-      <dl class="facts">
-        <dt>CPU</dt>
-        <dd>
-          <Used used={usage?.cpu} of={quantity(allocatable.cpu)} show={cores} />
-        </dd>
-        <dt>Memory</dt>
-        <dd>
-          <Used used={usage?.memory} of={quantity(allocatable.memory)} show={bytes} />
-        </dd>
-        <dt>Addresses</dt>
-        <dd>{(node.status?.addresses ?? []).map((address: any) => address.address).join(", ")}</dd>
-        <dt>Version</dt>
-        <dd>
-          {[info.kubeletVersion, info.containerRuntimeVersion].filter(Boolean).join(", ")}
-        </dd>
-        <dt>System</dt>
-        <dd>
-          {[info.osImage, info.kernelVersion].filter(Boolean).join(", ")}
-        </dd>
-        {node.spec.taints && (
-          <>
-            <dt>Taints</dt>
-            <dd>{node.spec.taints.map(({ key, value, effect }: any) => `${key}${value ? `=${value}` : ""}:${effect}`).join(", ")}</dd>
-          </>
-        )}
-      </dl>
-    </Part>
-  );
-}
-
-function Service({ service }: { service: any }) {
-  const { namespace, name } = service.metadata;
-  const path = withQuery(`/apis/discovery.k8s.io/v1/namespaces/${namespace}/endpointslices`, {
-    labelSelector: `kubernetes.io/service-name=${name}`,
-  });
-  const slices = useFeed(path, "object");
-  const endpoints = slices.sorted.flatMap(({ object }) => object.endpoints ?? []);
-  const { spec } = service;
-  return (
-    <>
-      <Part title="Access">
-        <dl class="facts">
-          <dt>DNS name</dt>
-          <dd>
-            <code>
-              {name}.{namespace}.svc
-            </code>
-          </dd>
-          <dt>Address</dt>
-          <dd>{spec.clusterIP ?? spec.externalName}</dd>
-          <dt>Ports</dt>
-          <dd>
-            {(spec.ports ?? []).map((port: any) => (
-              <div key={port.port}>
-                {port.name ? `${port.name}: ` : ""}
-                {port.port}/{port.protocol} → {port.targetPort}
-                {port.nodePort && `, node port ${port.nodePort}`}
-              </div>
-            ))}
-          </dd>
-        </dl>
-      </Part>
-      <Part title="Endpoints">
-        {endpoints.length === 0 && <p class="quiet">This Service has no endpoints.</p>}
-        <table class="endpoints">
-          <tbody>
-            {endpoints.slice(0, 100).map((endpoint: any) => {
-              const target = endpoint.targetRef;
-              const ready = endpoint.conditions?.ready !== false;
-              return (
-                <tr key={endpoint.addresses[0]}>
-                  <td>
-                    <span class={`state ${ready ? "ok" : "pending"}`}>{endpoint.addresses[0]}</span>
-                  </td>
-                  <td>{target && <Name name={target.name} link={linkOfKind("v1", target.kind, target.namespace, target.name)} />}</td>
-                  <td>{endpoint.nodeName && <Name name={endpoint.nodeName} link={objectLink({ group: "", name: "nodes" }, "", endpoint.nodeName)} />}</td>
-                </tr>
-              );
-            })}
-          </tbody>
-        </table>
-      </Part>
-    </>
-  );
-}
-
-function Ingress({ ingress }: { ingress: any }) {
-  const { spec, status, metadata } = ingress;
-  const backend = ({ service }: any = {}) =>
-    service && (
-      <>
-        <a href={objectLink({ group: "", name: "services" }, metadata.namespace, service.name)}>{service.name}</a>:
-        {service.port?.name ?? service.port?.number}
-      </>
-    );
-  const addresses = (status?.loadBalancer?.ingress ?? []).map(({ ip, hostname }: any) => ip ?? hostname);
-  return (
-    <Part title="Rules">
-      <table>
-        <tbody>
-          {(spec.rules ?? []).flatMap(({ host, http }: any) =>
-            (http?.paths ?? []).map((path: any) => (
-              <tr key={`${host} ${path.path}`}>
-                <th>
-                  {host ?? "all hosts"}
-                  {path.path ?? "/"}
-                </th>
-                <td>{backend(path.backend)}</td>
-              </tr>
-            )),
-          )}
-          {spec.defaultBackend && (
-            <tr>
-              <th>everything else</th>
-              <td>{backend(spec.defaultBackend)}</td>
-            </tr>
-          )}
-        </tbody>
-      </table>
-      <p class="quiet">{addresses.length > 0 ? `Reached at ${addresses.join(", ")}` : "It has no address yet."}</p>
-    </Part>
-  );
-}
 
 /** For these conditions, `False` is good. */
 const BAD_WHEN_TRUE = /(Pressure|Unavailable|Failure|Terminating|Failed|Disrupted|Stalled)$/;
 
-function Conditions({ conditions }: { conditions?: any[] }) {
-  if (!conditions?.length) return null;
+function Conditions({ conditions }: { conditions: Condition[] }) {
+  if (conditions.length === 0) return null;
   return (
     <Part title="Conditions">
       <table class="conditions">
@@ -463,57 +152,16 @@ function Conditions({ conditions }: { conditions?: any[] }) {
   );
 }
 
-function Data({ object, secret }: { object: any; secret: boolean }) {
-  const [shown, show] = useState(!secret);
-  const texts = Object.entries<string>(object.data ?? {}).map(([key, value]) => [key, secret ? decoded(value) : value] as const);
-  const entries = [...texts, ...Object.entries<string>(object.binaryData ?? {}).map(([key, value]) => [key, decoded(value)] as const)];
-  return (
-    <Part title="Data">
-      {entries.length === 0 && <p class="quiet">There is no data in it.</p>}
-      {secret && entries.length > 0 && (
-        <button type="button" onClick={() => show(!shown)}>
-          {shown ? "Hide values" : "Show values"}
-        </button>
-      )}
-      {entries.map(([key, value]) => (
-        <details key={key} open={shown && entries.length < 4}>
-          <summary>
-            <code>{key}</code>
-          </summary>
-          <pre>{shown ? value || <i class="none">empty</i> : "••••••••"}</pre>
-        </details>
-      ))}
-    </Part>
-  );
-}
-
-function decoded(value: string): string {
-  const data = Uint8Array.from(atob(value), (character) => character.charCodeAt(0));
-  try {
-    return new TextDecoder("utf-8", { fatal: true }).decode(data);
-  } catch {
-    return `${data.length} bytes`;
-  }
-}
-
-function About({ object }: { object: any }) {
+function About({ object }: { object: KubeObject }) {
   const { metadata } = object;
+  const created = Date.parse(metadata.creationTimestamp ?? "") || 0;
   return (
     <Part title="About">
       <dl class="facts">
         <dt>Created</dt>
         <dd>
-          {dateTime(Date.parse(metadata.creationTimestamp))} (<Age since={Date.parse(metadata.creationTimestamp)} /> ago)
+          {dateTime(created)} (<Age since={created} /> ago)
         </dd>
-        {metadata.ownerReferences?.map((owner: any) => (
-          <Fragment key={owner.uid}>
-            <dt>Controlled by</dt>
-            <dd>
-              {owner.kind}{" "}
-              <a href={linkOfKind(owner.apiVersion, owner.kind, metadata.namespace ?? "", owner.name)}>{owner.name}</a>
-            </dd>
-          </Fragment>
-        ))}
         <Pairs title="Labels" of={metadata.labels} />
         <Pairs title="Annotations" of={metadata.annotations} />
       </dl>

@@ -1,36 +1,38 @@
 // What can be done with an object at the press of a button.
 
-import { useMemo, useRef, useState } from "preact/hooks";
-import { send } from "../api/client";
-import { pathOf, type Resource } from "../api/discovery";
+import type { ComponentChildren } from "preact";
+import { useEffect, useState } from "preact/hooks";
+import type { Resource } from "../api/discovery";
+import { is, referenceTo, type KubeObject } from "../api/objects";
 import { useMay } from "../api/rights";
+import { context } from "../identity";
+import { forwardCommands } from "../port-forward";
+import { cordon, pause, remove, restart, runNow, scale, suspend } from "../writes/operations";
+import { Commands, Confirm, Dialog } from "./dialog";
+import { Drain } from "./drain";
 
 const REFUSED = "You don't have the right to do this.";
 
-export function Actions({ resource, object }: { resource: Resource; object: any }) {
+export function Actions({ resource, object }: { resource: Resource; object: KubeObject }) {
   const [said, say] = useState<{ text: string; failed: boolean } | null>(null);
-  const dialog = useRef<HTMLDialogElement>(null);
-  const path = useMemo(
-    () => pathOf(resource, object.metadata.namespace, object.metadata.name),
-    [resource, object.metadata.name],
-  );
+  const [asking, ask] = useState<"delete" | "stop" | "drain" | "forward" | null>(null);
+  const close = () => ask(null);
+  const target = referenceTo(object);
   const act = (done: string, call: () => Promise<unknown>) => () =>
-    call().then(
+    void call().then(
       () => say({ text: done, failed: false }),
-      (error) => say({ text: error.message, failed: true }),
+      (error: Error) => say({ text: error.message, failed: true }),
     );
-  const merge = (change: unknown, to = path) => send("PATCH", to, change, "application/merge-patch+json");
   const mayChange = useMay("patch", resource, object);
   const mayScale = useMay("patch", resource, object, "scale");
   const mayDelete = useMay("delete", resource, object);
-  const scales = resource.group === "apps" && ["deployments", "statefulsets", "replicasets"].includes(resource.name);
-  const restarts = resource.group === "apps" && ["deployments", "statefulsets", "daemonsets"].includes(resource.name);
-  const replicas = object.spec?.replicas ?? 0;
-  const scale = (to: number) => act(`Scaled to ${to}`, () => merge({ spec: { replicas: to } }, `${path}/scale`));
-  const restart = () =>
-    merge({
-      spec: { template: { metadata: { annotations: { "kubectl.kubernetes.io/restartedAt": new Date().toISOString() } } } },
-    });
+  const change = (title: string, done: string, call: () => Promise<unknown>) => (
+    <Action allowed={mayChange} run={act(done, call)}>
+      {title}
+    </Action>
+  );
+  const scaleTo = (to: number) => act(`Scaled to ${to}`, () => scale(target, to))();
+  const forwards = forwardCommands(object, context);
   return (
     <div class="actions">
       {said && (
@@ -38,86 +40,88 @@ export function Actions({ resource, object }: { resource: Resource; object: any 
           {said.text}
         </span>
       )}
-      {scales && (
-        <span class="stepper" title={mayScale ? "" : REFUSED}>
-          <button type="button" aria-label="One fewer" disabled={replicas === 0 || !mayScale} onClick={scale(replicas - 1)}>
-            −
-          </button>
-          <output>{replicas}</output>
-          <button type="button" aria-label="One more" disabled={!mayScale} onClick={scale(replicas + 1)}>
-            +
-          </button>
-        </span>
+      {is(object, "apps/Deployment", "apps/StatefulSet", "apps/ReplicaSet") && (
+        <Stepper key={asking} replicas={object.spec.replicas ?? 0} allowed={mayScale} set={(to) => (to === 0 ? ask("stop") : scaleTo(to))} />
       )}
-      {restarts && (
-        <button type="button" disabled={!mayChange} title={mayChange ? "" : REFUSED} onClick={act("Restarting", restart)}>
-          Restart
-        </button>
-      )}
-      {resource.group === "batch" && resource.name === "cronjobs" && (
+      {is(object, "apps/Deployment", "apps/StatefulSet", "apps/DaemonSet") && change("Restart", "Restarting", () => restart(target))}
+      {is(object, "apps/Deployment") &&
+        (object.spec.paused ? change("Resume", "Resumed", () => pause(target, false)) : change("Pause", "Paused", () => pause(target, true)))}
+      {is(object, "batch/CronJob") && <Action run={act("Started", () => runNow(object))}>Run now</Action>}
+      {is(object, "batch/CronJob") &&
+        (object.spec.suspend ? change("Resume", "Resumed", () => suspend(target, false)) : change("Suspend", "Suspended", () => suspend(target, true)))}
+      {is(object, "Node") && (
         <>
-          <button type="button" onClick={act("Started", () => send("POST", pathOf({ ...resource, name: "jobs" }, object.metadata.namespace), jobOf(object)))}>
-            Run now
-          </button>
-          <button
-            type="button"
-            disabled={!mayChange}
-            title={mayChange ? "" : REFUSED}
-            onClick={act(object.spec.suspend ? "Resumed" : "Suspended", () => merge({ spec: { suspend: !object.spec.suspend } }))}
-          >
-            {object.spec.suspend ? "Resume" : "Suspend"}
-          </button>
+          {object.spec.unschedulable ? change("Uncordon", "Uncordoned", () => cordon(target, false)) : change("Cordon", "Cordoned", () => cordon(target, true))}
+          <Action allowed={mayChange} run={() => ask("drain")}>
+            Drain
+          </Action>
         </>
       )}
-      {resource.name === "nodes" && !resource.group && (
-        <button
-          type="button"
-          disabled={!mayChange}
-          title={mayChange ? "" : REFUSED}
-          onClick={act(object.spec.unschedulable ? "Uncordoned" : "Cordoned", () =>
-            merge({ spec: { unschedulable: object.spec.unschedulable ? null : true } }),
-          )}
-        >
-          {object.spec.unschedulable ? "Uncordon" : "Cordon"}
-        </button>
-      )}
-      <button
-        type="button"
-        class="danger"
-        disabled={!mayDelete}
-        title={mayDelete ? "" : REFUSED}
-        onClick={() => dialog.current!.showModal()}
-      >
+      {forwards.length > 0 && <Action run={() => ask("forward")}>Forward a port</Action>}
+      <Action danger allowed={mayDelete} run={() => ask("delete")}>
         Delete
-      </button>
-      <dialog ref={dialog}>
-        <form method="dialog">
-          <p>
-            Delete {resource.kind} <b>{object.metadata.name}</b>?
-          </p>
-          <div class="buttons">
-            <button autofocus>Cancel</button>
-            <button class="danger main" onClick={act("Deleted", () => send("DELETE", path, {}))}>
-              Delete
-            </button>
-          </div>
-        </form>
-      </dialog>
+      </Action>
+      {asking === "delete" && (
+        <Confirm verb="Delete" close={close} confirm={act("Deleted", () => remove(target))}>
+          Delete {resource.kind} <b>{target.name}</b>?
+        </Confirm>
+      )}
+      {asking === "stop" && (
+        <Confirm verb="Scale to 0" close={close} confirm={() => scaleTo(0)}>
+          Stop all pods of {resource.kind} <b>{target.name}</b>?
+        </Confirm>
+      )}
+      {asking === "drain" && <Drain node={target} close={close} />}
+      {asking === "forward" && (
+        <Dialog close={close}>
+          <p>A web page can't open a port on your machine. Run this there; the first number is the local port.</p>
+          {forwards.map((command) => (
+            <Commands key={command} lines={[command]} />
+          ))}
+          <form method="dialog" class="buttons">
+            <button>Close</button>
+          </form>
+        </Dialog>
+      )}
     </div>
   );
 }
 
-/** What `kubectl create job --from` makes of a CronJob. */
-function jobOf({ apiVersion, kind, metadata: { name, uid }, spec: { jobTemplate } }: any) {
-  return {
-    apiVersion: "batch/v1",
-    kind: "Job",
-    metadata: {
-      generateName: `${name}-`,
-      labels: jobTemplate.metadata?.labels,
-      annotations: { ...jobTemplate.metadata?.annotations, "cronjob.kubernetes.io/instantiate": "manual" },
-      ownerReferences: [{ apiVersion, kind, name, uid, controller: true }],
-    },
-    spec: jobTemplate.spec,
+function Action({ allowed = true, danger, run, children }: { allowed?: boolean; danger?: boolean; run: () => void; children: ComponentChildren }) {
+  return (
+    <button type="button" class={danger ? "danger" : ""} disabled={!allowed} title={allowed ? "" : REFUSED} onClick={run}>
+      {children}
+    </button>
+  );
+}
+
+/** A number that is typed counts when Enter is pressed. */
+function Stepper({ replicas, allowed, set }: { replicas: number; allowed: boolean; set: (to: number) => void }) {
+  const [typed, type] = useState<string | null>(null);
+  useEffect(() => type(null), [replicas]);
+  const submit = (event: SubmitEvent) => {
+    event.preventDefault();
+    if (typed !== null && Number(typed) !== replicas) set(Number(typed));
   };
+  return (
+    <form class="stepper" title={allowed ? "" : REFUSED} onSubmit={submit}>
+      <button type="button" aria-label="One fewer" disabled={replicas === 0 || !allowed} onClick={() => set(replicas - 1)}>
+        −
+      </button>
+      <input
+        aria-label="Replicas"
+        title="Type a number and press Enter"
+        inputMode="numeric"
+        pattern="\d{1,6}"
+        required
+        disabled={!allowed}
+        value={typed ?? replicas}
+        onInput={(event) => type(event.currentTarget.value)}
+        onBlur={() => type(null)}
+      />
+      <button type="button" aria-label="One more" disabled={!allowed} onClick={() => set(replicas + 1)}>
+        +
+      </button>
+    </form>
+  );
 }

@@ -9,7 +9,7 @@ import { EditorState, Prec } from "@codemirror/state";
 import { drawSelection, EditorView, highlightActiveLine, highlightActiveLineGutter, keymap, lineNumbers } from "@codemirror/view";
 import { tags } from "@lezer/highlight";
 import { useEffect, useRef } from "preact/hooks";
-import { mistakes } from "../apply";
+import { mistakes } from "../writes/manifest";
 
 export function Code(props: { text: string; readOnly: boolean; hidden: boolean; change: (text: string) => void; submit: () => void }) {
   const box = useRef<HTMLDivElement>(null);

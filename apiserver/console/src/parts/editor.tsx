@@ -3,20 +3,25 @@
 import { structuredPatch } from "diff";
 import { Fragment } from "preact";
 import { useState } from "preact/hooks";
-import { plan, type Change } from "../apply";
+import type { KubeObject, Reference } from "../api/objects";
+import { linkTo } from "../route";
+import { namespace } from "../settings";
+import { planApply, planEdit, type Change } from "../writes/apply";
 import { Code } from "./code";
 
 export function Editor(props: {
   initial: string;
   readOnly?: string;
   /** The object whose text this is, when it exists already. */
-  edited?: any;
+  edited?: KubeObject;
   /** Called with that object as it is after a write. */
-  written?: (object: any) => void;
+  written?: (object: KubeObject) => void;
+  /** Whether the text is the result of a write. */
+  saved?: boolean;
 }) {
   const [text, setText] = useState(props.initial);
   const [changes, setChanges] = useState<Change[] | null>(null);
-  const [said, say] = useState<{ text: string; failed: boolean; written?: Change[] } | null>(null);
+  const [said, say] = useState<{ text: string; failed: boolean; written?: Reference[] } | null>(props.saved ? { text: "Applied", failed: false } : null);
   const [busy, setBusy] = useState(false);
   const run = async (work: () => Promise<void>) => {
     setBusy(true);
@@ -28,15 +33,25 @@ export function Editor(props: {
     }
     setBusy(false);
   };
-  const check = () => run(async () => setChanges(await plan(text, props.edited)));
+  const target = namespace.value || "default";
+  const check = () => run(async () => setChanges(await (props.edited ? planEdit(text, props.edited) : planApply(text, target))));
   const apply = () =>
     run(async () => {
-      let last: any;
-      for (const change of changes ?? []) last = await change.write();
+      const written: Reference[] = [];
+      const failures: string[] = [];
+      // As with kubectl, an object that is refused doesn't stop the others.
+      for (const { target, write } of changes ?? []) {
+        try {
+          const object = await write();
+          written.push(target);
+          props.written?.(object);
+        } catch (error) {
+          failures.push(`${titleOf(target)}: ${(error as Error).message}`);
+        }
+      }
       setChanges(null);
-      // The page of an object that is edited shows it anyway.
-      say({ text: "Applied", failed: false, written: props.edited ? [] : changes! });
-      props.written?.(last);
+      const text = failures.length === 0 ? "Applied" : `${failures.join("\n")}${written.length > 0 ? "\nApplied:" : ""}`;
+      say({ text, failed: failures.length > 0, written });
     });
   return (
     <div class="editor">
@@ -57,16 +72,16 @@ export function Editor(props: {
             <button type="button" class="main" disabled={busy || !text.trim()} onClick={check}>
               Review changes
             </button>
-            <span class="quiet">You see the difference before anything is written.</span>
+            <span class="quiet">You see the difference before anything is written.{!props.edited && ` Objects without a namespace go to ${target}.`}</span>
           </>
         )}
         {said && (
           <span role="status" class={said.failed ? "problem" : "state ok"}>
             {said.text}
-            {said.written?.map(({ title, link }) => (
-              <Fragment key={link}>
+            {said.written?.map((target, place) => (
+              <Fragment key={place}>
                 {" "}
-                <a href={link}>{title}</a>
+                <a href={linkTo(target)}>{titleOf(target)}</a>
               </Fragment>
             ))}
           </span>
@@ -74,8 +89,8 @@ export function Editor(props: {
       </div>
       {changes && (
         <div class="changes">
-          {changes.map((change) => (
-            <Difference key={change.title} change={change} />
+          {changes.map((change, place) => (
+            <Difference key={place} change={change} />
           ))}
         </div>
       )}
@@ -93,14 +108,19 @@ export function Editor(props: {
   );
 }
 
+function titleOf({ kind, namespace, name }: Reference): string {
+  return `${kind} ${namespace && `${namespace}/`}${name}`;
+}
+
 function Difference({ change }: { change: Change }) {
   const { hunks } = structuredPatch("", "", change.before, change.after, "", "", { context: 3 });
   return (
     <section>
       <h2>
-        {change.title}
+        {titleOf(change.target)}
         {!change.before && <span class="state ok">new</span>}
       </h2>
+      {change.note && <p class="note">{change.note}</p>}
       {hunks.length === 0 && <p class="quiet">Nothing changes.</p>}
       {hunks.map((hunk) => (
         <pre key={hunk.newStart} class="diff">

@@ -5,6 +5,8 @@ import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 
 export interface GridColumn<T> {
   name: string;
+  /** Instead of the name. */
+  heading?: ComponentChildren;
   /** CSS grid track. */
   width: string;
   render: (row: T) => ComponentChildren;
@@ -21,6 +23,8 @@ export function Grid<T>(props: {
   rows: T[];
   keyOf: (row: T) => string;
   open?: (row: T) => void;
+  /** Called for the space bar. */
+  tick?: (row: T) => void;
   empty: ComponentChildren;
 }) {
   const box = useRef<HTMLDivElement>(null);
@@ -67,6 +71,7 @@ export function Grid<T>(props: {
     };
     const row = props.rows[selected];
     if (event.key === "Enter" && row) props.open?.(row);
+    else if (event.key === " " && row && event.target === box.current) props.tick?.(row);
     else if (event.key in steps && !event.ctrlKey && !event.metaKey) move(steps[event.key]!);
     else return;
     event.preventDefault();
@@ -96,7 +101,7 @@ export function Grid<T>(props: {
                 {column.sorted && <i class={`sorted ${column.sorted}`} />}
               </button>
             ) : (
-              column.name
+              (column.heading ?? column.name)
             )}
           </span>
         ))}

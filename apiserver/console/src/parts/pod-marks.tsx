@@ -17,6 +17,15 @@ const REACH: Record<Health, [number, number]> = {
   unknown: [8, HEIGHT],
 };
 
+export function Legend() {
+  return (
+    <p class="counts legend quiet">
+      One stroke for each pod: <span class="state ok">running</span> <span class="state pending">pending</span>{" "}
+      <span class="state failing">failing</span> <span class="state done">completed</span>
+    </p>
+  );
+}
+
 export function PodMarks(props: { pods: Item[]; width: number }) {
   const perRow = Math.max(1, Math.floor((props.width - SLANT) / STEP));
   const rows = Math.max(1, Math.ceil(props.pods.length / perRow));

@@ -3,20 +3,25 @@
 import type { ComponentChildren } from "preact";
 import { useMemo, useState } from "preact/hooks";
 import { plural, type Resource } from "../api/discovery";
-import { useFeed, type Cell, type Column, type Item } from "../api/feeds";
+import { MOST, useFeed, type Cell, type Column, type Feed, type Item } from "../api/feeds";
 import { Order } from "../api/order";
+import { matches, wordsOf } from "../filter";
 import { fraction, healthOf } from "../health";
 import { objectLink } from "../route";
 import { NARROW } from "../settings";
-import { duration, shownTime } from "../time";
+import { at, duration, shownTime } from "../time";
+import { bytes, useUsage } from "../usage";
 import { Grid, type GridColumn } from "./grid";
 import { Name } from "./name";
+import { Selection } from "./selection";
 
 /** The column that stands beside the name on a phone: the first of these that there is. */
 const TELLING = ["Status", "Phase", "Ready", "Completions", "Type", "Age"];
 /** Of long lists, these rows tell how wide a column is. */
 const MEASURED = 200;
 const CROWDED = 8;
+/** "Load more" stops here; beyond it, only a search or a selector helps. */
+const MOST_ROWS = 16 * MOST;
 
 export function ResourceTable(props: {
   resource: Pick<Resource, "group" | "version" | "name" | "kind" | "namespaced">;
@@ -24,23 +29,26 @@ export function ResourceTable(props: {
   filter?: string;
   withNamespace?: boolean;
 }) {
-  const feed = useFeed(props.path, "table");
+  const [most, setMost] = useState(MOST);
+  const [searched, search] = useState("");
+  const searching = searched !== "" && searched === props.filter;
+  const feed = useFeed(props.path, "table", { most, words: searching ? wordsOf(searched) : [] });
+  const [ticked, setTicked] = useState(new Set<string>());
   const [order, setOrder] = useState<{ column: number; down: boolean } | null>(null);
   const changes = feed.changes.value;
 
   const sorted = useMemo(() => order && new Order(sortValue(feed.columns, order.column)), [feed, feed.columns, order?.column]);
   const rows = useMemo(() => {
-    const words = (props.filter ?? "").toLowerCase().split(/\s+/).filter(Boolean);
+    const words = wordsOf(props.filter ?? "");
     let rows = sorted ? sorted.of(feed) : feed.sorted;
-    if (words.length > 0) {
-      rows = rows.filter((item) => {
-        const text = (item.text ??= `${item.key} ${item.cells.join(" ")}`.toLowerCase());
-        return words.every((word) => (word.startsWith("-") && word[1] ? !text.includes(word.slice(1)) : text.includes(word)));
-      });
-    }
+    if (words.length > 0) rows = rows.filter((item) => matches(item, words));
     if (order?.down) rows = rows.toReversed();
     return rows;
   }, [feed, changes, props.filter, order]);
+
+  // Rows that the filter hides aren't acted on.
+  const selected = ticked.size > 0 && !at.value ? rows.filter((item) => ticked.has(item.key)) : [];
+  const tick = ({ key }: Item) => setTicked((before) => new Set(before.has(key) ? [...before].filter((other) => other !== key) : [...before, key]));
 
   const columns = useMemo(() => {
     const sample = rows.slice(0, MEASURED);
@@ -70,8 +78,17 @@ export function ResourceTable(props: {
       const width = `minmax(7em, ${Math.min(widest, 30)}fr)`;
       made.splice(1, 0, { name: "Namespace", width, render: (item) => <Name name={item.namespace} /> });
     }
+    if (NARROW.matches || made.length === 0 || at.value) return made;
+    if (props.resource.group === "" && props.resource.name === "pods") made.splice(made.findIndex(({ name }) => name === "Age"), 0, ...usageColumns(feed));
+    const all = rows.length > 0 && selected.length === rows.length;
+    made.unshift({
+      name: "Select",
+      width: "18px",
+      heading: <input type="checkbox" aria-label="Select all" checked={all} onChange={() => setTicked(new Set(all ? [] : rows.map(({ key }) => key)))} />,
+      render: (item) => <input type="checkbox" tabIndex={-1} aria-label={`Select ${item.name}`} checked={ticked.has(item.key)} onChange={() => tick(item)} />,
+    });
     return made;
-  }, [feed.columns, rows, order, props.withNamespace]);
+  }, [feed.columns, rows, order, props.withNamespace, ticked, at.value]);
 
   let empty: ComponentChildren = `No ${plural(props.resource)}.`;
   if (feed.error) {
@@ -83,17 +100,57 @@ export function ResourceTable(props: {
       </>
     );
   } else if (!feed.complete) empty = "Loading…";
-  else if (feed.items.size > 0) empty = "Nothing matches the filter.";
+  else if (feed.items.size > 0 || searching) empty = "Nothing matches the filter.";
   return (
-    <Grid
-      label={props.resource.kind}
-      columns={columns}
-      rows={feed.error ? [] : rows}
-      keyOf={(item) => item.key}
-      open={(item) => (location.hash = objectLink(props.resource, item.namespace, item.name))}
-      empty={empty}
-    />
+    <>
+      {(feed.rest.cut || searching) && (
+        <div class="tools rest">
+          <span class="quiet">{searching ? (feed.complete ? `Searched ${feed.rest.cut ? "until enough rows matched" : "the whole list"}.` : "Searching the whole list…") : restOf(feed)}</span>
+          {!searching && props.filter?.trim() && (
+            <button type="button" onClick={() => search(props.filter!)}>
+              Search the whole list
+            </button>
+          )}
+          {feed.rest.cut && most < MOST_ROWS && (
+            <button type="button" onClick={() => setMost(2 * most)}>
+              Load more
+            </button>
+          )}
+        </div>
+      )}
+      <Grid
+        label={props.resource.kind}
+        columns={columns}
+        rows={feed.error ? [] : rows}
+        keyOf={(item) => item.key}
+        open={(item) => (location.hash = objectLink(props.resource, item.namespace, item.name))}
+        tick={tick}
+        empty={empty}
+      />
+      {selected.length > 0 && <Selection resource={props.resource} items={selected} select={(keys) => setTicked(new Set(keys))} />}
+    </>
   );
+}
+
+function restOf({ items, rest }: Feed): string {
+  const of = rest.beyond === undefined ? "" : ` of ${(items.size + rest.beyond).toLocaleString()}`;
+  return `Only the first ${items.size.toLocaleString()}${of} are shown, filtered and sorted. A namespace or labels narrow the list.`;
+}
+
+function usageColumns(pods: Feed): GridColumn<Item>[] {
+  const [node, status] = [pods.column("Node"), pods.column("Status")];
+  return (["CPU", "Memory"] as const).map((name) => ({
+    name,
+    width: "4.4em",
+    render: (pod) => <PodUsage pod={pod} node={pod.cells[status] === "Running" ? String(pod.cells[node]) : undefined} of={name} />,
+  }));
+}
+
+/** As `kubectl top` prints it. */
+function PodUsage({ pod: { namespace, name }, node, of }: { pod: Item; node: string | undefined; of: "CPU" | "Memory" }) {
+  const usage = useUsage(node, { namespace, name });
+  if (usage && of === "Memory") return <>{bytes(usage.memory)}</>;
+  return usage?.cpu === undefined ? <i class="none">–</i> : <>{Math.ceil(usage.cpu * 1000)}m</>;
 }
 
 function isShown(column: Column, place: number, all: Column[]): boolean {
@@ -124,7 +181,7 @@ function cell(resource: Pick<Resource, "group" | "name">, column: Column, item: 
   }
   if (column.name === "Ready" || column.name === "Completions") {
     const parts = fraction(value);
-    if (parts) return <Share parts={parts} />;
+    if (parts) return <Share parts={parts} failing={item.health === "failing"} />;
   }
   return isNothing(value) ? <i class="none">–</i> : <span title={String(value)}>{String(value)}</span>;
 }
@@ -138,9 +195,9 @@ export function Age({ since }: { since: number }) {
   return <time dateTime={new Date(since).toISOString()}>{duration(shownTime.value - since)}</time>;
 }
 
-export function Share({ parts: [ready, all] }: { parts: [number, number] }) {
+export function Share({ parts: [ready, all], failing }: { parts: [number, number]; failing?: boolean }) {
   return (
-    <span class={`share ${ready < all ? "partly" : ""}`}>
+    <span class={`share ${ready < all ? "partly" : ""} ${failing ? "failing" : ""}`}>
       <meter min={0} max={all || 1} value={all ? ready : 1} />
       {ready}/{all}
     </span>

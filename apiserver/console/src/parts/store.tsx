@@ -75,6 +75,7 @@ export function Store({ view: { store, current, failed } }: { view: StoreView })
             )}
           </p>
         )}
+        <p class="legend quiet">A bar shows how much of the log a member has applied.</p>
       </header>
       {past && <p class="quiet">The store's members are known for the present only.</p>}
       {failed && <p class="quiet">{failed.message}</p>}
@@ -87,7 +88,7 @@ export function Store({ view: { store, current, failed } }: { view: StoreView })
             <b>{member.name || member.endpoint}</b>
             <span class="role">{member.error ? "" : member.leader ? "leader" : member.learner ? "learner" : "follower"}</span>
             <Log behind={member.lag ?? 0} />
-            <span class="quiet figure">{member.error ?? "up to date"}</span>
+            <span class="quiet figure">{member.error ?? (member.lag && member.lag > NO_LAG ? `${member.lag.toLocaleString()} behind` : "up to date")}</span>
             <span class="quiet figure size">{member.error || member.bytes === null ? "" : bytes(member.bytes)}</span>
           </li>
         ))}

@@ -4,6 +4,7 @@ import { FitAddon } from "@xterm/addon-fit";
 import { Terminal as Xterm } from "@xterm/xterm";
 import "@xterm/xterm/css/xterm.css";
 import { useEffect, useRef, useState } from "preact/hooks";
+import type { Pod } from "../api/objects";
 import { token } from "../api/session";
 import { strictDocument, strictly } from "./strict-document";
 
@@ -12,8 +13,8 @@ const [STDIN, STDOUT, STDERR, ERROR, RESIZE] = [0, 1, 2, 3, 4];
 /** The first one that the image has is taken. */
 const SHELLS = ["bash", "sh"];
 
-export default function Terminal({ pod }: { pod: any }) {
-  const names: string[] = pod.spec.containers.map(({ name }: any) => name);
+export default function Terminal({ pod }: { pod: Pod }) {
+  const names: string[] = pod.spec.containers.map(({ name }) => name);
   const [container, setContainer] = useState(names[0]!);
   const [round, setRound] = useState(0);
   const [ended, setEnded] = useState("");

@@ -1,19 +1,21 @@
 import { useMemo, useState } from "preact/hooks";
-import { difference, quiet, toYaml } from "../apply";
+import type { KubeObject } from "../api/objects";
 import { at, clockTime } from "../time";
+import { comparable, editable } from "../writes/apply";
 import { Editor } from "./editor";
 
 /** The text is that of the moment when it was opened: what others change meanwhile must not move under the cursor. */
-export default function Yaml({ object }: { object: any }) {
+export default function Yaml({ object }: { object: KubeObject }) {
   const [opened, open] = useState(object);
   const [round, again] = useState(0);
+  const [savedIn, setSavedIn] = useState(-1);
   const shown = at.value ? object : opened;
-  const text = useMemo(() => toYaml(withoutManagers(shown)), [shown]);
+  const text = useMemo(() => editable(shown), [shown]);
   // The status changes all the time.
   const newer =
     !at.value &&
     Number(object.metadata.resourceVersion) > Number(opened.metadata.resourceVersion) &&
-    difference(quiet(opened), quiet(object)) !== undefined;
+    comparable(opened) !== comparable(object);
   return (
     <>
       {newer && (
@@ -34,14 +36,14 @@ export default function Yaml({ object }: { object: any }) {
         key={round}
         initial={text}
         readOnly={at.value ? `As of ${clockTime(at.value.time)}` : undefined}
-        edited={withoutManagers(opened)}
-        written={open}
+        edited={opened}
+        written={(saved) => {
+          open(saved);
+          again(round + 1);
+          setSavedIn(round + 1);
+        }}
+        saved={savedIn === round}
       />
     </>
   );
-}
-
-function withoutManagers(object: any): any {
-  const { managedFields: _, ...metadata } = object.metadata;
-  return { ...object, metadata };
 }

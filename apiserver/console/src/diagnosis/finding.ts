@@ -1,0 +1,84 @@
+// What the console says about something that is broken. The modules of this directory are pure: facts in, findings out.
+
+import type { KubeEvent, Reference } from "../api/objects";
+
+export type Problem =
+  | "crash"
+  | "oom"
+  | "pull"
+  | "start"
+  | "unready"
+  | "unschedulable"
+  | "claim"
+  | "endpoints"
+  | "workload"
+  | "node"
+  | "quorum"
+  | "store"
+  | "unknown";
+
+export interface Finding {
+  problem: Problem;
+  /** `pending` may pass by itself. `unknown` means that the facts couldn't be read. */
+  severity: "failing" | "pending" | "unknown";
+  /** The store has none. */
+  about?: Reference;
+  /** One sentence. */
+  cause: string;
+  evidence: string[];
+  advice: string;
+  /** Commands that go with the advice. */
+  commands?: string[];
+  /** The log whose last lines are evidence. */
+  log?: { pod: Reference; container: string; previous: boolean; lines?: string[] };
+  /** Another object that explains more. */
+  see?: Reference;
+  /** How many pods have this problem, if several do. */
+  pods?: number;
+}
+
+/** Facts that couldn't be read, with the API server's reason. They never count as "there are none". */
+export class Unreadable {
+  constructor(readonly reason: string) {}
+}
+
+export type Fact<T> = T | Unreadable;
+
+export function unknown(about: Reference, what: string, { reason }: Unreadable): Finding {
+  return {
+    problem: "unknown",
+    severity: "unknown",
+    about,
+    cause: `Its state is unknown, because ${what} can't be read.`,
+    evidence: [reason],
+    advice: /forbidden/i.test(reason) ? "Ask an administrator for this right." : "Check the connection and the control plane.",
+  };
+}
+
+/** The message of the newest Event with one of these reasons that passes `test`. */
+export function lastMessage(events: Fact<KubeEvent[]>, reasons: string[], test = (_: string) => true): string | undefined {
+  if (events instanceof Unreadable) return undefined;
+  const time = (event: KubeEvent) => Date.parse(event.series?.lastObservedTime ?? event.lastTimestamp ?? event.eventTime ?? "") || 0;
+  const found = events.filter((event) => reasons.includes(event.reason ?? "") && test(event.message ?? ""));
+  return found.sort((a, b) => time(b) - time(a))[0]?.message;
+}
+
+/** Leaves out what isn't known. */
+export function facts(...lines: (string | false | undefined)[]): string[] {
+  return lines.filter((line): line is string => Boolean(line));
+}
+
+const ORDER = { failing: 0, unknown: 1, pending: 2 };
+
+/** The worst first. Pods of one workload that have the same problem become one finding. */
+export function merged(findings: Finding[]): Finding[] {
+  const groups = new Map<string, Finding>();
+  for (const finding of findings.toSorted((a, b) => ORDER[a.severity] - ORDER[b.severity])) {
+    const { about, problem, log } = finding;
+    const key = [about?.kind, about?.namespace, about?.name, problem, log?.container].join(" ");
+    const first = groups.get(key);
+    if (!first) groups.set(key, finding);
+    else if (first.see?.name !== finding.see?.name) groups.set(key, { ...first, pods: (first.pods ?? 1) + 1 });
+  }
+  return [...groups.values()];
+}
