@@ -1,0 +1,58 @@
+// The API server's history, which reaches further back than the store. See docs/history.md.
+
+import { ApiError, request, withQuery } from "./api/client";
+import { LEASES } from "./api/paths";
+import type { Moment } from "./time";
+
+/** A field that was added, removed or changed. The values are JSON, and long ones are cut. */
+export interface FieldChange {
+  path: string;
+  before?: string;
+  after?: string;
+}
+
+export interface Change {
+  revision: number;
+  /** Unix milliseconds. */
+  time: number;
+  type: "Created" | "Updated" | "Deleted";
+  /** Empty if the object doesn't tell who wrote. */
+  managers: string[];
+  onlyStatus: boolean;
+  fields: FieldChange[];
+  omittedFields: number;
+}
+
+export interface Changes {
+  oldest: Moment;
+  /** Newest first. */
+  changes: Change[];
+  /** Whether there are earlier changes. */
+  more: boolean;
+}
+
+/** The oldest moment of the history, and the last one up to `time`. `null` if the server keeps no history. */
+export async function recordedMoments(time: number): Promise<{ oldest: Moment; moment: Moment } | null> {
+  try {
+    const response = await request(withQuery(LEASES, { history: "moment", time: Math.floor(time) }));
+    const { oldest, moment } = (await response.json()) as { oldest?: Moment; moment?: Moment };
+    // A server of an earlier release ignores the parameter and lists the Leases.
+    return oldest && moment ? { oldest, moment } : null;
+  } catch (error) {
+    if (error instanceof ApiError && error.code === 410) return null;
+    throw error;
+  }
+}
+
+/** The changes of the object `name` in the list at `path`, before the revision `before`. */
+export async function changesOf(path: string, name: string, before?: number): Promise<Changes> {
+  const response = await request(withQuery(path, { history: "changes", fieldSelector: `metadata.name=${name}`, before }));
+  const { oldest, changes, more = false } = (await response.json()) as Partial<Changes>;
+  if (!oldest || !changes) throw new Error("This API server keeps no history.");
+  return { oldest, changes, more };
+}
+
+export function headline({ type, managers, onlyStatus }: Change): string {
+  const what = onlyStatus ? "Status changed" : type === "Updated" ? "Changed" : type;
+  return managers.length > 0 ? `${what} by ${managers.join(", ")}` : what;
+}

@@ -1,0 +1,32 @@
+import { afterEach, expect, test, vi } from "vitest";
+import { changesOf, headline, recordedMoments, type Change } from "../src/history";
+
+afterEach(() => {
+  vi.restoreAllMocks();
+});
+
+function answer(body: object, status = 200) {
+  return vi.spyOn(globalThis, "fetch").mockImplementation(async () => Response.json(body, { status }));
+}
+
+test("the server tells which revision belongs to a time", async () => {
+  const moments = { oldest: { revision: 5, time: 1000 }, moment: { revision: 9, time: 2000 } };
+  const asked = answer(moments);
+  expect(await recordedMoments(2500.5)).toEqual(moments);
+  expect(String(asked.mock.calls[0]?.[0])).toMatch(/\?history=moment&time=2500$/);
+});
+
+test("a server may keep no history, or not know of any", async () => {
+  answer({ reason: "Expired", message: "this API server keeps no history" }, 410);
+  expect(await recordedMoments(1)).toBeNull();
+  answer({ kind: "LeaseList", items: [] });
+  expect(await recordedMoments(1)).toBeNull();
+  await expect(changesOf("/api/v1/nodes", "a")).rejects.toThrow("keeps no history");
+});
+
+test("a change names its managers if they are known", () => {
+  const change: Change = { revision: 1, time: 0, type: "Updated", managers: ["helm"], onlyStatus: false, fields: [], omittedFields: 0 };
+  expect(headline(change)).toBe("Changed by helm");
+  expect(headline({ ...change, onlyStatus: true })).toBe("Status changed by helm");
+  expect(headline({ ...change, type: "Deleted", managers: [] })).toBe("Deleted");
+});
