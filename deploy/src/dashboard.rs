@@ -40,9 +40,10 @@ pub struct Dashboard {
 /// # Errors
 /// When the API server doesn't respond, or has no console.
 pub async fn open(options: &Dashboard) -> anyhow::Result<()> {
-    let access = access(&options.target)?;
+    let (access, context) = access(&options.target)?;
     let token = token(&access).await?;
-    let url = format!("https://{}/console/#token={token}", access.server);
+    let page = page(&access.server, context.as_deref());
+    let url = format!("{page}#token={token}");
     if options.url {
         println!("{url}");
         return Ok(());
@@ -63,27 +64,42 @@ pub async fn open(options: &Dashboard) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// The console's address. A cluster has no name in its API, so the console is told that of the kubeconfig context,
+/// unless the name would have to be escaped.
+fn page(server: &str, context: Option<&str>) -> String {
+    let is_plain = |name: &&str| {
+        name.chars()
+            .all(|c| c.is_ascii_alphanumeric() || "-_.@:/".contains(c))
+    };
+    match context.filter(is_plain) {
+        Some(context) => format!("https://{server}/console/?context={context}"),
+        None => format!("https://{server}/console/"),
+    }
+}
+
 /// Selects the cluster that the flags name. Falls back to kubectl's current context, and then to this machine's
-/// cluster.
-fn access(target: &Target) -> anyhow::Result<kubeconfig::Access> {
+/// cluster. Also returns the name of its kubeconfig context.
+fn access(target: &Target) -> anyhow::Result<(kubeconfig::Access, Option<String>)> {
     if target.kubeconfig.is_none()
         && target.profile.is_none()
         && let Ok(file) = kubeconfig::path()
         && kubeconfig::has_context(&file)
     {
-        return kubeconfig::read(&file).context("choose a cluster with --profile or --kubeconfig");
+        let access = kubeconfig::read(&file).context("choose a cluster with --profile or --kubeconfig")?;
+        return Ok((access, kubeconfig::current_context(&file)));
     }
     match target.cluster() {
-        Which::Any(file) => kubeconfig::read(&file),
+        Which::Any(file) => Ok((kubeconfig::read(&file)?, kubeconfig::current_context(&file))),
         Which::Local(profile) => {
             let cluster = Cluster::open(&profile)?;
             cluster.ensure_serving()?;
             let pki = Pki::new(&cluster.profile.pki());
-            Ok(kubeconfig::Access {
+            let access = kubeconfig::Access {
                 server: cluster.profile.api_address(),
                 ca_pem: pki.ca()?,
                 credentials: Credentials::Certificate(pki.identity(Holder::Admin)?),
-            })
+            };
+            Ok((access, Some(cluster.profile.context())))
         }
     }
 }
@@ -174,9 +190,19 @@ async fn hand_over(connection: TcpStream, secret: &str, url: &str) -> std::io::R
 
 #[cfg(test)]
 mod tests {
-    use super::serve;
+    use super::{page, serve};
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     use tokio::net::{TcpListener, TcpStream};
+
+    #[test]
+    fn the_address_names_the_context_if_that_needs_no_escaping() {
+        assert_eq!(
+            page("a:1", Some("admin@prod")),
+            "https://a:1/console/?context=admin@prod"
+        );
+        assert_eq!(page("a:1", Some("a#b")), "https://a:1/console/");
+        assert_eq!(page("a:1", None), "https://a:1/console/");
+    }
 
     #[tokio::test]
     async fn the_address_is_only_sent_to_a_client_with_the_secret() {

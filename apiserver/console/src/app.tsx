@@ -13,6 +13,7 @@ import { ObjectPage } from "./pages/object";
 import { Overview } from "./pages/overview";
 import { SignIn } from "./pages/sign-in";
 import { Finder } from "./parts/finder";
+import { LostQuorum } from "./parts/findings";
 import { Mark } from "./parts/mark";
 import { Timeline } from "./parts/timeline";
 import { listLink, route, type Route } from "./route";
@@ -95,6 +96,7 @@ function Console() {
       <SideBar />
       <main ref={content} tabIndex={-1}>
         {failure.value && <p class="problem">Can't list the API's resources: {failure.value}</p>}
+        {route.value.page !== "overview" && <LostQuorum />}
         <Page route={route.value} />
       </main>
       <Timeline />

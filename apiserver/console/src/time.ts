@@ -3,6 +3,8 @@
 
 import { computed, signal } from "@preact/signals";
 import { ApiError, getJson, request, withQuery } from "./api/client";
+import type { Lease } from "./api/objects";
+import { recordedMoments } from "./history";
 
 export interface Moment {
   revision: number;
@@ -33,6 +35,11 @@ setInterval(() => {
   if (!document.hidden) clock.value = Date.now() + behind;
 }, 1000);
 
+/** The first moment of the API server's history, if it keeps one. */
+let recorded: Moment | null = null;
+/** The store's own history is never longer. */
+const STORE_REACH_MS = 600_000;
+
 /** Renewals of Leases, oldest first. */
 let known: Moment[] = [];
 
@@ -49,13 +56,13 @@ async function renewalBefore(revision: number): Promise<Moment | null> {
   }
 }
 
-function newestRenewal(leases: any[]): Moment | null {
+function newestRenewal(leases: Lease[]): Moment | null {
   const moments = leases.map(renewal).filter((moment) => moment !== null);
   return moments.reduce<Moment | null>((newest, moment) => (newest && newest.time > moment.time ? newest : moment), null);
 }
 
-function renewal(lease: any): Moment | null {
-  const moment = { revision: Number(lease.metadata.resourceVersion), time: Date.parse(lease.spec?.renewTime) };
+function renewal(lease: Lease): Moment | null {
+  const moment = { revision: Number(lease.metadata.resourceVersion), time: Date.parse(lease.spec?.renewTime ?? "") };
   return moment.revision && moment.time ? moment : null;
 }
 
@@ -68,7 +75,7 @@ function remember(moment: Moment) {
 }
 
 /** Called with every renewal that the console sees. */
-export function sawRenewal(lease: any) {
+export function sawRenewal(lease: Lease) {
   const moment = renewal(lease);
   const last = known.at(-1);
   if (moment && (!last || moment.time - last.time > 1000)) remember(moment);
@@ -79,6 +86,11 @@ export async function findOldest() {
   const response = await request(LEASES);
   const difference = Date.parse(response.headers.get("date") ?? "") - Date.now();
   behind = Math.abs(difference) > SAME_TIME_MS ? difference : 0;
+  recorded = (await recordedMoments(0))?.oldest ?? null;
+  if (recorded && Date.now() + behind - recorded.time > STORE_REACH_MS) {
+    oldest.value = recorded;
+    return;
+  }
   const list = await response.json();
   const now = Number(list.metadata.resourceVersion);
   let first = newestRenewal(list.items);
@@ -96,7 +108,7 @@ export async function findOldest() {
   const start = { revision: there, time: first.time };
   known = known.filter((moment) => moment.revision > there);
   remember(start);
-  oldest.value = start;
+  oldest.value = recorded && recorded.time < start.time ? recorded : start;
 }
 
 /**
@@ -104,6 +116,8 @@ export async function findOldest() {
  * while they write: the cluster is shown as it was, or up to some seconds earlier if it had little to do.
  */
 export async function momentAt(time: number): Promise<Moment | null> {
+  const kept = recorded && (time >= recorded.time || oldest.value === recorded) ? await recordedMoments(time) : null;
+  if (kept) return { revision: kept.moment.revision, time: Math.max(kept.moment.time, time) };
   let before = known.findLast((moment) => moment.time <= time) ?? known[0];
   let after = known.find((moment) => moment.time > time) ?? known.at(-1);
   if (!before || !after) return null;
@@ -150,6 +164,14 @@ const CLOCK = new Intl.DateTimeFormat([], { hour: "2-digit", minute: "2-digit", 
 
 export function clockTime(time: number): string {
   return CLOCK.format(time);
+}
+
+const WEEKDAY = new Intl.DateTimeFormat([], { weekday: "short" });
+
+/** The time of day, after the weekday unless that is today. */
+export function dayAndTime(time: number): string {
+  const today = new Date(time).toDateString() === new Date(clock.peek()).toDateString();
+  return today ? clockTime(time) : `${WEEKDAY.format(time)} ${clockTime(time)}`;
 }
 
 /** As `kubectl` prints ages: `45s`, `3m12s`, `5h`, `12d`. */

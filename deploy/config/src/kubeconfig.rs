@@ -90,6 +90,12 @@ pub fn has_context(path: &Path) -> bool {
     !Kubeconfig::parse(&bytes).is_ok_and(|config| config.current_context.is_empty())
 }
 
+/// The name of the current context. `None` if there is none, or the file can't be read.
+pub fn current_context(path: &Path) -> Option<String> {
+    let config = Kubeconfig::parse(&std::fs::read(path).ok()?).ok()?;
+    Some(config.current_context).filter(|name| !name.is_empty())
+}
+
 fn access(config: Kubeconfig, directory: &Path) -> anyhow::Result<Access> {
     let text = |pem| match pem {
         Some(Pem::Text(text)) => Ok(Some(text)),

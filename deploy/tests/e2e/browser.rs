@@ -56,6 +56,11 @@ impl Browser {
         browser
     }
 
+    /// The URL of the WebDriver session, for scripts that drive this browser.
+    pub fn session(&self) -> &str {
+        &self.session
+    }
+
     pub fn open(&self, url: &str) {
         self.call("POST", "/url", &json!({"url": url}));
     }

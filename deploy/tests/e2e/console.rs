@@ -1,7 +1,10 @@
 //! A visit to the web console, in a browser, of a cluster with three servers.
+//!
+//! The longer parts are scripts in `console/`, which drive the same browser.
 
 use crate::browser::Browser;
-use crate::world::{World, wait};
+use crate::world::{World, succeed, wait};
+use std::process::Command;
 use std::time::Instant;
 
 const IMAGES: &str =
@@ -17,13 +20,38 @@ fn a_visitor_follows_a_rollout_goes_back_in_time_opens_a_terminal_and_sees_a_lea
         "--image=trireme/hello:1",
         "--replicas=2",
     ]);
+    // The failures develop while the rest is visited.
+    let failures = include_str!("console/failures.yaml");
+    world.apply(
+        &failures.replace("HUNDREDS_OF_PROCESSES", &"/hello ".repeat(600)),
+        &[],
+    );
     let browser = Browser::start();
     signs_in(&world, &browser);
     follows_a_rollout_and_goes_back(&world, &browser);
     opens_a_terminal(&world, &browser);
     is_told_about_a_mistake(&browser);
+    script(&world, &browser, "writes");
+    script(&world, &browser, "failures");
     leaves_nothing_to_the_next_user(&world, &browser);
-    sees_a_leader_replaced(&world, &browser);
+    let killed = sees_a_leader_replaced(&world, &browser);
+    is_told_about_a_lost_quorum(&world, &browser, &killed);
+}
+
+/// Runs `console/NAME.mjs`.
+fn script(world: &World, browser: &Browser, name: &str) {
+    let start = Instant::now();
+    let kubeconfig = world.kubeconfig();
+    let mut node = Command::new("node");
+    node.arg(format!(
+        "{}/tests/e2e/console/{name}.mjs",
+        env!("CARGO_MANIFEST_DIR")
+    ))
+    .arg(browser.session())
+    .env("KUBECACHEDIR", kubeconfig.with_file_name("kubectl-cache"))
+    .env("KUBECONFIG", kubeconfig);
+    succeed(node);
+    report(name, start);
 }
 
 fn signs_in(world: &World, browser: &Browser) {
@@ -33,6 +61,7 @@ fn signs_in(world: &World, browser: &Browser) {
         "document.querySelectorAll('.members li').length === 3 && document.querySelector('.members .leader')",
     );
     report("signed in, with the store's members on the screen", start);
+    browser.until("/ on \\S*console/.test(document.querySelector('.identity').textContent)");
     let address = browser.run("return location.href");
     assert!(!address.to_string().contains("token"), "{address}");
     // Everything that the page has loaded comes from the API server.
@@ -116,7 +145,8 @@ fn leaves_nothing_to_the_next_user(world: &World, browser: &Browser) {
     browser.until("document.querySelector('.members .leader')");
 }
 
-fn sees_a_leader_replaced(world: &World, browser: &Browser) {
+/// Returns the name of the server that it kills.
+fn sees_a_leader_replaced(world: &World, browser: &Browser) -> String {
     browser.run("location.hash = '#/'");
     let holder = "document.querySelector('[data-role=scheduler]')?.dataset.holder";
     browser.until(holder);
@@ -133,6 +163,22 @@ fn sees_a_leader_replaced(world: &World, browser: &Browser) {
         .run("return document.querySelector('.store .counts').textContent")
         .to_string()
         .contains("2 of 3")));
+    machine.to_owned()
+}
+
+fn is_told_about_a_lost_quorum(world: &World, browser: &Browser, killed: &str) {
+    let (prefix, number) = killed.rsplit_once('-').expect("a numbered server");
+    let other = format!("{prefix}-{}", if number == "3" { 2 } else { 3 });
+    world.trireme(&["fault", "kill", &other]);
+    let finding = "document.querySelector('.finding[data-problem=quorum]')?.textContent";
+    let texts = serde_json::json!(["lost its quorum", killed, other, "reset-quorum"]);
+    let explained = format!("{texts}.every(text => {finding}?.includes(text))");
+    browser.until(&explained);
+    // The page can also be opened without a quorum, and every page says why nothing changes.
+    browser.run(
+        "location.hash = '#/object/apps/deployments/shop/orders'; window.stale = true; location.reload()",
+    );
+    browser.until(&format!("!window.stale && {explained}"));
 }
 
 /// Prints a measurement.

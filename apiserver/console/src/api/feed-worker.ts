@@ -9,6 +9,7 @@ import { controllerOf, itemsOf, type KubeEvent, type KubeObject, type Metadata, 
 import { Window } from "./window";
 
 const PAGE = 500;
+const HISTORY_PAGE = 2000;
 /** Changes are passed on together, at most this often; the page has more to do for long lists. */
 const BEAT_MS = 120;
 const LONG_BEAT_MS = 800;
@@ -98,6 +99,8 @@ class Feed {
     this.window = new Window(this.order.most);
     for (;;) {
       const query: Record<string, string> = { limit: String(Math.min(PAGE, this.order.most)) };
+      // The API server then serves compacted revisions from its history on disk, where each page costs much.
+      if (this.order.revision !== null) Object.assign(query, { history: "objects", limit: String(Math.min(HISTORY_PAGE, this.order.most)) });
       if (next) query.continue = next;
       else if (this.order.revision !== null) {
         query.resourceVersion = String(this.order.revision);

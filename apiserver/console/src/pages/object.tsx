@@ -9,6 +9,7 @@ import { is, isWorkload, type KubeObject, type Pod } from "../api/objects";
 import { coreList, PODS } from "../api/paths";
 import { labelsText, selectorText } from "../api/selectors";
 import { Actions } from "../parts/actions";
+import { ChangeList } from "../parts/changes";
 import { Logs } from "../parts/logs";
 import { ResourceTable } from "../parts/resource-table";
 import { listLink, objectLink, resourceOf, type Route } from "../route";
@@ -40,11 +41,14 @@ function Known({ route, resource }: { route: ObjectRoute; resource: Resource }) 
     podsPath && ["pods", "Pods"],
     (isPod || podsPath) && resource.name !== "nodes" && ["logs", "Logs"],
     isPod && ["terminal", "Terminal"],
+    !["secrets", "leases"].includes(resource.name) && ["changes", "Changes"],
     ["yaml", "YAML"],
   ].filter(Boolean) as [string, string][];
 
   let body: ComponentChildren;
-  if (!object) {
+  // Deleted objects have changes too.
+  if (route.tab === "changes") body = <ChangeList key={list + route.object} path={list} name={route.object} version={object?.metadata.resourceVersion} />;
+  else if (!object) {
     const gone = at.value ? "didn't exist at this time." : "doesn't exist.";
     body = feed.complete ? <p class="empty">{feed.error?.message ?? `${route.object} ${gone}`}</p> : null;
   } else if (route.tab === "pods" && podsPath) {

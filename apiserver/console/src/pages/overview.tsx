@@ -92,6 +92,7 @@ function ControlPlane({ store }: { store?: StoreHealth }) {
       <header>
         <h2 id="control-plane">Control plane</h2>
         {slices.error && <p class="quiet">{slices.error.message}</p>}
+        {leases.error && <p class="quiet">The leaders are unknown{leases.error.code === 410 ? " for this time." : `: ${leases.error.message}`}</p>}
       </header>
       <div class="plane">
         <div class="plane-part">

@@ -88,7 +88,7 @@ export function Editor(props: {
         )}
       </div>
       {changes && (
-        <div class="changes">
+        <div class="differences">
           {changes.map((change, place) => (
             <Difference key={place} change={change} />
           ))}

@@ -5,9 +5,12 @@ import { withQuery } from "../api/client";
 import { referenceTo, type KubeObject, type Reference } from "../api/objects";
 import { usePolled } from "../api/polling";
 import type { Finding } from "../diagnosis/finding";
+import { diagnoseStore } from "../diagnosis/store";
 import { examine } from "../examine";
 import { linkTo } from "../route";
+import { at } from "../time";
 import { Commands } from "./dialog";
+import { useStore } from "./store";
 
 const EVERY_MS = 5000;
 
@@ -15,6 +18,17 @@ const EVERY_MS = 5000;
 export function Diagnosis({ object }: { object: KubeObject }) {
   const { value = [] } = usePolled(() => examine(object), EVERY_MS, object.metadata.uid ?? "", object.metadata.resourceVersion);
   return value.length > 0 ? <Findings findings={value} on={referenceTo(object)} /> : null;
+}
+
+/** A lost quorum, for the pages that would otherwise show outdated objects without a word. */
+export function LostQuorum() {
+  const { store, current } = useStore(EVERY_MS);
+  const findings = store && !at.value ? diagnoseStore(store, current).filter(({ problem }) => problem === "quorum") : [];
+  return findings.length > 0 ? (
+    <div class="problems">
+      <Findings findings={findings} />
+    </div>
+  ) : null;
 }
 
 /** `on` is the object of the page, which needn't be named. */

@@ -22,7 +22,7 @@ export interface StoreView {
 }
 
 /** Follows the API server's verdict on the store while the present is shown. */
-export function useStore(): StoreView {
+export function useStore(everyMs = EVERY_MS): StoreView {
   const [view, setView] = useState<StoreView>({ current: false });
   const past = at.value !== null;
   useEffect(() => {
@@ -37,8 +37,9 @@ export function useStore(): StoreView {
         }
       } catch (error) {
         setView(({ store }) => ({ store, current: false, failed: error instanceof ApiError ? error : undefined }));
+        if (error instanceof ApiError && error.code === 403) return;
       }
-      if (!ended) next = setTimeout(look, EVERY_MS);
+      if (!ended) next = setTimeout(look, everyMs);
     };
     void look();
     return () => {

@@ -7,7 +7,7 @@ import { followLeases, leaderChanges } from "../activity";
 import { EVENTS, LEASES } from "../api/paths";
 import { Marks, TONES } from "../marks";
 import { namespace } from "../settings";
-import { at, backToNow, clock, clockTime, duration, findOldest, goTo, oldest } from "../time";
+import { at, backToNow, clock, clockTime, dateTime, dayAndTime, duration, findOldest, goTo, oldest } from "../time";
 
 /** The store forgets what is older than some minutes; how far back it goes is looked up again this often. */
 const LOOK_AGAIN_MS = 60_000;
@@ -81,8 +81,8 @@ export function Timeline() {
 
   return (
     <footer class={`timeline ${at.value || held ? "in-past" : ""}`}>
-      <span class="edge" title="Start of the store's history">
-        {clockTime(start)}
+      <span class="edge" title={`Start of the history: ${dateTime(start)}`}>
+        {dayAndTime(start)}
       </span>
       <div class="strip">
         <svg preserveAspectRatio="none" viewBox={`0 0 ${WIDTH} 24`} aria-hidden="true">
@@ -94,7 +94,7 @@ export function Timeline() {
           id="timeline"
           type="range"
           aria-label="Moment shown"
-          aria-valuetext={at.value ? clockTime(shown) : "now"}
+          aria-valuetext={at.value ? dayAndTime(shown) : "now"}
           // Whole steps back from now, so that the handle reaches the end.
           min={now - Math.ceil(span / STEP_MS) * STEP_MS}
           max={now}
@@ -105,7 +105,7 @@ export function Timeline() {
       </div>
       {at.value || held ? (
         <button type="button" class="now past" onClick={backToNow} title="Back to now (Escape)">
-          <b>{clockTime(shown)}</b> {duration(now - shown)} ago · back to now
+          <b>{dayAndTime(shown)}</b> {duration(now - shown)} ago · back to now
         </button>
       ) : (
         <Now />
