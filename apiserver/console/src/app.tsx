@@ -12,6 +12,7 @@ import { List } from "./pages/list";
 import { ObjectPage } from "./pages/object";
 import { Overview } from "./pages/overview";
 import { SignIn } from "./pages/sign-in";
+import { Entry } from "./parts/entry";
 import { Finder } from "./parts/finder";
 import { LostQuorum } from "./parts/findings";
 import { Mark } from "./parts/mark";
@@ -193,15 +194,7 @@ function NamespaceChoice() {
   const names = feed.sorted.map((item) => item.name);
   // Who may not list namespaces, or has too many for a menu, can still name one.
   if (feed.error || feed.rest.cut) {
-    return (
-      <input
-        class="namespace"
-        aria-label="Namespace"
-        placeholder="Namespace"
-        value={namespace.value}
-        onChange={(event) => (namespace.value = event.currentTarget.value.trim())}
-      />
-    );
+    return <Entry class="namespace" label="Namespace" placeholder="Namespace" value={namespace.value} set={(name) => (namespace.value = name)} />;
   }
   if (namespace.value && !names.includes(namespace.value)) names.unshift(namespace.value);
   return (

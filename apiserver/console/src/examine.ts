@@ -2,13 +2,13 @@
 
 import { firstOf, getIfThere, request, withQuery } from "./api/client";
 import { pathTo } from "./api/discovery";
-import { controllerOf, is, isWorkload, referenceTo } from "./api/objects";
+import { controllerOf, hasEnded, is, isWorkload, referenceTo } from "./api/objects";
 import type { Claim, EndpointSlice, Job, KubeEvent, KubeObject, Pod, Reference, Service, StorageClass, Workload } from "./api/objects";
 import { coreList } from "./api/paths";
 import { inLanes } from "./api/polling";
 import { labelsText, selectorText } from "./api/selectors";
 import { diagnoseClaim } from "./diagnosis/claim";
-import { merged, unknown, Unreadable, type Fact, type Finding } from "./diagnosis/finding";
+import { distinct, rootCauses, unknown, Unreadable, type Fact, type Finding } from "./diagnosis/finding";
 import { diagnosePod, workloadOf } from "./diagnosis/pod";
 import { diagnoseService, serves } from "./diagnosis/service";
 import { diagnoseNode, diagnoseWorkload, replicasOf } from "./diagnosis/workload";
@@ -16,6 +16,8 @@ import { clock } from "./time";
 
 /** How many objects of a list are read. */
 const LIMIT = 100;
+/** So many suspects are examined at the same time. */
+const LANES = 8;
 const LOG_LINES = 5;
 const LOG_BYTES = 8192;
 /** A node that is gone never answers. */
@@ -32,15 +34,18 @@ export async function examineAll(suspects: Reference[]): Promise<Finding[]> {
     const object = await fact(async () => getIfThere(pathTo(suspect)));
     if (object instanceof Unreadable) return [unknown(suspect, "it", object)];
     if (!object) return [];
+    // Whether a pod that has failed still matters is up to its workload, which may have replaced it.
+    const owner = is(object, "Pod") && hasEnded(object) ? await getOwner(object) : null;
+    if (owner && isWorkload(owner)) return findings(owner);
     const found = await findings(object);
     return is(object, "Pod") ? found.map((finding) => asThatOf(workloadOf(object), finding)) : found;
-  });
-  // A workload and one of its pods may both be suspects. The workload's finding has counted the pods.
-  const same = (a: Finding, b: Finding) => a.problem === b.problem && JSON.stringify(a.about) === JSON.stringify(b.about);
-  const counted = all.flat().sort((a, b) => (b.pods ?? 0) - (a.pods ?? 0));
-  const distinct = counted.filter((finding, place) => counted.findIndex((other) => same(finding, other)) === place);
-  const name = ({ about }: Finding) => `${about?.namespace}/${about?.name}`;
-  return withLogs(merged(distinct.sort((a, b) => name(a).localeCompare(name(b)))));
+  }, LANES);
+  return withLogs(rootCauses(distinct(all.flat())));
+}
+
+async function getOwner(pod: Pod): Promise<KubeObject | null> {
+  const owner = await fact(async () => getIfThere(pathTo(workloadOf(pod))));
+  return owner instanceof Unreadable ? null : owner;
 }
 
 async function findings(object: KubeObject): Promise<Finding[]> {
@@ -82,14 +87,14 @@ async function ofWorkload(workload: Workload): Promise<Finding[]> {
   }
   // Pods with the same problems are examined once.
   const groups = new Map<string, Pod[]>();
-  for (const pod of pods.filter((pod) => !looksWell(pod))) {
+  for (const pod of pods.filter((pod) => !looksWell(pod) && !(hasEnded(pod) && ready >= wanted))) {
     const key = diagnosePod(pod, [], clock.peek()).map(({ problem }) => problem).join();
     groups.set(key, [...(groups.get(key) ?? []), pod]);
   }
   const ofPods = await inLanes([...groups.values()], async (group) =>
     (await ofPod(group[0]!)).map((finding) => (finding.about?.kind === "Pod" ? { ...asThatOf(about, finding), pods: group.length } : finding)),
   );
-  const all = merged([...ofPods.flat(), ...own]);
+  const all = distinct([...ofPods.flat(), ...own]);
   if (all.length > 0 || ready >= wanted || pods.length < LIMIT) return all;
   const evidence = [`The first ${LIMIT} of its pods show no problem`];
   return [{ problem: "workload", severity: "pending", about, cause: `${ready} of ${wanted} pods are ready.`, evidence, advice: "Sort its pods by status." }];

@@ -2,7 +2,7 @@ import { describe, expect, test } from "vitest";
 import type { Cell, Item } from "../src/api/feeds";
 import type { Claim, Deployment, EndpointSlice, KubeEvent, Node, Pod, Service, StorageClass } from "../src/api/objects";
 import { diagnoseClaim } from "../src/diagnosis/claim";
-import { Unreadable } from "../src/diagnosis/finding";
+import { distinct, rootCauses, Unreadable, type Finding } from "../src/diagnosis/finding";
 import { diagnosePod, workloadOf } from "../src/diagnosis/pod";
 import { diagnoseService, type ServiceFacts } from "../src/diagnosis/service";
 import { diagnoseStore } from "../src/diagnosis/store";
@@ -61,7 +61,7 @@ describe("a pod", () => {
     const waiting = { reason: "ImagePullBackOff", message: 'Back-off pulling image "app:1"' };
     const events = [event("Failed", `Failed to pull image "app:1": ${error}`, 9), event("Failed", "Error: ImagePullBackOff")];
     expect(of(pod({ container: { ready: false, state: { waiting } } }), events)).toMatchObject([
-      { problem: "pull", cause: expect.stringContaining(why), evidence: [expect.stringContaining(error)] },
+      { problem: "pull", cause: expect.stringContaining(why), evidence: [error.replace(/^failed to resolve.*?": /, "")] },
     ]);
   });
 
@@ -70,7 +70,7 @@ describe("a pod", () => {
     const conditions = [{ type: "PodScheduled", status: "False", message: `${reasons} preemption: 0/2 nodes are available.` }];
     const spec = { nodeName: undefined, containers: [{ name: "app", resources: { requests: { cpu: "64" } } }] };
     expect(of(pod({ spec, status: { phase: "Pending", conditions } }))).toMatchObject([
-      { problem: "unschedulable", evidence: [reasons, "app requests cpu 64"], advice: expect.stringContaining("Lower its requests") },
+      { problem: "unschedulable", evidence: [reasons, "Container app requests cpu 64"], advice: expect.stringContaining("Lower its requests") },
     ]);
   });
 
@@ -154,6 +154,15 @@ test("a lost quorum names the missing members, and an unknown one isn't healthy"
   expect(diagnoseStore({ ...well, members: [...well.members] }, true)).toEqual([]);
   expect(diagnoseStore({ ...well, members: [...well.members] }, false)).toMatchObject([{ severity: "unknown" }]);
   expect(diagnoseStore({ members: [...well.members] }, true)).toMatchObject([{ severity: "unknown" }]);
+});
+
+test("the overview shows a cause once, with what suffers from it", () => {
+  const named = (kind: string) => ({ apiVersion: "v1", kind, namespace: "shop", name: "db" });
+  const finding = (kind: string, more: Partial<Finding> = {}): Finding => {
+    return { problem: "claim", severity: "failing", about: named(kind), cause: "", evidence: [], advice: "", ...more };
+  };
+  const all = [finding("Service", { see: named("StatefulSet") }), finding("StatefulSet", { see: named("Claim") }), finding("Claim"), finding("Claim")];
+  expect(rootCauses(distinct(all))).toMatchObject([{ about: named("Claim"), affects: [named("StatefulSet"), named("Service")] }]);
 });
 
 test("a thousand broken pods cost a few suspects, and hide no other kind", () => {

@@ -4,6 +4,8 @@ import { useEffect, useState } from "preact/hooks";
 
 /** However slow the API server is, a poll waits so many times as long as it took. */
 const IDLE_FACTOR = 4;
+/** After a trigger, it waits as long as the last read took, but no longer than this. */
+const TRIGGER_PAUSE_MS = 2000;
 
 export interface Polled<T> {
   value?: T;
@@ -32,12 +34,12 @@ export function usePolled<T>(read: () => Promise<T>, everyMs: number, subject: s
         if (!ended) setResult((before) => ({ ...(before.subject === subject && before), subject, error: error as Error }));
       }
       const end = performance.now();
-      earliest = end + Math.min((end - start) * IDLE_FACTOR, everyMs);
+      earliest = end + Math.min(end - start, TRIGGER_PAUSE_MS);
       due = end + Math.max((end - start) * IDLE_FACTOR, everyMs);
       busy = false;
     };
     void look();
-    const timer = setInterval(look, 250);
+    const timer = setInterval(look, 100);
     return () => {
       ended = true;
       clearInterval(timer);

@@ -33,6 +33,8 @@ export interface Finding {
   log?: { pod: Reference; container: string; previous: boolean; lines?: string[] };
   /** Another object that explains more. */
   see?: Reference;
+  /** Objects whose only problem is this one. */
+  affects?: Reference[];
   /** How many pods have this problem, if several do. */
   pods?: number;
 }
@@ -70,15 +72,20 @@ export function facts(...lines: (string | false | undefined)[]): string[] {
 
 const ORDER = { failing: 0, unknown: 1, pending: 2 };
 
-/** The worst first. Pods of one workload that have the same problem become one finding. */
-export function merged(findings: Finding[]): Finding[] {
-  const groups = new Map<string, Finding>();
-  for (const finding of findings.toSorted((a, b) => ORDER[a.severity] - ORDER[b.severity])) {
-    const { about, problem, log } = finding;
-    const key = [about?.kind, about?.namespace, about?.name, problem, log?.container].join(" ");
-    const first = groups.get(key);
-    if (!first) groups.set(key, finding);
-    else if (first.see?.name !== finding.see?.name) groups.set(key, { ...first, pods: (first.pods ?? 1) + 1 });
-  }
-  return [...groups.values()];
+function nameOf(object: Reference | undefined): string {
+  return `${object?.namespace}/${object?.name} ${object?.kind}`;
+}
+
+/** The worst first, then by name. Of findings that say the same about one object, the one that has counted its pods stays. */
+export function distinct(findings: Finding[]): Finding[] {
+  const key = ({ about, problem, log }: Finding) => `${nameOf(about)} ${problem} ${log?.container}`;
+  const sorted = findings.toSorted((a, b) => ORDER[a.severity] - ORDER[b.severity] || key(a).localeCompare(key(b)) || (b.pods ?? 0) - (a.pods ?? 0));
+  return sorted.filter((finding, place) => sorted.findIndex((other) => key(other) === key(finding)) === place);
+}
+
+/** Without the findings that only point to another one. That one names their objects instead. */
+export function rootCauses(findings: Finding[]): Finding[] {
+  const causeOf = ({ see }: Finding) => see && findings.find(({ about, severity }) => severity === "failing" && nameOf(about) === nameOf(see));
+  const affected = (cause: Finding): Reference[] => findings.filter((one) => causeOf(one) === cause).flatMap((one) => [one.about!, ...affected(one)]);
+  return findings.filter((finding) => !causeOf(finding)).map((finding) => ({ ...finding, affects: affected(finding) }));
 }

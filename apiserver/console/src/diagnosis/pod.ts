@@ -68,7 +68,9 @@ function ofContainer(pod: Pod, container: Container, status: ContainerStatus, ev
 
 function pullFailure({ image }: Container, reason: string, error: string): Unaddressed {
   const [why, advice] = pullAdvice(reason, error);
-  return { problem: "pull", severity: "failing", cause: `The image ${image} can't be pulled${why && `: ${why}`}.`, evidence: [error], advice };
+  // Each layer of the runtime repeats the image's name before the reason.
+  const evidence = [error.replace(/^((rpc error: code = \w+ desc = )?failed to [a-z ]+("[^"]*")?: )+/i, "")];
+  return { problem: "pull", severity: "failing", cause: `The image ${image} can't be pulled${why && `: ${why}`}.`, evidence, advice };
 }
 
 function pullAdvice(reason: string, message: string): [string, string] {
@@ -159,7 +161,7 @@ const REFUSALS: [RegExp, string, (pod: Pod) => string | undefined][] = [
 function requests({ spec }: Pod): string | undefined {
   const all = spec.containers.flatMap(({ name, resources }) => {
     const asked = Object.entries(resources?.requests ?? {}).map(([resource, amount]) => `${resource} ${amount}`);
-    return asked.length > 0 ? [`${name} requests ${asked.join(", ")}`] : [];
+    return asked.length > 0 ? [`Container ${name} requests ${asked.join(", ")}`] : [];
   });
   return all.join("; ") || undefined;
 }

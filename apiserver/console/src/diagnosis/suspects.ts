@@ -40,11 +40,14 @@ export function suspects(sources: Sources, most: number): { chosen: Reference[];
   const incomplete = sources.workloads.flatMap(([kind, rows]) =>
     named("apps/v1", kind, rows.sorted.filter(({ cells }) => readiness(rows, cells)[0] < readiness(rows, cells)[1])),
   );
+  // A workload is examined with its pods. A ReplicaSet's name is that of its Deployment and a hash.
+  const covered = new Set(incomplete.map(({ kind, namespace, name }) => `${namespace} ${kind}/${name}`));
+  const others = owners.filter(({ namespace, owner }) => !covered.has(`${namespace} ${owner.replace(/^ReplicaSet(\/.*)-\w+$/, "Deployment$1")}`));
   const addresses = sources.endpoints.column("Endpoints");
   const queues = [
     named("v1", "Node", sources.nodes.sorted.filter(({ health }) => health === "failing")),
     incomplete,
-    named("v1", "Pod", owners),
+    named("v1", "Pod", others),
     named("v1", "PersistentVolumeClaim", sources.claims.sorted.filter(({ health }) => health !== "ok")),
     named("v1", "Service", sources.endpoints.sorted.filter(({ cells }) => ["", "<none>"].includes(String(cells[addresses])))),
     sources.warnings.flatMap(({ about }) => (about?.kind === "Pod" || about?.kind === "PersistentVolumeClaim" ? [about] : [])),

@@ -30,7 +30,7 @@ export function Fact({ name, children }: { name: string; children?: ComponentChi
 export function Table({ head, rows, empty }: { head: string[]; rows: ComponentChildren[][]; empty: string }) {
   if (rows.length === 0) return <p class="quiet">{empty}</p>;
   return (
-    <table>
+    <table class="listing">
       <thead>
         <tr>{head.map((name) => <th key={name}>{name}</th>)}</tr>
       </thead>

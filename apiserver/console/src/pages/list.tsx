@@ -1,6 +1,7 @@
 import { withQuery } from "../api/client";
 import { find, pathOf, plural, resources } from "../api/discovery";
 import { useFeed } from "../api/feeds";
+import { Entry } from "../parts/entry";
 import { ResourceTable } from "../parts/resource-table";
 import { useParameter } from "../route";
 import { namespace } from "../settings";
@@ -46,15 +47,7 @@ function Known({ resource }: { resource: NonNullable<ReturnType<typeof find>> })
           value={filter}
           onInput={(event) => setFilter(event.currentTarget.value)}
         />
-        <input
-          class="labels"
-          placeholder="Labels: app=web, tier!=db"
-          title="A label selector, as for kubectl -l. Press Enter."
-          aria-label="Labels"
-          key={labels}
-          defaultValue={labels}
-          onChange={(event) => setLabels(event.currentTarget.value.trim())}
-        />
+        <Entry class="labels" label="Labels" placeholder="Labels: app=web, tier!=db" value={labels} set={setLabels} />
       </header>
       <ResourceTable
         key={path}

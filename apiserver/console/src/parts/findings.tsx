@@ -36,7 +36,7 @@ export function Findings({ findings, on }: { findings: Finding[]; on?: Reference
   return (
     <ul class="findings">
       {findings.map((finding, place) => {
-        const { problem, severity, about, cause, evidence, advice, commands, log, see, pods = 1 } = finding;
+        const { problem, severity, about, cause, evidence, advice, commands, log, see, pods = 1, affects = [] } = finding;
         const own = about && about.kind === on?.kind && about.name === on.name;
         return (
           <li key={place} class={`finding ${severity}`} data-problem={problem} data-about={about?.name}>
@@ -54,6 +54,11 @@ export function Findings({ findings, on }: { findings: Finding[]; on?: Reference
                 </li>
               ))}
               {pods > 1 && <li>{pods} pods have this problem</li>}
+              {affects.map((object) => (
+                <li key={`${object.kind} ${object.name}`}>
+                  {object.kind} <a href={linkTo(object)}>{object.name}</a> waits for it
+                </li>
+              ))}
               {log?.lines?.length === 0 && <li>Its log is empty</li>}
             </ul>
             {!!log?.lines?.length && <pre aria-label="The last lines of its log">{log.lines.map(withoutEscapes).join("\n")}</pre>}

@@ -1,6 +1,6 @@
 // The top of the overview: what is broken and why. It says that nothing is only if it could look everywhere.
 
-import { useMemo } from "preact/hooks";
+import { useMemo, useRef } from "preact/hooks";
 import { entriesOf } from "../activity";
 import { withQuery } from "../api/client";
 import { resources } from "../api/discovery";
@@ -49,10 +49,13 @@ export function Problems({ lists, view, outdated }: { lists: Lists; view: StoreV
     return suspects({ pods: [pods], workloads, claims, endpoints, nodes, warnings }, MOST_SUSPECTS);
   }, [large, events.version, ...feeds.flatMap(([, feed]) => [feed, feed.version])]);
 
-  const ready = resources.value.length > 0 && !outdated;
+  // The first round waits for all lists. Later ones don't wait for a list that is read again.
+  const listedFor = useRef<string | null>(null);
+  if (lists.known && feeds.every(([, feed]) => feed.complete)) listedFor.current = namespace.value;
+  const ready = resources.value.length > 0 && listedFor.current === namespace.value && !outdated;
   const key = JSON.stringify(chosen);
-  // A pod that fails in another way is examined again at once.
-  const states = chosen.map(({ kind, namespace, name }) => (kind === "Pod" ? pods.items.get(`${namespace}/${name}`)?.cells[2] : ""));
+  // When a pod gets a status that none had, the next round starts at once.
+  const states = useMemo(() => [...new Set(pods.sorted.map(({ cells }) => cells[2]))].sort(), [pods, pods.version]);
   const examined = usePolled(async () => ({ key, findings: ready ? await examineAll(chosen) : [] }), EVERY_MS, `${namespace.value} ${ready}`, key + states.join());
   const findings = [...(view.store ? diagnoseStore(view.store, view.current) : []), ...(examined.value?.findings ?? [])];
 
@@ -68,7 +71,7 @@ export function Problems({ lists, view, outdated }: { lists: Lists; view: StoreV
     left > 0 && `${count(left, "more object")} may have problems; choose a namespace.`,
     findings.length > MOST_SHOWN && `The first ${MOST_SHOWN} are shown.`,
   ].filter(Boolean);
-  const looking = !lists.known || named((feed) => !feed.complete).length > 0 || examined.value?.key !== key || (!view.store && !view.failed);
+  const looking = !ready || named((feed) => !feed.complete).length > 0 || examined.value?.key !== key || (!view.store && !view.failed);
   const verdict = outdated ? "Unknown" : looking ? "Looking…" : gaps.length > 0 ? "None found, but not everything was checked" : "None";
   const worst = findings.some(({ severity }) => severity === "failing") ? "failing" : "pending";
   return (
@@ -76,7 +79,7 @@ export function Problems({ lists, view, outdated }: { lists: Lists; view: StoreV
       <header>
         <h2 id="problems">Problems</h2>
         <p class={`state ${findings.length > 0 ? worst : verdict === "None" ? "ok" : "unknown"}`} role="status">
-          {findings.length > 0 ? findings.length : verdict}
+          {findings.length > 0 ? `${findings.length}${looking && !outdated ? " so far" : ""}` : verdict}
         </p>
         {!outdated && gaps.length > 0 && <p class="quiet">{gaps.join(" ")}</p>}
       </header>

@@ -20,6 +20,8 @@ const TELLING = ["Status", "Phase", "Ready", "Completions", "Type", "Age"];
 /** Of long lists, these rows tell how wide a column is. */
 const MEASURED = 200;
 const CROWDED = 8;
+/** From this width of the window on, a pod's address fits beside its usage. */
+const WIDE = 1600;
 /** "Load more" stops here; beyond it, only a search or a selector helps. */
 const MOST_ROWS = 16 * MOST;
 
@@ -157,6 +159,7 @@ function isShown(column: Column, place: number, all: Column[]): boolean {
   if (place === 0) return true;
   if (NARROW.matches) return column.name === TELLING.find((name) => all.some((other) => other.name === name));
   const few = all.filter((other) => other.priority === 0).length < 7;
+  if (column.name === "IP" && innerWidth < WIDE) return column.priority === 0;
   return column.priority === 0 || (few && ["IP", "Node", "Images", "Internal-IP"].includes(column.name));
 }
 

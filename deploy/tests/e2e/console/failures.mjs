@@ -5,10 +5,10 @@ import { click, enter, kubectl, press, run, sees, until, visit } from "./page.mj
 
 const FAILURES = [
   ["crash", "apps/deployments/shop/orders", "exited with code 3", "starting version 2.4", "DATABASE_URL is not set"],
-  ["oom", "apps/deployments/shop/search", "ran out of memory", "exit code 137", "above 24Mi"],
+  ["oom", "apps/deployments/shop/search", "ran out of memory", "OOMKilled", "above 24Mi"],
   ["pull", "apps/deployments/shop/payments", "127.0.0.1:1/payments:7 can't be pulled", "connection refused"],
   ["unschedulable", "apps/deployments/shop/reports", "Insufficient cpu", "requests cpu 640", "Lower its requests"],
-  ["claim", "core/persistentvolumeclaims/shop/data-db-0", "StorageClass fast doesn't exist", "The cluster has: "],
+  ["claim", "core/persistentvolumeclaims/shop/data-db-0", "StorageClass fast doesn't exist", "The cluster has: standard"],
   ["endpoints", "core/services/shop/storefront", "matches no pod", "app=webapp", "has app=web"],
 ];
 
