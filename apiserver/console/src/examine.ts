@@ -94,7 +94,8 @@ async function ofWorkload(workload: Workload): Promise<Finding[]> {
   const ofPods = await inLanes([...groups.values()], async (group) =>
     (await ofPod(group[0]!)).map((finding) => (finding.about?.kind === "Pod" ? { ...asThatOf(about, finding), pods: group.length } : finding)),
   );
-  const all = distinct([...ofPods.flat(), ...own]);
+  // That a rollout has stalled is no news if its pods say why.
+  const all = distinct([...ofPods.flat(), ...own.filter(({ problem }) => problem !== "rollout" || ofPods.flat().length === 0)]);
   if (all.length > 0 || ready >= wanted || pods.length < LIMIT) return all;
   const evidence = [`The first ${LIMIT} of its pods show no problem`];
   return [{ problem: "workload", severity: "pending", about, cause: `${ready} of ${wanted} pods are ready.`, evidence, advice: "Sort its pods by status." }];

@@ -31,8 +31,9 @@ fn a_visitor_follows_a_rollout_goes_back_in_time_opens_a_terminal_and_sees_a_lea
     follows_a_rollout_and_goes_back(&world, &browser);
     opens_a_terminal(&world, &browser);
     is_told_about_a_mistake(&browser);
-    script(&world, &browser, "writes");
     script(&world, &browser, "failures");
+    script(&world, &browser, "writes");
+    opens_a_link_in_a_new_tab(&browser);
     leaves_nothing_to_the_next_user(&world, &browser);
     let killed = sees_a_leader_replaced(&world, &browser);
     is_told_about_a_lost_quorum(&world, &browser, &killed);
@@ -121,6 +122,12 @@ fn is_told_about_a_mistake(browser: &Browser) {
     browser.press("specc: 1\u{e007}");
     browser.run("document.querySelector('.editor button.main').click()");
     browser.until("document.querySelector('.editor [role=status]')?.textContent.includes('\"specc\"')");
+}
+
+fn opens_a_link_in_a_new_tab(browser: &Browser) {
+    browser.run("window.tab = open('about:blank'); tab.sessionStorage.clear(); tab.location = location.origin + '/console/#/list/core/nodes'");
+    browser.until("tab.document.querySelector('.grid-row')");
+    browser.run("tab.close()");
 }
 
 fn leaves_nothing_to_the_next_user(world: &World, browser: &Browser) {

@@ -12,6 +12,7 @@ export type Problem =
   | "claim"
   | "endpoints"
   | "workload"
+  | "rollout"
   | "node"
   | "quorum"
   | "store"

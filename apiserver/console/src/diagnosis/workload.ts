@@ -2,7 +2,7 @@
 
 import { conditionsOf, is, referenceTo, type KubeEvent, type Node, type Workload } from "../api/objects";
 import { ago } from "../words";
-import { facts, lastMessage, type Fact, type Finding } from "./finding";
+import { facts, lastMessage, type Fact, type Finding, type Problem } from "./finding";
 
 /** How many pods a workload has, how many of them are ready, and how many it should have. */
 export function replicasOf(workload: Workload): { present: number; ready: number; wanted: number } {
@@ -20,8 +20,8 @@ export function replicasOf(workload: Workload): { present: number; ready: number
 /** `events` are those about the workload itself. */
 export function diagnoseWorkload(workload: Workload, events: Fact<KubeEvent[]>): Finding[] {
   const condition = (type: string, status: string) => conditionsOf(workload).find((one) => one.type === type && one.status === status);
-  const finding = (cause: string, evidence: string | undefined, advice: string): Finding[] => [
-    { problem: "workload", severity: "failing", about: referenceTo(workload), cause, evidence: facts(evidence), advice },
+  const finding = (cause: string, evidence: string | undefined, advice: string, problem: Problem = "workload"): Finding[] => [
+    { problem, severity: "failing", about: referenceTo(workload), cause, evidence: facts(evidence), advice },
   ];
   const failed = condition("Failed", "True");
   if (failed) return finding("It has failed, and starts no more pods.", failed.message ?? failed.reason, "Remove the cause, and create the Job again.");
@@ -32,7 +32,7 @@ export function diagnoseWorkload(workload: Workload, events: Fact<KubeEvent[]>):
     return finding("The API server refuses its pods.", refused, advice);
   }
   const stuck = condition("Progressing", "False");
-  return stuck ? finding("Its rollout has stalled.", stuck.message, "Repair the new pods, or roll back.") : [];
+  return stuck ? finding("Its rollout has stalled.", stuck.message, "Repair the new pods, or roll back.", "rollout") : [];
 }
 
 export function diagnoseNode(node: Node, now: number): Finding[] {

@@ -1,6 +1,5 @@
 // The console explains each failure of `failures.yaml` on the first screen: of the overview, of the object, and of its pod.
 
-import assert from "node:assert/strict";
 import { click, enter, kubectl, press, run, sees, until, visit } from "./page.mjs";
 
 const FAILURES = [
@@ -15,8 +14,8 @@ const FAILURES = [
 async function explains(problem, texts) {
   const finding = `.finding[data-problem=${problem}]`;
   await sees(finding, ...texts);
-  const hidden = (finding) => document.querySelector(finding)?.getBoundingClientRect().bottom - document.querySelector("main").getBoundingClientRect().bottom;
-  assert.ok((await run(hidden, finding)) <= 0, `${problem} isn't on the first screen`);
+  const fits = (finding) => document.querySelector(finding)?.getBoundingClientRect().bottom <= document.querySelector("main").getBoundingClientRect().bottom;
+  await until(`${problem} on the first screen`, () => run(fits, finding));
 }
 
 await visit("");
