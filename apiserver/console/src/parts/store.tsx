@@ -22,7 +22,7 @@ export interface StoreView {
 }
 
 /** Follows the API server's verdict on the store while the present is shown. */
-export function useStore(): StoreView {
+export function useStore(everyMs = EVERY_MS): StoreView {
   const [view, setView] = useState<StoreView>({ current: false });
   const past = at.value !== null;
   useEffect(() => {
@@ -37,8 +37,9 @@ export function useStore(): StoreView {
         }
       } catch (error) {
         setView(({ store }) => ({ store, current: false, failed: error instanceof ApiError ? error : undefined }));
+        if (error instanceof ApiError && error.code === 403) return;
       }
-      if (!ended) next = setTimeout(look, EVERY_MS);
+      if (!ended) next = setTimeout(look, everyMs);
     };
     void look();
     return () => {
@@ -75,6 +76,7 @@ export function Store({ view: { store, current, failed } }: { view: StoreView })
             )}
           </p>
         )}
+        <p class="legend quiet">A bar shows how much of the log a member has applied.</p>
       </header>
       {past && <p class="quiet">The store's members are known for the present only.</p>}
       {failed && <p class="quiet">{failed.message}</p>}
@@ -87,7 +89,7 @@ export function Store({ view: { store, current, failed } }: { view: StoreView })
             <b>{member.name || member.endpoint}</b>
             <span class="role">{member.error ? "" : member.leader ? "leader" : member.learner ? "learner" : "follower"}</span>
             <Log behind={member.lag ?? 0} />
-            <span class="quiet figure">{member.error ?? "up to date"}</span>
+            <span class="quiet figure">{member.error ?? (member.lag && member.lag > NO_LAG ? `${member.lag.toLocaleString()} behind` : "up to date")}</span>
             <span class="quiet figure size">{member.error || member.bytes === null ? "" : bytes(member.bytes)}</span>
           </li>
         ))}
