@@ -37,6 +37,7 @@ mod escalation;
 mod flow_control;
 mod handler_chain;
 mod health;
+mod heartbeats;
 mod history;
 mod http;
 mod in_flight;

@@ -8,6 +8,7 @@ use crate::authn::{authenticate, impersonated};
 use crate::call::{Call, PLAIN, api_error_response, error_response};
 use crate::flow_control::{FlowController, Seat};
 use crate::health::Health;
+use crate::heartbeats::Heartbeats;
 use crate::history::History;
 use crate::http::{
     Compressible, Handler, Peer, Response, bytes_response, compress, read_body, text_response,
@@ -69,6 +70,7 @@ pub(crate) struct HandlerChain {
     audit: Option<Arc<AuditLog>>,
     flow_controller: Arc<FlowController>,
     in_flight: InFlight,
+    heartbeats: Heartbeats,
 }
 
 impl HandlerChain {
@@ -82,6 +84,7 @@ impl HandlerChain {
         Self {
             flow_controller: Arc::new(FlowController::new(&state.config.limits)),
             in_flight: InFlight::default(),
+            heartbeats: Heartbeats::default(),
             more_metrics,
             audit,
             history,
@@ -213,6 +216,7 @@ impl HandlerChain {
             false => request_timeout(query, state.config.limits.request_timeout)?,
         };
         if !long_running {
+            self.heartbeats.gather(&info).await;
             let queued_at = Instant::now();
             let seat = self.flow_controller.enter(&user, &info).await;
             delays::queued(queued_at.elapsed());

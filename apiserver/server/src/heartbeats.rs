@@ -1,0 +1,76 @@
+//! Gathers the heartbeats of a large cluster into batches.
+//!
+//! A write that is alone pays for a sync of the disk and for waking several threads, which costs more than the write
+//! itself. Thousands of nodes renew their Leases at scattered times, and none of them needs its response within
+//! milliseconds. So frequent renewals wait for the end of a short window, and then pass through the store together.
+
+use apiserver_core::RequestInfo;
+use parking_lot::Mutex;
+use std::time::Duration;
+use tokio::time::Instant;
+
+const WINDOW: Duration = Duration::from_millis(50);
+/// Renewals wait only if the previous window had at least this many.
+const BUSY: u32 = 4;
+
+#[derive(Default)]
+pub(crate) struct Heartbeats(Mutex<Option<Window>>);
+
+struct Window {
+    end: Instant,
+    renewals: u32,
+    gathers: bool,
+}
+
+impl Heartbeats {
+    /// Waits for at most [`WINDOW`] if the request renews a node's Lease.
+    pub(crate) async fn gather(&self, info: &RequestInfo) {
+        let is_renewal = info.resource == "leases"
+            && info.namespace == "kube-node-lease"
+            && matches!(info.verb.as_str(), "update" | "patch");
+        if is_renewal && let Some(end) = self.arrive(Instant::now()) {
+            tokio::time::sleep_until(end).await;
+        }
+    }
+
+    /// Counts a renewal, and returns until when it waits.
+    fn arrive(&self, now: Instant) -> Option<Instant> {
+        let mut current = self.0.lock();
+        let ended = current.take_if(|window| window.end <= now);
+        let window = current.get_or_insert_with(|| Window {
+            end: now + WINDOW,
+            renewals: 0,
+            gathers: ended.is_some_and(|ended| ended.renewals >= BUSY && now < ended.end + WINDOW),
+        });
+        window.renewals = window.renewals.saturating_add(1);
+        window.gathers.then_some(window.end)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Duration, Heartbeats, Instant, WINDOW};
+    use std::collections::BTreeSet;
+
+    /// The times at which the renewals of one second go on, each with how long it has waited.
+    fn one_second(heartbeats: &Heartbeats, start: Instant, rate: u32) -> Vec<(Instant, Duration)> {
+        let arrivals = (0..rate).map(|number| start + Duration::from_secs(1) * number / rate);
+        let goes_on = |now| {
+            let end = heartbeats.arrive(now).unwrap_or(now);
+            (end, end - now)
+        };
+        arrivals.map(goes_on).collect()
+    }
+
+    #[tokio::test]
+    async fn only_frequent_renewals_wait_for_each_other() {
+        let (heartbeats, start) = (Heartbeats::default(), Instant::now());
+        let busy = one_second(&heartbeats, start, 500);
+        assert!(busy.iter().all(|(_, waited)| *waited <= WINDOW));
+        let batches: BTreeSet<Instant> = busy[25..].iter().map(|(end, _)| *end).collect();
+        assert_eq!(batches.len(), 19);
+
+        let quiet = one_second(&heartbeats, start + Duration::from_secs(2), 20);
+        assert!(quiet.iter().all(|(_, waited)| waited.is_zero()));
+    }
+}
