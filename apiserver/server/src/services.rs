@@ -48,7 +48,7 @@ impl Reserved {
     }
 }
 
-fn is_service(resource: &Resource) -> bool {
+pub(crate) fn is_service(resource: &Resource) -> bool {
     resource.gvr.group.is_empty() && resource.gvr.resource == "services"
 }
 

@@ -16,6 +16,7 @@ mod unreadable;
 mod update;
 mod watch;
 mod write;
+mod written;
 
 pub(crate) use crate::ownership::{Next, Ownership};
 pub(crate) use create::{create, create_object};

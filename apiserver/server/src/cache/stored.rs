@@ -24,7 +24,7 @@ pub(crate) fn stored_bytes(value: &Value) -> Vec<u8> {
 fn ordered_bytes(value: &Value) -> Vec<u8> {
     let empty = Map::new();
     let object = value.as_object().unwrap_or(&empty);
-    let mut bytes = Vec::with_capacity(1024);
+    let mut bytes = Vec::with_capacity(4096);
     let mut first = true;
     let mut field = |key: &str, value: &Value| {
         bytes.push(if first { b'{' } else { b',' });

@@ -141,7 +141,7 @@ async fn mark_disrupted(
         change,
     )
     .await
-    .map(|marked| tree::resource_version(marked.object()).to_owned())
+    .and_then(|marked| Ok(tree::resource_version(&marked.object.into_tree()?).to_owned()))
 }
 
 fn disrupted(pod: &Value, now: &str) -> Value {

@@ -72,5 +72,10 @@ pub(super) async fn change(
     for warning in warnings.into_iter().chain(writer.warnings) {
         call.warn(warning);
     }
-    object_response(call, resource, 200, &scale_of(changed.object(), resource))
+    object_response(
+        call,
+        resource,
+        200,
+        &scale_of(&changed.object.into_tree()?, resource),
+    )
 }

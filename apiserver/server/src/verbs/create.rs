@@ -2,16 +2,18 @@
 
 use super::Ownership;
 use super::write::mutate;
+use super::written::{Pending, Written};
 use crate::admission::{self, Operation};
-use crate::call::{Call, object_response};
+use crate::call::Call;
 use crate::http::Response;
-use crate::objects::{parse, set_resource_version, to_served_version, to_storage};
+use crate::objects::{parse, to_served_version, to_storage};
 use crate::services;
 use crate::state::State;
 use crate::store::{Put, StoreError, Stored};
 use crate::writer::Writer;
 use apiserver_core::options::{WriteKind, WriteOptions};
 use apiserver_core::{ApiError, Resource, limits, metadata, tree};
+use http::StatusCode;
 use kubeview::certificates_v1::{CertificateSigningRequest, CertificateSigningRequestSpec};
 use kubeview::{Object, View};
 use serde_json::Value;
@@ -38,7 +40,7 @@ pub(crate) async fn create(
     )
     .await;
     call.warnings.append(&mut writer.warnings);
-    object_response(call, resource, 201, &created?)
+    created?.respond(call, resource, StatusCode::CREATED)
 }
 
 /// Defaults, admits, validates and stores a new object.
@@ -49,7 +51,7 @@ pub(crate) async fn create_object(
     namespace: &str,
     mut object: Value,
     ownership: Ownership,
-) -> Result<Value, ApiError> {
+) -> Result<Written, ApiError> {
     let generated = tree::name(&object).is_empty();
     let now = writer.now_text();
     for _ in 0..NAME_ATTEMPTS {
@@ -83,7 +85,7 @@ pub(crate) async fn create_object(
             writer.warnings.extend(warnings);
             return match state.store.get(&key).await? {
                 (Some(_), _) => Err(ApiError::already_exists(&resource.group_resource(), &name)),
-                (None, _) => Ok(new),
+                (None, _) => Ok(Written::Tree(new)),
             };
         }
         let lease = match resource.gvr.resource.as_str() {
@@ -91,12 +93,15 @@ pub(crate) async fn create_object(
             _ => 0,
         };
         let bytes = to_storage(state, &mut new, resource).await?;
-        let written = state.store.put(&key, &bytes, writer.guard(0), lease).await;
+        let pending = Pending::new(resource, new, bytes);
+        let written = state
+            .store
+            .put(&key, &pending.stored, writer.guard(0), lease)
+            .await;
         match written {
             Ok(Put::Done { revision }) => {
-                set_resource_version(&mut new, revision);
                 writer.warnings.extend(warnings);
-                return Ok(new);
+                return Ok(pending.written(revision));
             }
             Ok(Put::Conflict(_)) => {
                 reserved.release(state).await;
@@ -111,7 +116,7 @@ pub(crate) async fn create_object(
                     && let Some(ours) = ours(&found, &uid)
                 {
                     writer.warnings.extend(warnings);
-                    return to_served_version(state, ours, resource).await;
+                    return to_served_version(state, ours, resource).await.map(Written::Tree);
                 }
                 return Err(reserved.fail(state, error).await);
             }

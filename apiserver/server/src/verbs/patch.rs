@@ -1,7 +1,7 @@
 //! Patches an object (PATCH), including server-side apply.
 
 use super::write::change_object;
-use crate::call::{Call, object_response};
+use crate::call::Call;
 use crate::http::Response;
 use crate::patching::Patcher;
 use crate::state::State;
@@ -44,8 +44,7 @@ pub(crate) async fn patch(state: &State, resource: &Resource, call: &mut Call) -
     for warning in warnings.into_iter().chain(writer.warnings) {
         call.warn(warning);
     }
-    let changed = changed?;
-    object_response(call, resource, changed.code(), changed.object())
+    changed?.respond(call, resource)
 }
 
 /// Sets the name of an object that apply creates to the name in the URL, or checks that they match.

@@ -2,7 +2,7 @@
 
 use super::write::{Changed, change_object};
 use super::{Next, Ownership};
-use crate::call::{Call, object_response};
+use crate::call::Call;
 use crate::http::Response;
 use crate::state::State;
 use crate::writer::Writer;
@@ -23,8 +23,7 @@ pub(crate) async fn update(
     let (namespace, name) = (call.info.namespace.clone(), call.info.name.clone());
     let changed = update_object(state, resource, &mut writer, &namespace, &name, object, blanks).await;
     call.warnings.append(&mut writer.warnings);
-    let changed = changed?;
-    object_response(call, resource, changed.code(), changed.object())
+    changed?.respond(call, resource)
 }
 
 /// Replaces an object; creates it where the resource allows that.

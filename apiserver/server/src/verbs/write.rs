@@ -4,8 +4,11 @@
 //! a conflict, start again. Follows registry/generic/registry/store.go (Kubernetes 1.36).
 
 use super::existing::{Attempt, Attempts, Existing, Step};
+use super::written::{Pending, Written};
 use crate::access::check_permission;
 use crate::admission::{self, Operation};
+use crate::call::Call;
+use crate::http::Response;
 use crate::objects::{set_resource_version, to_storage};
 use crate::ownership::{Next, Ownership};
 use crate::services::{self, Reserved};
@@ -13,6 +16,7 @@ use crate::state::State;
 use crate::store::Put;
 use crate::writer::Writer;
 use apiserver_core::{ApiError, Resource, deletion, limits, metadata, owner_references, resource_lists};
+use http::StatusCode;
 use serde_json::Value;
 use std::time::Duration;
 
@@ -23,26 +27,29 @@ const LONGEST_PAUSE_MS: u64 = 100;
 /// Computes an object's next state from its current one, which is `None` if the object doesn't exist.
 type Change<'a> = dyn FnMut(Option<&Value>) -> Result<Next, ApiError> + Send + 'a;
 
+/// The result of [`change_object`].
 #[derive(Debug)]
-pub(crate) enum Changed {
-    Created(Value),
-    Updated(Value),
-    /// The update removed the last finalizer of a deleted object, so the object is gone. Contains its last state.
-    Removed(Value),
+pub(crate) struct Changed {
+    /// If the update has removed the last finalizer of a deleted object, this is its last state.
+    pub object: Written,
+    pub is_new: bool,
 }
 
 impl Changed {
-    pub(crate) fn object(&self) -> &Value {
-        match self {
-            Self::Created(object) | Self::Updated(object) | Self::Removed(object) => object,
+    fn updated(object: Value) -> Self {
+        Self {
+            object: Written::Tree(object),
+            is_new: false,
         }
     }
 
-    pub(crate) fn code(&self) -> u16 {
-        match self {
-            Self::Created(_) => 201,
-            Self::Updated(_) | Self::Removed(_) => 200,
-        }
+    pub(super) fn respond(self, call: &Call, resource: &Resource) -> Result<Response, ApiError> {
+        let code = if self.is_new {
+            StatusCode::CREATED
+        } else {
+            StatusCode::OK
+        };
+        self.object.respond(call, resource, code)
     }
 }
 
@@ -71,7 +78,7 @@ pub(crate) async fn change_object(
     for attempt in 0.. {
         pause(state, attempt).await;
         writer.warnings.truncate(warnings);
-        let existing = match attempts.step().await? {
+        let mut existing = match attempts.step().await? {
             Step::Done(outcome) => return outcome,
             Step::Start(Some(existing)) => existing,
             Step::Start(None) => {
@@ -82,12 +89,12 @@ pub(crate) async fn change_object(
                 {
                     // Another client created it meanwhile, so update it.
                     Err(error) if error.reason == apiserver_core::Reason::AlreadyExists => continue,
-                    done => return done.map(Changed::Created),
+                    done => return done.map(|object| Changed { object, is_new: true }),
                 }
             }
         };
         let key = resource.key(namespace, name);
-        let attempt = change_from(state, resource, writer, &key, &existing, change).await;
+        let attempt = change_from(state, resource, writer, &key, &mut existing, change).await;
         let attempt = attempt.unwrap_or_else(|error| Attempt::Nothing(Err(error)));
         if let Some(outcome) = attempts.note(&existing, attempt).await? {
             return outcome;
@@ -136,13 +143,14 @@ pub(crate) async fn change_existing_as(
     change_object(state, resource, writer, namespace, name, &mut next).await
 }
 
-/// Attempts to write the object's next state, on condition that it hasn't changed since `existing` was read.
+/// Attempts to write the object's next state, on condition that it hasn't changed since `existing` was read. It may
+/// take the value out of `existing`.
 async fn change_from(
     state: &State,
     resource: &Resource,
     writer: &mut Writer,
     key: &str,
-    existing: &Existing,
+    existing: &mut Existing,
     change: &mut Change<'_>,
 ) -> Result<Attempt<Changed>, ApiError> {
     let (old, revision) = (&existing.value, existing.revision);
@@ -150,39 +158,50 @@ async fn change_from(
     let (mut new, reserved) = prepare(state, resource, writer, next, old).await?;
     if deletion::is_released(&new, resource) {
         if writer.dry_run {
-            return Ok(Attempt::Nothing(Ok(Changed::Removed(new))));
+            return Ok(Attempt::Nothing(Ok(Changed::updated(new))));
         }
         let deleted = state.store.delete(key, writer.guard(revision)).await;
         return Ok(match deleted {
             Ok(Put::Done { revision }) => {
                 set_resource_version(&mut new, revision);
                 services::release_unused(state, resource, None, old).await;
-                Attempt::Written(Changed::Removed(new))
+                Attempt::Written(Changed::updated(new))
             }
             Ok(Put::Conflict(found)) => Attempt::Conflict(found),
             Err(error) => Attempt::Failed(error.into()),
         });
     }
     if metadata::is_same(&new, old) {
-        return Ok(Attempt::Nothing(Ok(Changed::Updated(old.clone()))));
+        return Ok(Attempt::Nothing(Ok(Changed::updated(std::mem::take(
+            &mut existing.value,
+        )))));
     }
     set_resource_version(&mut new, revision);
     if writer.dry_run {
-        return Ok(Attempt::Nothing(Ok(Changed::Updated(new))));
+        return Ok(Attempt::Nothing(Ok(Changed::updated(new))));
     }
     let bytes = to_storage(state, &mut new, resource).await?;
+    let pending = Pending::new(resource, new, bytes);
+    let old = pending.tree().and(Some(std::mem::take(&mut existing.value)));
     // An updated Event gets a new lease, so its TTL starts again.
     let lease = if existing.lease == 0 {
         0
     } else {
         state.event_leases.lease(&state.store).await?
     };
-    let put = state.store.put(key, &bytes, writer.guard(revision), lease).await;
+    let put = state
+        .store
+        .put(key, &pending.stored, writer.guard(revision), lease)
+        .await;
     Ok(match put {
         Ok(Put::Done { revision }) => {
-            set_resource_version(&mut new, revision);
-            services::release_unused(state, resource, Some(&new), old).await;
-            Attempt::Written(Changed::Updated(new))
+            if let Some(old) = &old {
+                services::release_unused(state, resource, pending.tree(), old).await;
+            }
+            Attempt::Written(Changed {
+                object: pending.written(revision),
+                is_new: false,
+            })
         }
         Ok(Put::Conflict(found)) => {
             reserved.release(state).await;
