@@ -165,7 +165,7 @@ impl Server {
             store_key: external.store_key.clone(),
             network: self.network.clone(),
             tolerations: self.tolerations.clone(),
-            api: self.api.clone(),
+            api: self.api.with_history_below(&self.data),
             protection: self.protection.clone(),
         })
     }
