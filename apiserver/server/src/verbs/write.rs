@@ -172,9 +172,7 @@ async fn change_from(
         });
     }
     if metadata::is_same(&new, old) {
-        return Ok(Attempt::Nothing(Ok(Changed::updated(std::mem::take(
-            &mut existing.value,
-        )))));
+        return Ok(Attempt::Nothing(Ok(Changed::updated(existing.value.take()))));
     }
     set_resource_version(&mut new, revision);
     if writer.dry_run {
@@ -182,7 +180,8 @@ async fn change_from(
     }
     let bytes = to_storage(state, &mut new, resource).await?;
     let pending = Pending::new(resource, new, bytes);
-    let old = pending.tree().and(Some(std::mem::take(&mut existing.value)));
+    // The old tree is dropped too, unless the new one is kept.
+    let old = Some(existing.value.take()).filter(|_| pending.tree().is_some());
     // An updated Event gets a new lease, so its TTL starts again.
     let lease = if existing.lease == 0 {
         0
