@@ -66,7 +66,7 @@ function listed(resource, wanted) {
     if (change.before) now.set(change.key, change.before);
     else now.delete(change.key);
   }
-  const found = new Map([...now].sort(([a], [b]) => (a < b ? -1 : 1)));
+  const found = new Map([...now.keys()].sort().map((key) => [key, now.get(key)]));
   // For the next pages.
   past.clear();
   past.set(`${resource} ${wanted}`, found);

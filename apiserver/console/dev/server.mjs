@@ -19,7 +19,7 @@ export function serveFile(request, response) {
   const [, name] = /^\/console\/([\w.-]*)(\?|$)/.exec(request.url) ?? [];
   const file = name !== undefined && new URL(`../dist/${name || "index.html"}`, import.meta.url);
   if (!file || name.startsWith(".") || !existsSync(file)) return false;
-  response.writeHead(200, { "content-type": TYPES[extname(file.pathname)] ?? "text/plain", "content-security-policy": POLICY });
+  response.writeHead(200, { "content-type": TYPES[extname(file.pathname)] ?? "text/plain", "content-security-policy": POLICY, "cross-origin-opener-policy": "same-origin" });
   response.end(readFileSync(file));
   return true;
 }

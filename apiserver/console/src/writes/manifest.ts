@@ -14,7 +14,7 @@ const VERBATIM = "\uffff";
 const AMBIGUOUS = /^(~|null|y|n|yes|no|on|off|true|false|[-+]?\.(inf|nan)|[-+]?[\d_]*\.?[\d_]*(e[-+]?[\d_]+)?|[-+]?0[xob][\da-f_]+)$/i;
 
 function parse(text: string) {
-  return parseAllDocuments(text, { schema: "failsafe", merge: true, logLevel: "error" });
+  return parseAllDocuments(text, { schema: "failsafe", merge: true, resolveKnownTags: false, logLevel: "error" });
 }
 
 /** The objects of a text, in order. A `List` stands for its items. */
