@@ -59,7 +59,7 @@ pub(crate) async fn get(state: &State, resource: &Resource, call: &Call) -> Resu
 }
 
 /// Whether the stored JSON can be sent without conversion or re-encoding.
-fn is_plain(call: &Call, resource: &Resource) -> bool {
+pub(super) fn is_plain(call: &Call, resource: &Resource) -> bool {
     call.accepted.view == View::Object
         && call.accepted.encoding == Encoding::Json
         && !resource.needs_conversion()
