@@ -16,6 +16,7 @@ mod pod_status;
 mod preempting;
 mod progress;
 mod scheduler;
+mod service_selector;
 mod view;
 mod watches;
 

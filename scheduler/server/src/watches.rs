@@ -1,6 +1,6 @@
 //! All objects that the scheduler watches, and what it keeps of them.
 
-use crate::groups::ServiceSelector;
+use crate::service_selector::ServiceSelector;
 use k8s_openapi::api::apps::v1::{ReplicaSet, StatefulSet};
 use k8s_openapi::api::core::v1::{
     Namespace, Node, PersistentVolume, PersistentVolumeClaim, Pod, ReplicationController,
