@@ -18,6 +18,7 @@ fn pages() -> Vec<(PathBuf, String)> {
     let pages = std::fs::read_dir(root.join("docs")).expect("the documentation");
     let pages = pages.map(|entry| entry.expect("a page").path());
     pages
+        .filter(|page| page.is_file())
         .chain(["README.md", "CHANGELOG.md"].map(|page| root.join(page)))
         .map(|page| (page.clone(), std::fs::read_to_string(page).expect("text")))
         .collect()

@@ -127,13 +127,18 @@ fn sections(page: &str) -> Vec<(String, String)> {
     std::iter::once(start).chain(others).collect()
 }
 
+/// The paths of the pages in `docs`.
+fn pages() -> impl Iterator<Item = String> {
+    let directory = std::fs::read_dir(root().join("docs")).expect("the documentation");
+    directory
+        .map(|entry| format!("docs/{}", entry.expect("a page").file_name().to_string_lossy()))
+        .filter(|page| page.ends_with(".md"))
+}
+
 /// The manifests on all pages.
 fn manifests() -> Vec<(String, String)> {
-    let directory = std::fs::read_dir(root().join("docs")).expect("the documentation");
-    let pages =
-        directory.map(|entry| format!("docs/{}", entry.expect("a page").file_name().to_string_lossy()));
     let mut found = Vec::new();
-    for page in pages {
+    for page in pages() {
         let text = std::fs::read_to_string(root().join(&page)).expect("text");
         let blocks = text.split("```yaml\n").skip(1);
         let blocks = blocks.filter_map(|rest| rest.split("```").next());
@@ -251,11 +256,8 @@ fn the_example_of_high_availability_can_be_followed() {
 
 #[test]
 fn every_section_with_commands_is_run_or_says_why_not() {
-    let directory = std::fs::read_dir(root().join("docs")).expect("the documentation");
-    let pages =
-        directory.map(|entry| format!("docs/{}", entry.expect("a page").file_name().to_string_lossy()));
     let mut found = BTreeSet::new();
-    for page in pages.chain([README.to_owned()]) {
+    for page in pages().chain([README.to_owned()]) {
         let with_commands = sections(&page)
             .into_iter()
             .filter(|(_, text)| text.contains("```console\n"));
