@@ -59,7 +59,7 @@ pub const FLAGS: &[Flag] = &[
         "corrupt-check-time",
         Kind::Duration,
         "0",
-        "How often the members compare their data; 0: never.",
+        "How often the members compare their data; 0: every minute.",
     ),
     supported(
         "compact-hash-check-time",
