@@ -1,7 +1,7 @@
 // What can be done with an object at the press of a button.
 
 import type { ComponentChildren } from "preact";
-import { useEffect, useState } from "preact/hooks";
+import { useEffect, useRef, useState } from "preact/hooks";
 import type { Resource } from "../api/discovery";
 import { is, referenceTo, type KubeObject } from "../api/objects";
 import { useMay } from "../api/rights";
@@ -98,10 +98,13 @@ function Action({ allowed = true, danger, run, children }: { allowed?: boolean; 
 /** A number that is typed counts when Enter is pressed. */
 function Stepper({ replicas, allowed, set }: { replicas: number; allowed: boolean; set: (to: number) => void }) {
   const [typed, type] = useState<string | null>(null);
+  const field = useRef<HTMLInputElement>(null);
   useEffect(() => type(null), [replicas]);
   const submit = (event: SubmitEvent) => {
     event.preventDefault();
-    if (typed !== null && Number(typed) !== replicas) set(Number(typed));
+    // The state is drawn once in a frame, so it may lack the last keys. The field has them.
+    const wanted = Number(field.current?.value ?? replicas);
+    if (wanted !== replicas) set(wanted);
   };
   return (
     <form class="stepper" title={allowed ? "" : REFUSED} onSubmit={submit}>
@@ -109,6 +112,7 @@ function Stepper({ replicas, allowed, set }: { replicas: number; allowed: boolea
         −
       </button>
       <input
+        ref={field}
         aria-label="Replicas"
         title="Type a number and press Enter"
         inputMode="numeric"
