@@ -50,8 +50,13 @@ await until("the same two pods", onlyWeb);
 await run(() => document.querySelector("button.find").click());
 await until("the finder", () => run(() => document.activeElement.ariaLabel === "Find"));
 await press("storefr");
-await sees(".finder li", "Service in shop");
-await press("\ue007");
+// Other kinds arrive meanwhile and can change the order of the hits, so this doesn't rely on the first one.
+const openService = () => {
+  const hit = [...document.querySelectorAll(".finder li")].find((one) => one.textContent.includes("Service in shop"));
+  (hit?.querySelector("a, button") ?? hit)?.click();
+  return Boolean(hit);
+};
+await until("the Service in the finder", () => run(openService));
 await click("Forward a port");
 await sees("dialog", "-n shop port-forward service/storefront 8080:80");
 

@@ -38,7 +38,8 @@ items:
 
 /** Objects without their status, and without what differs between any two: times, ids and generated names. */
 function state(namespace, what) {
-  const varying = /^(status|uid|resourceVersion|generation|creationTimestamp|namespace|generateName)$|controller-uid$|job-name$/;
+  // The controller may write the annotation with the revision after a rollout is complete.
+  const varying = /^(status|uid|resourceVersion|generation|creationTimestamp|namespace|generateName)$|controller-uid$|job-name$|\/revision$/;
   const text = kubectl(`-n ${namespace} get ${what} -o json`).replace(/\d{4}-[\d-]+T[\d:]+(Z|[-+][\d:]+)/g, "TIME").replace(/nightly-\w+/g, "nightly-RUN");
   return JSON.parse(text, (key, value) => (varying.test(key) ? undefined : value));
 }
