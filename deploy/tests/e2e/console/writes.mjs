@@ -1,5 +1,6 @@
 // Does the same with the console in the namespace `ours` and with kubectl in `theirs`, and compares the objects.
 
+import { isDeepStrictEqual } from "node:util";
 import assert from "node:assert/strict";
 import { chooseNamespace, click, edit, enter, kubectl, sees, until, visit } from "./page.mjs";
 
@@ -38,13 +39,20 @@ items:
 
 /** Objects without their status, and without what differs between any two: times, ids and generated names. */
 function state(namespace, what) {
-  // The controller may write the annotation with the revision after a rollout is complete.
-  const varying = /^(status|uid|resourceVersion|generation|creationTimestamp|namespace|generateName)$|controller-uid$|job-name$|\/revision$/;
+  const varying = /^(status|uid|resourceVersion|generation|creationTimestamp|namespace|generateName)$|controller-uid$|job-name$/;
   const text = kubectl(`-n ${namespace} get ${what} -o json`).replace(/\d{4}-[\d-]+T[\d:]+(Z|[-+][\d:]+)/g, "TIME").replace(/nightly-\w+/g, "nightly-RUN");
   return JSON.parse(text, (key, value) => (varying.test(key) ? undefined : value));
 }
 
-const same = (what) => assert.deepEqual(state("ours", what), state("theirs", what));
+/** The controller may write the annotation with the revision after a rollout is complete, so this waits until both sides agree. */
+function same(what) {
+  const end = Date.now() + 30_000;
+  let ours, theirs;
+  do [ours, theirs] = [state("ours", what), state("theirs", what)];
+  while (!isDeepStrictEqual(ours, theirs) && Date.now() < end);
+  assert.deepEqual(ours, theirs);
+}
+
 const both = (words) => ["ours", "theirs"].map((namespace) => kubectl(`-n ${namespace} ${words}`));
 const settled = () => both("wait deployment/web --for=jsonpath={.status.observedGeneration}=" + kubectl("-n theirs get deployment/web -o jsonpath={.metadata.generation}"));
 
