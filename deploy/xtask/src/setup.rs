@@ -92,9 +92,14 @@ pub fn run(with_tests: bool) -> anyhow::Result<()> {
 /// As for [`run`].
 pub fn virtual_machines() -> anyhow::Result<()> {
     run(false)?;
-    let mut missing = FOR_VIRTUAL_MACHINES.to_vec();
-    missing.retain(|(package, _)| !is_installed(package));
-    install_missing(&missing)
+    let missing = || {
+        let mut missing = FOR_VIRTUAL_MACHINES.to_vec();
+        missing.retain(|(package, _)| !is_installed(package));
+        missing
+    };
+    install_missing(&missing())?;
+    // To install QEMU, apt removes a `qemu-utils` from backports.
+    install_missing(&missing())
 }
 
 fn install_missing(missing: &[Package]) -> anyhow::Result<()> {

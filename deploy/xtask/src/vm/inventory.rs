@@ -6,8 +6,8 @@ use super::machine::Machine;
 use anyhow::ensure;
 use std::collections::BTreeSet;
 
-/// Prints a line for each thing, with its kind in front. Directories that systemd and apt change by themselves are
-/// left out, and so are the empty directories that all container runtimes share.
+/// Prints a line for each thing, with its kind in front. Directories that systemd, apt, mount and kubectl change by
+/// themselves are left out, and so are the empty directories that all container runtimes share.
 const SCRIPT: &str = r#"
 kind() { sed "s|^|$1 |"; }
 ip -oneline link | cut -d' ' -f2 | kind link
@@ -24,8 +24,9 @@ systemctl list-units --all --plain --no-legend 'trireme*' | awk '$3 != "inactive
 find /etc /opt /root /run /tmp /usr/bin /usr/local /var -maxdepth 4 \( \
     -path /etc/ufw -o -path /run/systemd -o -path /run/udev -o -path /run/user -o -path /run/credentials -o \
     -path /var/cache -o -path /var/backups -o -path /var/lib/apt -o -path /var/lib/dpkg -o -path /var/lib/systemd -o \
+    -path /run/mount -o -path /root/.kube/cache -o \
     -path /var/log/journal -o -path /run/log -o -name 'systemd-private-*' -o -name 'ufw*' -o -name 'xtables.lock' \
-    \) -prune -o -print | grep -vxE '/run/containerd/s|/var/lib/cni(/results)?' | kind file
+    \) -prune -o -print | grep -vxE '/root/.kube|/run/containerd/s|/var/lib/cni(/results)?' | kind file
 "#;
 
 pub struct Inventory(BTreeSet<String>);

@@ -13,6 +13,8 @@ use std::process::{Command, Stdio};
 
 /// A command that hasn't ended after this time has failed.
 const COMMAND_TIMEOUT: &str = "20m";
+/// Kernel options that turn off hardening and watchdogs, which are costly on an emulated processor.
+const FOR_EMULATION: &str = "mitigations=off init_on_alloc=0 nowatchdog tsc=reliable";
 /// The value of QEMU's `-rtc base` for a correct clock.
 pub const CORRECT_CLOCK: &str = "utc";
 
@@ -75,15 +77,9 @@ impl<'a> Machine<'a> {
             &format!("accel={}", accelerators.as_deref().unwrap_or("kvm:tcg")),
         ]);
         // Emulating the vector instructions of later processors is slow.
-        qemu.args([
-            "-cpu",
-            "Westmere",
-            "-m",
-            "2560",
-            "-nodefaults",
-            "-display",
-            "none",
-        ]);
+        qemu.args(["-cpu", "Westmere", "-nodefaults", "-display", "none"]);
+        // A machine with several cores may run several local clusters.
+        qemu.args(["-m", if self.cores > 1 { "4096" } else { "2560" }]);
         qemu.args(["-smp", &self.cores.to_string()]);
         qemu.args(["-serial", "stdio", "-device", "virtio-rng-pci"]);
         qemu.args(["-rtc", &format!("base={clock}")]);
@@ -94,7 +90,7 @@ impl<'a> Machine<'a> {
         qemu.arg("-kernel").arg(self.image.kernel());
         qemu.arg("-initrd").arg(self.image.initrd());
         qemu.arg("-append").arg(format!(
-            "root=/dev/vda console=ttyS0 quiet mitigations=off tsc=reliable systemd.hostname={name}"
+            "root=/dev/vda console=ttyS0 quiet {FOR_EMULATION} systemd.hostname={name}"
         ));
         self.qemu = Some(self.network.spawn(&mut qemu, &format!("{name}.console"))?);
         Ok(())

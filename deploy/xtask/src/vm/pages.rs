@@ -1,6 +1,8 @@
 //! Types the commands of the documentation word for word. Only the placeholders `TOKEN` and `ID` are filled in.
 
 use super::machine::Machine;
+use super::report::wait;
+use super::workload::GREETING;
 use anyhow::{Context as _, ensure};
 use std::path::Path;
 
@@ -13,6 +15,8 @@ pub struct Typed {
     pub command: String,
     /// The lines that the page types into the command.
     pub input: String,
+    /// Whether the page shows the greeting of `trireme/hello` as the command's output.
+    pub greets: bool,
 }
 
 /// Returns the commands below a heading of the second level.
@@ -42,6 +46,9 @@ fn commands(section: &str) -> Vec<Typed> {
                 if let (Some(input), Some(last)) = (text.strip_prefix("$ "), commands.last_mut()) {
                     last.input.extend([input, "\n"]);
                 }
+                if let Some(last) = commands.last_mut() {
+                    last.greets |= line.starts_with(GREETING);
+                }
                 continue;
             }
         };
@@ -49,6 +56,7 @@ fn commands(section: &str) -> Vec<Typed> {
             machine: Some(machine.to_owned()).filter(|name| !name.is_empty()),
             command,
             input: String::new(),
+            greets: false,
         });
     }
     commands
@@ -73,7 +81,14 @@ impl Reader {
             let named: Vec<&Machine> = machines.iter().filter(is_named).collect();
             ensure!(!named.is_empty(), "there is no machine for {typed:?}");
             for machine in named {
-                self.type_with_input(machine, &typed.command, &typed.input)?;
+                if typed.command.starts_with("kubectl exec") {
+                    wait_for_old_pods(machine)?;
+                }
+                let output = self.type_with_input(machine, &typed.command, &typed.input)?;
+                ensure!(
+                    !typed.greets || output.contains(GREETING),
+                    "no pod has responded to {typed:?}"
+                );
             }
         }
         Ok(())
@@ -119,6 +134,15 @@ impl Reader {
     }
 }
 
+/// Given a Deployment, kubectl picks the pod that has been ready longest, even if a rollout is ending that pod.
+fn wait_for_old_pods(machine: &Machine) -> anyhow::Result<()> {
+    wait("the old pods are gone", || {
+        let ending = machine.query("kubectl get pods -o 'jsonpath={..deletionTimestamp}'")?;
+        ensure!(ending.trim().is_empty(), "a pod is terminating");
+        Ok(())
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::{Typed, commands};
@@ -131,6 +155,7 @@ mod tests {
             machine: machine.map(str::to_owned),
             command: command.to_owned(),
             input: input.to_owned(),
+            greets: !input.is_empty(),
         };
         assert_eq!(
             commands(page),

@@ -37,6 +37,21 @@ impl Report {
         }
     }
 
+    /// Runs a step that later ones depend on. If it fails, that is recorded, and it gets a second attempt so that the
+    /// later steps can run.
+    ///
+    /// # Errors
+    /// When the second attempt fails too.
+    pub fn prerequisite(
+        &mut self,
+        name: &str,
+        mut body: impl FnMut() -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
+        let before = self.failures;
+        self.step(name, &mut body);
+        if self.failures == before { Ok(()) } else { body() }
+    }
+
     /// Prints all results.
     ///
     /// # Errors

@@ -23,11 +23,10 @@ pub const SCENARIOS: &[(&str, Scenario)] = &[
     ("upgrade", upgrade),
 ];
 /// What `trireme delete` leaves for other local clusters: empty mount points, locks, and root's kubeconfig.
-const LEFT_BY_DELETE: [&str; 17] = [
+const LEFT_BY_DELETE: [&str; 16] = [
     "/etc/trireme",
     "/opt/cni",
     "/opt/cni/bin",
-    "/root/.kube",
     "/root/.kube/config",
     "/run/netns",
     "/run/trireme",
@@ -89,16 +88,28 @@ fn readme(inputs: &Inputs, report: &mut Report) -> anyhow::Result<()> {
     let machines = inputs.boot(&network, &["laptop"])?;
     let before = inputs.install(&machines)?;
     let laptop = &machines[0];
-    laptop.run("sudo trireme up")?;
-    let commands = pages::section(&inputs.root, "README.md", "The first five minutes")?;
+    report.prerequisite("up", || laptop.run("sudo trireme up").map(drop))?;
+    let (on_one_server, on_three) = first_five_minutes(inputs)?;
+    let mut reader = Reader::default();
     report.step("the first five minutes", || {
-        Reader::default().follow(&commands, &machines)
+        reader.follow(&on_one_server, &machines)
     });
+    report.step("the loss of a server", || reader.follow(&on_three, &machines));
     report.step("delete", || {
         laptop.run("sudo trireme delete -p ha && sudo trireme delete")?;
         before[0].expect_nothing_new_but(laptop, &LEFT_BY_DELETE)
     });
     Ok(())
+}
+
+/// Returns the commands of the README's first five minutes: those for any cluster, and those that start another one.
+fn first_five_minutes(inputs: &Inputs) -> anyhow::Result<(Vec<Typed>, Vec<Typed>)> {
+    let mut commands = pages::section(&inputs.root, "README.md", "The first five minutes")?;
+    let up = commands
+        .iter()
+        .position(|typed| typed.command.contains("trireme up"));
+    let rest = commands.split_off(up.context("the README starts no second cluster")?);
+    Ok((commands, rest))
 }
 
 /// The five machines of the README and of the page about operations.
@@ -112,13 +123,20 @@ fn operations(inputs: &Inputs, report: &mut Report) -> anyhow::Result<()> {
     let network = Network::create(&inputs.root, "operations")?;
     let machines = inputs.boot(&network, &["m1", "m2", "m3", "w1", "w2"])?;
     let before = inputs.install(&machines)?;
-    Reader::default().follow(&commands, &machines)?;
+    let mut reader = Reader::default();
+    for typed in &commands {
+        let name = format!(
+            "{}$ {}",
+            typed.machine.as_deref().unwrap_or_default(),
+            typed.command
+        );
+        report.prerequisite(&name, || reader.follow(std::slice::from_ref(typed), &machines))?;
+    }
     let workload = Workload::create(&machines[0], &["w1", "w2"])?;
     report.step("five machines, five commands", || {
         workload.check()?;
-        machines[0]
-            .run("sudo trireme doctor && sudo trireme status")
-            .map(drop)
+        wait_for_health(&machines[0])?;
+        machines[0].run("sudo trireme doctor").map(drop)
     });
     leave(report, &machines, &before, &workload);
     Ok(())
@@ -175,16 +193,22 @@ fn settings(inputs: &Inputs, report: &mut Report) -> anyhow::Result<()> {
     let virtual_ip = network::address(100);
     let mut reader = Reader::default();
     let init = format!("sudo trireme init --cni wireguard --cgroup-driver systemd --virtual-ip {virtual_ip}");
-    reader.type_on(server, &init)?;
-    reader.type_on(
-        worker,
-        "sudo trireme join m1 --token TOKEN --container-runtime-endpoint unix:///run/containerd/containerd.sock",
-    )?;
+    report.prerequisite("init", || reader.type_on(server, &init).map(drop))?;
+    let join = "sudo trireme join m1 --token TOKEN --container-runtime-endpoint unix:///run/containerd/containerd.sock";
+    report.prerequisite("join", || reader.type_on(worker, join).map(drop))?;
     let mut workload = Workload::create(server, &["m1", "w1"])?;
     report.step("the virtual IP", || {
         workload.server = virtual_ip;
-        workload.check()
+        workload.check()?;
+        let ready = format!("--context=trireme@{virtual_ip} get --raw /readyz");
+        wait("the virtual IP's context works", || {
+            server.query(&format!(
+                "sudo kubectl --kubeconfig /etc/trireme/admin.conf {ready}"
+            ))
+        })
+        .map(drop)
     });
+    workload.server = server.address;
     report.step("the systemd cgroup driver", || {
         let slices = "systemctl list-units --plain --no-legend 'trireme_*pod*.slice' | grep active";
         machines
@@ -197,12 +221,8 @@ fn settings(inputs: &Inputs, report: &mut Report) -> anyhow::Result<()> {
     });
     report.step("the first five minutes on the machine's own containerd", || {
         worker.upload(&network.file("admin.conf"), "admin.conf")?;
-        worker.run(&format!(
-            "mkdir .kube && mv admin.conf .kube/config && kubectl config use-context trireme@{virtual_ip}"
-        ))?;
-        // The rest of the section starts another cluster.
-        let mut commands = pages::section(&inputs.root, "README.md", "The first five minutes")?;
-        commands.retain(|typed| !typed.command.contains(" -p ha") && !typed.command.contains("trireme-ha"));
+        worker.run("mkdir .kube && mv admin.conf .kube/config")?;
+        let (commands, _) = first_five_minutes(inputs)?;
         reader.follow(&commands, &machines[1..])
     });
     Ok(())
@@ -251,22 +271,33 @@ fn external_store(inputs: &Inputs, report: &mut Report) -> anyhow::Result<()> {
     let network = Network::create(&inputs.root, "store")?;
     let machines = inputs.boot(&network, &["m1", "t1"])?;
     let before = inputs.install(&machines)?;
-    let server = &machines[0];
+    let (server, member) = (&machines[0], &machines[1]);
+    let etcd = start_etcd(&network, server)?;
     report.step("an existing etcd", || {
-        let _etcd = start_etcd(&network, server)?;
         Reader::default().follow(&on_etcd, &machines)?;
         Workload::create(server, &["m1"])?.check()?;
-        server.run("sudo trireme leave --delete-cluster")?;
-        before[0].expect_nothing_new(server)
+        wait_for_health(server)
     });
+    report.step("m1 leaves etcd", || delete_cluster(server, &before[0]));
+    drop(etcd);
     report.step("a store on its own machine", || {
         let mut reader = Reader::default();
         reader.type_on(server, "sudo trireme init")?;
+        // The objects are written before the store moves, so they have to move with it.
+        let workload = Workload::create(server, &["m1"])?;
+        workload.check()?;
         reader.type_on(server, "sudo trireme token create --store")?;
         reader.follow(&on_own, &machines)?;
-        Workload::create(server, &["m1"])?.check()?;
-        server.run("sudo trireme status").map(drop)
+        let has_moved = format!("sudo grep -F {}:2379 /etc/trireme/server.yaml", member.address);
+        wait("the server has given up its member", || server.query(&has_moved))?;
+        workload.check()?;
+        wait_for_health(server)
     });
+    for (machine, before) in machines.iter().zip(&before) {
+        report.step(&format!("{} leaves", machine.name), || {
+            delete_cluster(machine, before)
+        });
+    }
     Ok(())
 }
 
@@ -312,24 +343,41 @@ fn upgrade(inputs: &Inputs, report: &mut Report) -> anyhow::Result<()> {
         machine.run("sudo install previous /usr/bin/trireme && trireme --version")?;
     }
     let mut reader = Reader::default();
-    reader.type_on(&machines[0], "sudo trireme init")?;
+    report.prerequisite("init of the earlier release", || {
+        reader.type_on(&machines[0], "sudo trireme init").map(drop)
+    })?;
     // The certificates of release 6da0040 lack the server's name.
     let join = format!("sudo trireme join {} --token TOKEN", machines[0].address);
-    reader.type_on(&machines[1], &join)?;
+    report.prerequisite("join of the earlier release", || {
+        reader.type_on(&machines[1], &join).map(drop)
+    })?;
     let workload = Workload::create(&machines[0], &["m1", "w1"])?;
-    workload.check()?;
+    report.step("pods on the earlier release", || workload.check());
     report.step("an upgrade", || {
         let containers = || workload.kubectl("get pods -o jsonpath={..containerID}");
         let running = containers()?;
+        ensure!(!running.is_empty(), "no container runs");
         for machine in &machines {
             machine.run("sudo apt-get install --reinstall --yes ./trireme_*.deb && sudo trireme upgrade")?;
+            machine.run("pids=$(pgrep --exact trireme); for pid in $pids; do sudo test /proc/$pid/exe -ef /usr/bin/trireme; done")?;
         }
         workload.check()?;
         ensure!(containers()? == running, "containers were restarted");
-        machines[0].run("sudo trireme status").map(drop)
+        wait_for_health(&machines[0])
     });
     leave(report, &machines, &before, &workload);
     Ok(())
+}
+
+/// Waits until `trireme status` calls the cluster healthy. After a restart, the leaders have yet to be elected.
+fn wait_for_health(server: &Machine) -> anyhow::Result<()> {
+    wait("the cluster is healthy", || server.run("sudo trireme status")).map(drop)
+}
+
+/// Removes a machine that has the last copy of a cluster's data or keys.
+fn delete_cluster(machine: &Machine, before: &Inventory) -> anyhow::Result<()> {
+    machine.run("sudo trireme leave --delete-cluster")?;
+    before.expect_nothing_new(machine)
 }
 
 /// Removes the machines from the last to the first, as the page about operations describes it.
@@ -338,12 +386,11 @@ fn leave(report: &mut Report, machines: &[Machine], before: &[Inventory], worklo
         let name = machine.name;
         report.step(&format!("{name} leaves"), || {
             if index == 0 {
-                machine.run("sudo trireme leave --delete-cluster")?;
-            } else {
-                workload.kubectl(&format!("drain {name} --ignore-daemonsets"))?;
-                machine.run("sudo trireme leave")?;
-                workload.kubectl(&format!("delete node {name} --ignore-not-found"))?;
+                return delete_cluster(machine, before);
             }
+            workload.kubectl(&format!("drain {name} --ignore-daemonsets"))?;
+            machine.run("sudo trireme leave")?;
+            workload.kubectl(&format!("delete node {name} --ignore-not-found"))?;
             before.expect_nothing_new(machine)
         });
     }

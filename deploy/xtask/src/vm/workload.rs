@@ -43,9 +43,8 @@ impl<'a> Workload<'a> {
             server: server.address,
             nodes: nodes.to_vec(),
         };
-        for node in nodes {
-            workload.kubectl(&format!("label node {node} workload=yes"))?;
-        }
+        let label = format!("label --overwrite node {} workload=yes", nodes.join(" "));
+        workload.kubectl(&label)?;
         workload.kubectl("apply -f workload.yaml")?;
         Ok(workload)
     }
@@ -98,10 +97,15 @@ impl<'a> Workload<'a> {
         })?;
         for pod in &strangers {
             let targets = targets("web", &web);
-            let output = self.get(pod, &targets)?;
-            let timeouts = output.matches("timed out").count();
+            // A failed `exec` or name lookup says nothing about the policy. A single response disproves it.
+            let output = wait("the forbidden connections have been tried", || {
+                let output = self.get(pod, &targets)?;
+                let timeouts = output.matches("connection timed out").count();
+                ensure!(timeouts == targets.len() || output.contains(GREETING), "{output}");
+                Ok(output)
+            })?;
             ensure!(
-                timeouts == targets.len(),
+                !output.contains(GREETING),
                 "the policy doesn't stop {}: {output}",
                 pod.name
             );
