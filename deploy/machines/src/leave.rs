@@ -13,6 +13,7 @@ mod verdict;
 
 use crate::cli::Leave;
 use crate::unfinished::LEAVE_MARKER;
+use crate::upgrade::release::previous_of;
 use crate::{processes, records, servers, systemd};
 use anyhow::{Context as _, ensure};
 use apiserver_server::store_health::host;
@@ -215,6 +216,12 @@ impl Leaving {
     async fn stop(&self, options: &Leave) -> anyhow::Result<()> {
         let pki = &self.directories.pki;
         for part in [Part::Agent, Part::Server] {
+            // Only the unit knows the program's path, so the backup of an upgrade goes first.
+            let previous = systemd::program(pki, part).map(|program| previous_of(&program));
+            // On a read-only file system, even the removal of a missing file fails.
+            if let Some(previous) = previous.filter(|previous| previous.exists()) {
+                files::remove(&previous)?;
+            }
             if systemd::is_installed(pki, part) {
                 systemd::remove(part)?;
             }

@@ -58,6 +58,7 @@ fn systemd_looks_after_a_machine() {
     );
     assert_eq!(machine.run(&format!("cat {unit}")), current);
     machine.run("cmp /usr/local/bin/trireme /usr/local/bin/next");
+    machine.run("test -e /usr/local/bin/trireme.previous");
     // The pod has noticed nothing of it.
     assert_eq!(kubectl(&machine, container), before);
     assert_eq!(
@@ -84,7 +85,8 @@ fn systemd_looks_after_a_machine() {
     machine.run("trireme leave --delete-cluster");
     let left = machine.output(&format!(
         "systemctl list-unit-files --no-legend 'trireme*'; systemctl list-units --all --no-legend 'trireme*'; \
-         ls /etc/trireme /var/log/pods; findmnt -rno TARGET | grep -E '{DATA}/|/run/trireme|/var/lib/kubelet'; \
+         ls /etc/trireme /var/log/pods /usr/local/bin/trireme.previous; \
+         findmnt -rno TARGET | grep -E '{DATA}/|/run/trireme|/var/lib/kubelet'; \
          find /sys/fs/cgroup -name trireme-$(hostname); pgrep -l 'containerd|pause'"
     ));
     assert!(

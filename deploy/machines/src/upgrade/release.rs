@@ -43,7 +43,7 @@ impl Release {
     /// # Errors
     /// Fails if the directory can't be written. The file at `path` is then unchanged.
     pub fn install(&self, path: &Path, working: Option<&Path>) -> anyhow::Result<Installed> {
-        let (fresh, kept) = (with_suffix(path, "new"), with_suffix(path, "previous"));
+        let (fresh, kept) = (with_suffix(path, "new"), previous_of(path));
         let installing = || {
             let is_there = self.is(path);
             let previous = working.filter(|working| !self.is(working));
@@ -96,6 +96,11 @@ impl Installed {
             )
         })
     }
+}
+
+/// Returns the path at which an upgrade keeps the binary that was at `program`.
+pub fn previous_of(program: &Path) -> PathBuf {
+    with_suffix(program, "previous")
 }
 
 /// Whether both paths refer to the same inode.
