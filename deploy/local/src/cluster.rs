@@ -44,8 +44,8 @@ use trireme_machines::access::Access;
 
 /// The name of the process that runs the whole control plane in a cluster created without `--topology`.
 pub const CONTROL_PLANE: &str = "control-plane";
-/// The startup timeout. It allows for a first start on a slow, busy machine.
-const START_PATIENCE: Duration = Duration::from_secs(90);
+/// The startup timeout. It allows for a first start on a slow, busy machine, and is as long as that of `init` and `join`.
+const START_PATIENCE: Duration = Duration::from_secs(180);
 /// The timeout for nodes with a CNI plugin, whose images may have to be pulled first.
 const PLUGIN_PATIENCE: Duration = Duration::from_secs(300);
 /// How long a stopping process gets to release leases, finish requests and sync its data.
