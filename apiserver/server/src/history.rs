@@ -85,6 +85,15 @@ impl History {
         .await
     }
 
+    /// Writes the pending records when the server stops. The store may have compacted them by the next start, as it does
+    /// in a rotation of keys, and the gap would end the whole history.
+    pub(crate) async fn finish(self: Arc<Self>) {
+        match blocking(move || self.flush()).await {
+            Ok(()) | Err(HistoryError::Closed) => {}
+            Err(error) => tracing::warn!(%error, "failed to write the history"),
+        }
+    }
+
     /// Runs the disk work of a request. It keeps its turn even if the request is abandoned.
     pub(crate) async fn search<T: Send + 'static>(
         &self,

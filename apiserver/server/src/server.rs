@@ -351,7 +351,7 @@ impl BoundApiServer {
         background.run("compaction loop", &state.store, |store| async move {
             run_compaction(&store).await
         });
-        if let Some(history) = history {
+        if let Some(history) = history.clone() {
             background.run("history recorder", &state.store, move |store| {
                 let history = Arc::clone(&history);
                 async move { crate::history::record(&history, &store).await }
@@ -383,6 +383,9 @@ impl BoundApiServer {
         work.cancel();
         tasks.close();
         tasks.wait().await;
+        if let Some(history) = history {
+            history.finish().await;
+        }
         state.caches.stopped().await;
         foreign_data.map_or(Ok(()), |error| Err(error.into()))
     }

@@ -1,8 +1,11 @@
 use super::journal::{Journal, erase};
+use super::{History, HistorySettings};
 use apiserver_core::history::{Batch, Moment, Retention};
 use std::io::Write as _;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
+use support::Env;
 
 const PODS: &str = "/registry/pods/";
 const AMPLE: Retention = Retention {
@@ -98,6 +101,20 @@ fn a_torn_frame_is_cut_off_and_the_history_continues() {
     assert_eq!((journal.oldest(), journal.end()), (at(1), at(24)));
     write(&mut journal, 30, AMPLE);
     assert_eq!(first_writes(&journal, 23, 9), ["0=24", "1=25", "2=26"]);
+}
+
+#[tokio::test]
+async fn a_server_that_stops_writes_its_pending_records() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let settings = HistorySettings {
+        directory: directory.path().to_owned(),
+        retention: AMPLE,
+    };
+    let history = Arc::new(History::new(settings, Env::production()));
+    *history.journal.lock() = Some(open(directory.path(), 1));
+    history.pending.lock().reach(at(2));
+    history.finish().await;
+    assert_eq!(open(directory.path(), 9).end(), at(2));
 }
 
 #[test]
