@@ -68,6 +68,12 @@ impl Retention {
         elapsed(end, now) > self.age
     }
 
+    /// Whether a history that ends at `end` is further ahead of the clock than it may reach back. Its times never
+    /// decrease, so they would stand still until the clock has caught up, and nothing would expire.
+    pub fn is_ahead(self, end: Moment, now: i64) -> bool {
+        u64::try_from(end.time.saturating_sub(now)).is_ok_and(|lead| Duration::from_millis(lead) > self.age)
+    }
+
     /// Whether a segment that began at `start` takes no more frames.
     pub fn closes(self, start: Moment, bytes: u64, now: i64) -> bool {
         bytes >= (self.bytes / u64::from(SEGMENTS)).min(MAX_SEGMENT_BYTES)
@@ -120,7 +126,7 @@ fn holds_secret(value: &Value) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{Cow, Duration, Retention, without_secret_copies};
+    use super::{Cow, Duration, Moment, Retention, without_secret_copies};
     use serde_json::{Value, json};
 
     #[test]
@@ -135,6 +141,20 @@ mod tests {
         assert_eq!(budget(15 * GIB + GIB / 2), GIB / 2);
         assert_eq!(budget(10 * GIB), GIB / 10);
         assert_eq!(budget(GIB / 8), 0);
+    }
+
+    #[test]
+    fn only_a_clock_that_goes_back_by_more_than_the_retention_ends_the_history() {
+        let retention = Retention {
+            age: Duration::from_secs(60),
+            bytes: 1,
+        };
+        let end = Moment {
+            revision: 1,
+            time: 100_000,
+        };
+        let is_ahead = [900_000, 100_000, 40_000, 39_999].map(|now| retention.is_ahead(end, now));
+        assert_eq!(is_ahead, [false, false, false, true]);
     }
 
     #[test]

@@ -31,6 +31,8 @@ enum Interruption {
     Store(#[from] StoreError),
     #[error(transparent)]
     History(#[from] HistoryError),
+    #[error("the clock was set back by more than the history's retention")]
+    Clock,
 }
 
 /// Whether the objects below a resource's key prefix have a history. The files aren't encrypted, so nothing that the
@@ -58,6 +60,7 @@ pub(crate) async fn record(history: &Arc<History>, store: &StoreClient) {
                 matches!(error.kind(), NotFound | QuotaExceeded | StorageFull)
             }
             Interruption::History(_) => false,
+            Interruption::Clock => true,
         };
         if is_lost {
             tracing::warn!(%error, "failed to continue the history; it begins again");
@@ -128,6 +131,9 @@ async fn follow(history: &Arc<History>, store: &StoreClient) -> Result<Infallibl
     loop {
         if let Ok(writes) = tokio::time::timeout_at(flush_at, watch.next_replacements(store)).await {
             reached = add(history, store, &writes?, reached, present);
+        }
+        if history.settings.retention.is_ahead(reached, history.now()) {
+            return Err(Interruption::Clock);
         }
         if Instant::now() >= flush_at || history.pending.lock().bytes() >= FLUSH_BYTES {
             flush(history).await?;
