@@ -112,14 +112,24 @@ pub fn names_in(archive: &Path) -> BTreeSet<String> {
         serde_json::from_str::<Value>(&text.unwrap_or_default()).unwrap_or_default()
     };
     let (index, manifest) = (read("index.json"), read("manifest.json"));
+    names_of(&index, &manifest)
+}
+
+/// Names the images as containerd's images/archive/reference.go does. It completes only the names of `docker save`.
+fn names_of(index: &Value, manifest: &Value) -> BTreeSet<String> {
     let annotated = index["manifests"].as_array().into_iter().flatten();
-    let annotated = annotated.map(|image| &image["annotations"]["io.containerd.image.name"]);
+    let annotated = annotated.filter_map(|image| {
+        let annotation = |name: &str| image["annotations"][name].as_str();
+        // Podman and skopeo write the whole name where others write only the tag.
+        let reference = annotation("org.opencontainers.image.ref.name");
+        let name = annotation("io.containerd.image.name")
+            .or(reference.filter(|name| name.contains(['/', ':', '@'])));
+        name.map(str::to_owned)
+    });
     let tagged = manifest.as_array().into_iter().flatten();
     let tagged = tagged.filter_map(|image| image["RepoTags"].as_array()).flatten();
     annotated
-        .chain(tagged)
-        .filter_map(Value::as_str)
-        .map(full_name)
+        .chain(tagged.filter_map(Value::as_str).map(full_name))
         .collect()
 }
 
@@ -132,7 +142,8 @@ fn ctr(socket: &Path, args: &[&str], input: &[u8]) -> anyhow::Result<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Listed, full_name, references};
+    use super::{Listed, full_name, names_of, references};
+    use serde_json::json;
 
     #[test]
     fn names_are_completed_as_docker_does() {
@@ -144,6 +155,21 @@ mod tests {
         ] {
             assert_eq!(full_name(short), full);
         }
+    }
+
+    #[test]
+    fn the_images_of_an_archive_have_the_names_that_containerd_gives_them() {
+        let index = json!({"manifests": [
+            {"annotations": {"io.containerd.image.name": "short:1", "org.opencontainers.image.ref.name": "1"}},
+            {"annotations": {"org.opencontainers.image.ref.name": "localhost/podman:1"}},
+            {"annotations": {"org.opencontainers.image.ref.name": "latest"}},
+            {},
+        ]});
+        let names = names_of(&index, &json!([{"RepoTags": ["saved:1"]}]));
+        assert_eq!(
+            Vec::from_iter(names),
+            ["docker.io/library/saved:1", "localhost/podman:1", "short:1"]
+        );
     }
 
     #[test]
