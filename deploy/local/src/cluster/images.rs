@@ -7,7 +7,7 @@ use crate::image;
 use crate::profile::{self, Machine};
 use anyhow::{Context as _, ensure};
 use sha2::{Digest as _, Sha256};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use trireme_host::{files, sudo};
@@ -24,13 +24,7 @@ pub fn remove_images(profile: &str, given: &[String]) -> anyhow::Result<()> {
     let _guard = profile::lock(profile)?;
     let cluster = Cluster::open(profile)?;
     cluster.ensure_started()?;
-    let mut runtimes = Vec::new();
-    for node in cluster.profile.with_runtime() {
-        let socket = cluster.runtime_socket(node);
-        let listed = image::list(&socket)
-            .with_context(|| format!("failed to list the images on node {}", node.name))?;
-        runtimes.push((socket, listed));
-    }
+    let runtimes = cluster.runtimes()?;
     let is_listed = |name: &str| {
         runtimes
             .iter()
@@ -54,7 +48,7 @@ pub fn remove_images(profile: &str, given: &[String]) -> anyhow::Result<()> {
         );
         names.insert(name);
     }
-    cluster.forget_archives(&names, &runtimes)?;
+    cluster.forget_archives(&names, None, &runtimes)?;
     for (socket, listed) in &runtimes {
         image::remove(socket, listed, &names)?;
     }
@@ -71,55 +65,66 @@ impl Cluster {
             names = image::import(&self.runtime_socket(machine), archive)
                 .with_context(|| format!("failed to import the archive on node {}", machine.name))?;
         }
-        self.keep(archive)?;
+        let file = self.keep(archive)?;
+        // Agents import archives in the order of their digests, so an earlier image of the same name could win.
+        let replaced = image::names_in(&self.kept().join(&file));
+        self.forget_archives(&replaced, Some(file.as_str()), &self.runtimes()?)?;
         Ok(names)
     }
 
-    /// Removes the archives that contain one of `names`. The other images of such an archive get an archive each.
+    /// Returns the socket of each node's runtime, with its images.
+    fn runtimes(&self) -> anyhow::Result<Vec<(PathBuf, Vec<image::Listed>)>> {
+        let mut runtimes = Vec::new();
+        for node in self.profile.with_runtime() {
+            let socket = self.runtime_socket(node);
+            let listed = image::list(&socket)
+                .with_context(|| format!("failed to list the images on node {}", node.name))?;
+            runtimes.push((socket, listed));
+        }
+        Ok(runtimes)
+    }
+
+    /// Removes the archives that contain one of `names`, except for the file `staying`. The other images of such an
+    /// archive get an archive each.
     fn forget_archives(
         &self,
         names: &BTreeSet<String>,
+        staying: Option<&str>,
         runtimes: &[(PathBuf, Vec<image::Listed>)],
     ) -> anyhow::Result<()> {
         // Servers come before nodes, because they send their archives to nodes that lack them.
         let of_nodes = self.profile.with_runtime().map(|node| self.own_images(node));
         let directories = Vec::from_iter(std::iter::once(self.kept()).chain(of_nodes));
-        let mut seen = BTreeSet::new();
-        for directory in &directories {
-            for file in archives_in(directory)? {
-                if !seen.insert(file.clone()) {
-                    continue;
+        for (file, contained) in archives_with(&directories, names, staying)? {
+            for other in contained.difference(names) {
+                let mut having = runtimes.iter();
+                let having = having.find(|(_, listed)| listed.iter().any(|image| image.name == *other));
+                if let Some((socket, _)) = having {
+                    let exported = self
+                        .profile
+                        .directory()
+                        .join(format!("exported-{}.tar", std::process::id()));
+                    image::export(socket, &[other], &exported)?;
+                    self.keep(&std::fs::read(&exported)?)?;
+                    files::remove(&exported)?;
                 }
-                let contained = image::names_in(&directory.join(&file));
-                if contained.is_disjoint(names) {
-                    continue;
-                }
-                for other in contained.difference(names) {
-                    let mut having = runtimes.iter();
-                    let having = having.find(|(_, listed)| listed.iter().any(|image| image.name == *other));
-                    if let Some((socket, _)) = having {
-                        let exported = self.profile.directory().join("exported.tar");
-                        image::export(socket, &[other], &exported)?;
-                        self.keep(&std::fs::read(&exported)?)?;
-                        files::remove(&exported)?;
-                    }
-                }
-                for directory in directories.iter().filter(|directory| directory.exists()) {
-                    files::remove(&directory.join(&file))?;
-                }
+            }
+            for directory in directories.iter().filter(|directory| directory.exists()) {
+                files::remove(&directory.join(&file))?;
             }
         }
         Ok(())
     }
 
-    fn keep(&self, archive: &[u8]) -> anyhow::Result<()> {
+    /// Keeps an archive for all nodes, and returns the name of its file.
+    fn keep(&self, archive: &[u8]) -> anyhow::Result<String> {
         let file = format!("{}.tar", hex::encode(Sha256::digest(archive)));
         files::private_directory(&self.kept())?;
         files::write(&self.kept().join(&file), archive, files::PUBLIC)?;
         for machine in self.profile.with_runtime() {
             self.note_image(machine, &file)?;
         }
-        Ok(())
+        Ok(file)
     }
 
     /// Links all loaded archives into a node's data directory. Its agent imports them at startup.
@@ -157,6 +162,24 @@ impl Cluster {
     }
 }
 
+/// Finds the archives other than `staying` that contain one of `names`. Returns all their images by file name.
+fn archives_with(
+    directories: &[PathBuf],
+    names: &BTreeSet<String>,
+    staying: Option<&str>,
+) -> anyhow::Result<BTreeMap<String, BTreeSet<String>>> {
+    let mut found: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+    for directory in directories {
+        for file in archives_in(directory)? {
+            found
+                .entry(file)
+                .or_insert_with_key(|file| image::names_in(&directory.join(file)));
+        }
+    }
+    found.retain(|file, contained| Some(file.as_str()) != staying && !contained.is_disjoint(names));
+    Ok(found)
+}
+
 /// Returns the file names of the archives in a directory.
 fn archives_in(directory: &Path) -> anyhow::Result<Vec<String>> {
     let entries = match std::fs::read_dir(directory) {
@@ -170,4 +193,41 @@ fn archives_in(directory: &Path) -> anyhow::Result<Vec<String>> {
     names.retain(|name| name.ends_with(".tar"));
     names.sort();
     Ok(names)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{BTreeSet, archives_with};
+    use serde_json::json;
+
+    #[test]
+    fn a_loaded_image_outdates_the_other_archives_with_its_name() {
+        let directory = tempfile::tempdir().expect("a directory");
+        for (file, tag) in [("new.tar", "app:1"), ("old.tar", "app:1"), ("other.tar", "app:2")] {
+            let manifest = json!([{"RepoTags": [tag]}]).to_string();
+            let mut header = tar::Header::new_gnu();
+            header.set_size(manifest.len() as u64);
+            header.set_mode(0o644);
+            let mut archive = tar::Builder::new(Vec::new());
+            archive
+                .append_data(&mut header, "manifest.json", manifest.as_bytes())
+                .expect("appended");
+            std::fs::write(
+                directory.path().join(file),
+                archive.into_inner().expect("an archive"),
+            )
+            .expect("written");
+        }
+        let directories = [directory.path().to_owned(), directory.path().join("missing")];
+        let names = BTreeSet::from(["docker.io/library/app:1".to_owned()]);
+        let found = |staying| {
+            Vec::from_iter(
+                archives_with(&directories, &names, staying)
+                    .expect("listed")
+                    .into_keys(),
+            )
+        };
+        assert_eq!(found(Some("new.tar")), ["old.tar"]);
+        assert_eq!(found(None), ["new.tar", "old.tar"]);
+    }
 }
