@@ -13,10 +13,15 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use trireme_host::{files, sudo};
 
-/// Writes standard input to the file `$0`. A new file gets the mode `$1`, and the owner `$2` unless that is empty.
+/// Writes standard input to the file `$0`. A new file gets the mode `$1`. It and new directories get the owner `$2`,
+/// unless that is empty.
 const WRITE: &str = "\
     if [ -e \"$0\" ]; then exec cat > \"$0\"; fi\n\
-    mkdir -p \"$(dirname \"$0\")\"\n\
+    create() {\n\
+        [ -d \"$1\" ] || create \"$(dirname \"$1\")\" \"$2\"\n\
+        [ -d \"$1\" ] || { mkdir \"$1\"; [ -z \"$2\" ] || chown \"$2\" \"$1\"; }\n\
+    }\n\
+    create \"$(dirname \"$0\")\" \"$2\"\n\
     umask 077; cat > \"$0\"; chmod \"$1\" \"$0\"\n\
     [ -z \"$2\" ] || chown \"$2\" \"$0\"";
 
@@ -141,7 +146,26 @@ fn is_same(content: &mut File, path: &Path) -> std::io::Result<bool> {
 
 #[cfg(test)]
 mod tests {
-    use super::Place;
+    use super::{Place, Stdio, View, WRITE};
+    use std::os::unix::fs::MetadataExt as _;
+
+    #[test]
+    fn new_directories_belong_to_the_owner_of_the_copy() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let owner_of = |path: &str| directory.path().join(path).metadata().expect(path).uid();
+        let own = owner_of(".");
+        // Only root can give a file away.
+        let user = if own == 0 { 65534 } else { own };
+        let (path, owner) = (directory.path().join("a/../b c/d/file"), user.to_string());
+        let arguments = [path.as_os_str(), "640".as_ref(), owner.as_ref()];
+        View::Host
+            .script(WRITE, &arguments, Stdio::null(), Stdio::null())
+            .expect("written");
+        assert_eq!(
+            [".", "b c", "b c/d", "b c/d/file"].map(owner_of),
+            [own, user, user, user]
+        );
+    }
 
     #[test]
     fn a_node_is_named_before_an_absolute_path() {
