@@ -1,4 +1,4 @@
-//! The plan for one Deployment: adoption, status, then scaling or a rollout step.
+//! The plan for one Deployment: adoption, revision, status, then scaling or a rollout step.
 //! Source: `pkg/controller/deployment/deployment_controller.go` `syncDeployment`, `sync.go` (1.36).
 
 use super::observed::{Desired, Observed, Revisions, actual, spec_replicas};
@@ -39,11 +39,29 @@ pub fn plan(observed: &Observed) -> Plan {
         return actions.into();
     }
     let mut plan = Plan::nothing().with_event_owner(deployment);
-    status::write(&mut plan, observed, &desired, &revisions);
-    if !deployment.metadata.is_terminating() {
-        plan.actions
-            .extend(progress(observed, spec, &desired, &revisions));
+    if deployment.metadata.is_terminating() {
+        status::write(&mut plan, observed, &desired, &revisions, None);
+        return plan;
     }
+    // Clients read the revision once the status reports a complete rollout, so the revision is never written later.
+    let refresh = match &revisions.new {
+        Some(new) => revision::refresh(deployment, spec, new, &revisions.old),
+        None => revision::Refresh::default(),
+    };
+    let steps = if refresh.set.is_none() && refresh.revision.is_none() {
+        progress(observed, spec, &desired, &revisions)
+    } else {
+        Vec::new()
+    };
+    plan.actions.extend(refresh.set);
+    // A rollout of zero replicas looks complete before its ReplicaSet exists.
+    let is_premature = observed.failed.is_none()
+        && steps.iter().any(|step| matches!(step, Action::Create(_)))
+        && status::is_complete(deployment, &desired, &revisions);
+    if !is_premature {
+        status::write(&mut plan, observed, &desired, &revisions, refresh.revision);
+    }
+    plan.actions.extend(steps);
     plan
 }
 
@@ -55,13 +73,7 @@ fn progress(
     revisions: &Revisions,
 ) -> Vec<Action> {
     let deployment = observed.deployment.as_ref();
-    let mut actions = match &revisions.new {
-        Some(new) => revision::refresh(deployment, spec, new, &revisions.old),
-        None => Vec::new(),
-    };
-    if !actions.is_empty() {
-        return actions;
-    }
+    let mut actions = Vec::new();
     if desired.paused || scaling::was_scaled(desired, revisions) {
         actions.extend(scaling::scale(deployment, desired, revisions));
         if desired.paused && actions.is_empty() {

@@ -9,7 +9,6 @@ use crate::pod_template::{name_with_hash, template_hash};
 use k8s_openapi::api::apps::v1::{Deployment, DeploymentSpec, ReplicaSet, ReplicaSetSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kuberules::template::POD_TEMPLATE_HASH;
-use serde_json::json;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -47,6 +46,15 @@ fn next(old: &[Arc<ReplicaSet>]) -> i64 {
         .saturating_add(1)
 }
 
+/// What is outdated in the current ReplicaSet and in its Deployment.
+#[derive(Default)]
+pub struct Refresh {
+    /// The update of the ReplicaSet.
+    pub set: Option<Action>,
+    /// The revision that the Deployment's annotation must get.
+    pub revision: Option<String>,
+}
+
 /// Updates the annotations and `minReadySeconds` of the current ReplicaSet, and the Deployment's revision. A
 /// rollback makes an old ReplicaSet current again, which then gets the next revision number.
 pub fn refresh(
@@ -54,7 +62,7 @@ pub fn refresh(
     spec: &DeploymentSpec,
     new: &Arc<ReplicaSet>,
     old: &[Arc<ReplicaSet>],
-) -> Vec<Action> {
+) -> Refresh {
     let mut set = new.as_ref().clone();
     let mut annotations = set.metadata.annotations.clone().unwrap_or_default();
     annotate(&mut annotations, deployment, next(old));
@@ -64,23 +72,16 @@ pub fn refresh(
     {
         set_spec.min_ready_seconds = spec.min_ready_seconds;
     }
-    let mut actions = Vec::new();
     let same = set.metadata.annotations.clone().unwrap_or_default()
         == new.metadata.annotations.clone().unwrap_or_default()
         && set.spec == new.spec;
-    if !same {
-        actions.push(Action::update(&set));
+    let recorded = deployment.metadata.annotation(REVISION);
+    Refresh {
+        set: (!same).then(|| Action::update(&set)),
+        revision: annotations
+            .remove(REVISION)
+            .filter(|revision| recorded != Some(revision.as_str())),
     }
-    if let Some(revision) = annotations.get(REVISION)
-        && deployment.metadata.annotation(REVISION) != Some(revision)
-    {
-        // Patch through the status subresource, so that the generation stays the same.
-        actions.push(Action::patch_status_seen(
-            deployment,
-            json!({"metadata": {"annotations": {REVISION: revision}}}),
-        ));
-    }
-    actions
 }
 
 fn annotate(annotations: &mut BTreeMap<String, String>, deployment: &Deployment, revision: i64) {

@@ -16,15 +16,26 @@ const NOT_CREATED: &str = "ReplicaSetCreateError";
 const TIMED_OUT: &str = "ProgressDeadlineExceeded";
 
 /// Adds a status update to the plan if the status has changed, and requeues at the progress deadline.
-pub fn write(plan: &mut Plan, observed: &Observed, desired: &Desired, revisions: &Revisions) {
+/// The same write records a `new_revision`, because the status subresource leaves the generation as it is.
+pub fn write(
+    plan: &mut Plan,
+    observed: &Observed,
+    desired: &Desired,
+    revisions: &Revisions,
+    new_revision: Option<String>,
+) {
     let deployment = observed.deployment.as_ref();
     let before = deployment.status.clone().unwrap_or_default();
     let after = compute(observed, desired, revisions);
     if let Some(wait) = until_deadline(desired, &after, observed.now) {
         plan.schedule_requeue(wait);
     }
-    if normalized(&before) != normalized(&after) {
+    if new_revision.is_some() || normalized(&before) != normalized(&after) {
         let mut updated = deployment.clone();
+        if let Some(number) = new_revision {
+            let annotations = updated.metadata.annotations.get_or_insert_default();
+            annotations.insert(revision::REVISION.to_owned(), number);
+        }
         updated.status = Some(after);
         plan.push(Action::update_status(&updated));
     }

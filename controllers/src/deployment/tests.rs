@@ -235,6 +235,43 @@ fn rolling_back_reuses_the_old_set_and_gives_it_the_next_revision() {
 }
 
 #[test]
+fn the_revision_is_written_before_the_status_reports_a_complete_rollout() {
+    use super::revision::number;
+    for replicas in [0, 2] {
+        let mut world = World::new(deployment(replicas, "v1", json!({})));
+        for (generation, image) in [(1, "v1"), (2, "v2"), (3, "v1")] {
+            world.set_image(image);
+            world.deployment.metadata.generation = Some(generation);
+            let mut was_complete = false;
+            for _ in 0..20 {
+                let plan = world.plan();
+                for action in &plan.actions {
+                    world.apply(action);
+                    let status = world.deployment.status.clone().unwrap_or_default();
+                    let counts = [
+                        status.replicas,
+                        status.updated_replicas,
+                        status.available_replicas,
+                    ];
+                    if status.observed_generation == Some(generation) && counts == [Some(replicas); 3] {
+                        was_complete = true;
+                        let newest = world.sets.values().map(|set| number(&set.metadata)).max();
+                        assert_eq!(newest, Some(generation), "{replicas} replicas");
+                        assert_eq!(
+                            number(&world.deployment.metadata),
+                            generation,
+                            "{replicas} replicas"
+                        );
+                    }
+                }
+                world.run_pods();
+            }
+            assert!(was_complete);
+        }
+    }
+}
+
+#[test]
 fn recreate_waits_for_the_last_old_pod() {
     let mut world = World::new(deployment(
         2,
