@@ -1,6 +1,7 @@
 //! Runs one controller.
 
 use super::executor::{ExecuteError, Executor, WriteContext, Written};
+use super::failures::Failures;
 use super::fence::Fence;
 use super::informers::Informers;
 use super::intake::Intake;
@@ -25,10 +26,6 @@ const RETRY_MAX: Duration = Duration::from_secs(30);
 /// The cap on requeue delays. A key that requests a longer delay is reconciled after a day, and then requests the rest.
 const DELAY_MAX: Duration = Duration::from_secs(24 * 3600);
 
-/// A key's failures are logged as warnings once they have lasted this long. Brief failures are normal. For example, a
-/// pod is rejected until its ServiceAccount has been created.
-const WARN_AFTER: Duration = Duration::from_secs(5);
-
 /// Why a key must be tried again.
 #[derive(Debug, thiserror::Error)]
 enum AttemptError {
@@ -36,13 +33,6 @@ enum AttemptError {
     Planning(#[from] SyncError),
     #[error(transparent)]
     Executing(#[from] ExecuteError),
-}
-
-/// The failures of a key since its last success.
-struct Failures {
-    since: Instant,
-    /// The error of the last plan whose execution failed. It is passed to the next plans.
-    last_write: Option<String>,
 }
 
 pub(crate) struct Runner {
@@ -137,18 +127,14 @@ impl Runner {
 
     fn record_failure(&self, key: Key, error: &AttemptError) {
         let mut all = self.failures.lock();
-        let failures = all.entry(key).or_insert_with(|| Failures {
-            since: Instant::now(),
-            last_write: None,
-        });
-        // A conflict is logged if it lasts, but it isn't a rejection that plans should report in a status.
-        if let AttemptError::Executing(error) = error
-            && !matches!(error, ExecuteError::Stale(_))
-        {
-            failures.last_write = Some(error.to_string());
-        }
+        let failures = all.entry(key).or_default();
+        let lasts = match error {
+            AttemptError::Executing(ExecuteError::Stale(message)) => failures.record_conflict(message),
+            AttemptError::Executing(error) => failures.record_error(Some(error.to_string())),
+            AttemptError::Planning(_) => failures.record_error(None),
+        };
         let error = error as &dyn std::error::Error;
-        if failures.since.elapsed() >= WARN_AFTER {
+        if lasts {
             tracing::warn!(error, "failed to reconcile an object; retrying");
         } else {
             tracing::debug!(error, "failed to reconcile an object; retrying");
