@@ -149,8 +149,8 @@ pub(super) trait AnyCache: Send + Sync {
     fn synced(&self) -> BoxFuture<'static, ()>;
     /// Waits until the cache shows everything that was written before this call.
     fn refreshed(&self) -> BoxFuture<'static, ()>;
-    /// Waits until the cache meets the expectation.
-    fn wait_for(&self, key: Key, expectation: Expectation) -> BoxFuture<'static, ()>;
+    /// Waits until the cache meets the expectation. Returns whether someone else has deleted the written object since.
+    fn wait_for(&self, key: Key, expectation: Expectation) -> BoxFuture<'static, bool>;
     /// Passes every object to the handlers again.
     fn replay(&self) -> BoxFuture<'static, ()>;
     fn degraded(&self) -> Option<Degraded>;
@@ -197,15 +197,16 @@ impl<K: Object> AnyCache for Cache<K> {
         })
     }
 
-    fn wait_for(&self, key: Key, expectation: Expectation) -> BoxFuture<'static, ()> {
+    fn wait_for(&self, key: Key, expectation: Expectation) -> BoxFuture<'static, bool> {
         let cache = self.clone();
         Box::pin(async move {
             let mut seen = cache.0.seen.subscribe();
             loop {
                 let upto = *seen.borrow_and_update();
                 let object = cache.get(&key);
+                let is_gone = object.is_none();
                 let met = match &expectation {
-                    Expectation::VersionOrGone(_) if object.is_none() => true,
+                    Expectation::VersionOrGone(_) if is_gone => true,
                     Expectation::Version(wanted) | Expectation::VersionOrGone(wanted) => {
                         let have = object
                             .as_ref()
@@ -218,7 +219,7 @@ impl<K: Object> AnyCache for Cache<K> {
                     }),
                 };
                 if met || seen.changed().await.is_err() {
-                    return;
+                    return met && is_gone && matches!(expectation, Expectation::Version(_));
                 }
             }
         })
@@ -281,6 +282,26 @@ mod tests {
         writer.delete(&pod(last));
         let key = timeout(Duration::from_secs(1), deleted.recv()).await.unwrap();
         assert_eq!(key, pod(last).metadata.name);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_written_object_that_a_later_list_lacks_is_reported_as_deleted() {
+        let pod = serde_json::json!({"metadata": {"namespace": "a", "name": "kept", "resourceVersion": "7"}});
+        let writer = Writer::<Pod>::default();
+        writer.replace(vec![serde_json::from_value(pod).unwrap()]);
+        let cache = Cache::new(writer.store().clone(), None);
+        tokio::spawn(cache.run());
+        for (name, expectation, is_reported) in [
+            ("kept", Expectation::Version(7), false),
+            ("brief", Expectation::Version(6), true),
+            ("finalized", Expectation::VersionOrGone(6), false),
+        ] {
+            assert_eq!(
+                cache.wait_for(Key::new("a", name), expectation).await,
+                is_reported,
+                "{name}"
+            );
+        }
     }
 
     #[tokio::test(start_paused = true)]

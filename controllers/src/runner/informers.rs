@@ -117,8 +117,8 @@ impl Informers {
         }
     }
 
-    /// Waits until the caches show what was written.
-    pub(super) async fn wait_for_writes(&self, written: Vec<(ResourceType, Key, Expectation)>) {
+    /// Waits until the caches show what was written. Returns whether someone else has deleted a written object since.
+    pub(super) async fn wait_for_writes(&self, written: Vec<(ResourceType, Key, Expectation)>) -> bool {
         let mut waits = Vec::new();
         for (resource, key, expectation) in written {
             let entry = self.caches.lock().get(&(resource, String::new())).cloned();
@@ -127,9 +127,10 @@ impl Informers {
             }
         }
         // Wait for one write at a time, because every change of a kind wakes all that wait for it.
+        let mut is_any_deleted = false;
         let all = async {
             for wait in waits {
-                wait.await;
+                is_any_deleted |= wait.await;
             }
         };
         if tokio::time::timeout(CATCH_UP_TIMEOUT, all).await.is_err() {
@@ -137,5 +138,6 @@ impl Informers {
                 "timed out waiting for the informer caches to show a controller's write; continuing anyway"
             );
         }
+        is_any_deleted
     }
 }

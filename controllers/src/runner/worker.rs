@@ -110,7 +110,10 @@ impl Runner {
         let key = work.key().clone();
         let mut written = Written::new();
         let outcome = panics::contained("plan", self.attempt(&key, fence, &mut written)).await;
-        self.informers.wait_for_writes(written).await;
+        // The handlers may never see an object that is deleted right after its creation. A failed key is retried anyway.
+        if self.informers.wait_for_writes(written).await && matches!(outcome, Ok(Ok(_))) {
+            self.intake.queue.add(key.clone());
+        }
         match outcome {
             Ok(Ok(requeue_after)) => {
                 self.failures.lock().remove(&key);
