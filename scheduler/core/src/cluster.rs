@@ -42,6 +42,8 @@ pub struct Cluster {
     node_slots: BTreeMap<String, NodeSlot>,
     free_nodes: Vec<NodeSlot>,
     known_nodes: usize,
+    /// The slot at which the last search for a sample of nodes ended.
+    pub(crate) cursor: NodeSlot,
 
     pods: Vec<Option<PlacedPod>>,
     pod_slots: BTreeMap<String, PodSlot>,

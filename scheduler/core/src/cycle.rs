@@ -6,8 +6,8 @@ use crate::effort::{MAX_COMPARISONS, allowed_passes};
 use crate::filters::{AffinityState, PreFiltered};
 use crate::node_info::NodeInfo;
 use crate::pod_info::{PodInfo, SpreadConstraint};
-use crate::scores;
 use crate::volumes::Volumes;
+use crate::{sample, scores};
 use kuberules::selector::Selector;
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ pub struct NoFit {
     pub candidates: Vec<NodeSlot>,
 }
 
-/// Picks the best node for `pod`.
+/// Picks the best node for `pod`. In a large cluster, that is the best of a sample of the nodes on which it fits.
 ///
 /// `group` selects the pods of the same Service or controller, for the default spread constraints. `pick`
 /// returns a random number below its argument, to break ties. Resources reserved for other nominated pods
@@ -52,7 +52,18 @@ pub fn schedule(
         cluster.without_nominations(|cluster| AffinityState::new(cluster, pod))
     };
     cluster.with_other_nominations(pod, |cluster| {
-        decide(cluster, volumes, pod, &defaults, without_nominated.as_ref(), pick)
+        let mut cursor = cluster.cursor;
+        let decision = decide(
+            cluster,
+            volumes,
+            pod,
+            &defaults,
+            without_nominated.as_ref(),
+            &mut cursor,
+            pick,
+        );
+        cluster.cursor = cursor;
+        decision
     })
 }
 
@@ -62,6 +73,7 @@ fn decide(
     pod: &PodInfo,
     defaults: &[SpreadConstraint],
     without_nominated: Option<&AffinityState>,
+    cursor: &mut NodeSlot,
     pick: impl FnOnce(u64) -> u64,
 ) -> Result<String, NoFit> {
     let rejected = |diagnosis| NoFit {
@@ -78,8 +90,12 @@ fn decide(
         state.check(cluster, slot, info)?;
         without_nominated.map_or(Ok(()), |without_nominated| without_nominated.check(cluster, slot))
     };
+    // Returns whether the pod fits.
     let mut look = |slot: NodeSlot, info: &NodeInfo| match check(slot, info) {
-        Ok(()) => feasible.push(slot),
+        Ok(()) => {
+            feasible.push(slot);
+            true
+        }
         Err(reason) => {
             if reason.is_resolvable() {
                 candidates.push(slot);
@@ -92,8 +108,11 @@ fn decide(
                     }
                 }
             }
+            false
         }
     };
+    let percentage = cluster.profiles().named(&pod.scheduler_name).percentage_of_nodes;
+    let mut missing = sample::size(cluster.node_count(), percentage);
     let mut others = 0;
     match &state.only {
         Some(only) => {
@@ -105,6 +124,16 @@ fn decide(
                 }
             }
             others = cluster.node_count().saturating_sub(seen);
+        }
+        None if missing < cluster.node_count() => {
+            for slot in sample::walk(cluster.nodes.len(), cursor) {
+                if let Some(info) = &cluster.nodes[slot].info {
+                    missing -= usize::from(look(slot, info));
+                }
+                if missing == 0 {
+                    break;
+                }
+            }
         }
         None => {
             for (slot, node) in cluster.nodes.iter().enumerate() {
@@ -119,10 +148,14 @@ fn decide(
     }
     diagnosis.reject(Reason::Preselected("NodeAffinity"), others);
     match feasible.as_slice() {
-        [] => Err(NoFit {
-            diagnosis,
-            candidates,
-        }),
+        [] => {
+            // Preemption must not depend on where the search began.
+            candidates.sort_unstable();
+            Err(NoFit {
+                diagnosis,
+                candidates,
+            })
+        }
         [only] => Ok(cluster.node_name(*only).to_owned()),
         several => {
             let scores = scores::score(cluster, pod, defaults, several);

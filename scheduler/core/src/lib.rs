@@ -1,7 +1,7 @@
 //! The pure core of the scheduler: snapshot, filters, scores, queue, preemption.
 //!
 //! Plain functions over data: no clock, no randomness, no I/O. Plugins have upstream's names, order, weights
-//! and texts (kube-scheduler 1.36); unlike upstream, which samples nodes, it evaluates all of them.
+//! and texts (kube-scheduler 1.36).
 
 mod balance;
 mod cluster;
@@ -17,6 +17,7 @@ mod preemption;
 mod profile;
 mod queue;
 mod resources;
+mod sample;
 mod scores;
 mod taints;
 mod volumes;

@@ -40,6 +40,8 @@ pub(crate) struct Profile {
     name: String,
     /// The weights in the order of [`Score`]. That of a disabled plugin is 0.
     weights: [i64; SCORES.len()],
+    /// `percentageOfNodesToScore`. With 0, it depends on the cluster's size.
+    pub(crate) percentage_of_nodes: u8,
     pub(crate) strategy: Strategy,
     /// The resources that NodeResourcesFit scores, with their weights.
     pub(crate) resources: Vec<(Resource, i64)>,
@@ -69,6 +71,7 @@ impl Default for Profile {
         Self {
             name: DEFAULT_SCHEDULER.to_owned(),
             weights: SCORES.map(|(_, weight)| weight),
+            percentage_of_nodes: 0,
             strategy: Strategy::LeastAllocated,
             resources: vec![(Resource::Cpu, 1), (Resource::Memory, 1)],
         }

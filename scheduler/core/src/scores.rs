@@ -1,6 +1,4 @@
 //! Scores: which of the nodes that may take a pod is best. The pod's profile has the weights.
-//!
-//! All nodes that passed the filters are scored; upstream samples them.
 
 mod images;
 mod inter_pod_affinity;

@@ -46,6 +46,14 @@ fn refused<T>(place: String, why: &'static str) -> Result<T, ConfigurationError>
     Err(ConfigurationError::Value { place, why })
 }
 
+fn percentage(given: Option<i64>, place: &str) -> Result<Option<u8>, ConfigurationError> {
+    match given.map(u8::try_from) {
+        None => Ok(None),
+        Some(Ok(valid @ 0..=100)) => Ok(Some(valid)),
+        Some(_) => refused(place.to_owned(), "not in valid range [0-100]"),
+    }
+}
+
 fn parse<T: DeserializeOwned>(value: &Value, place: &str) -> Result<T, ConfigurationError> {
     T::deserialize(value).map_err(|error| ConfigurationError::Field {
         place: place.to_owned(),
@@ -62,7 +70,7 @@ struct Document {
     leader_election: LeaderElection,
     client_connection: Option<IgnoredAny>,
     parallelism: Option<IgnoredAny>,
-    percentage_of_nodes_to_score: Option<IgnoredAny>,
+    percentage_of_nodes_to_score: Option<i64>,
     enable_profiling: Option<IgnoredAny>,
     enable_contention_profiling: Option<IgnoredAny>,
     delay_cache_until_active: Option<IgnoredAny>,
@@ -86,7 +94,7 @@ struct LeaderElection {
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 struct GivenProfile {
     scheduler_name: Option<String>,
-    percentage_of_nodes_to_score: Option<IgnoredAny>,
+    percentage_of_nodes_to_score: Option<i64>,
     plugins: ExtensionPoints,
     plugin_config: Vec<PluginConfig>,
 }
@@ -168,7 +176,7 @@ impl Configuration {
         if given.api_version != API_VERSION || given.kind != KIND {
             return Err(ConfigurationError::Kind);
         }
-        let mut samples = given.percentage_of_nodes_to_score.is_some();
+        let shared = percentage(given.percentage_of_nodes_to_score, "percentageOfNodesToScore")?.unwrap_or(0);
         let mut profiles: Vec<Profile> = Vec::new();
         for (index, value) in given.profiles.iter().enumerate() {
             let place = format!("profiles[{index}]");
@@ -180,12 +188,17 @@ impl Configuration {
             {
                 return refused(format!("{place}.schedulerName"), "a name is required");
             }
-            samples |= read.percentage_of_nodes_to_score.is_some();
-            let profile = read.profile(&place)?;
+            let profile = read.profile(&place, shared)?;
             if profiles.iter().any(|known| known.name == profile.name) {
                 return refused(format!("{place}.schedulerName"), "another profile has this name");
             }
             profiles.push(profile);
+        }
+        if profiles.is_empty() {
+            profiles.push(Profile {
+                percentage_of_nodes: shared,
+                ..Profile::default()
+            });
         }
         let (election, default) = (given.leader_election, Self::default());
         if election
@@ -204,7 +217,6 @@ impl Configuration {
         let idle = [
             ("clientConnection", given.client_connection),
             ("parallelism", given.parallelism),
-            ("percentageOfNodesToScore", samples.then_some(IgnoredAny)),
             ("enableProfiling", given.enable_profiling),
             ("enableContentionProfiling", given.enable_contention_profiling),
             ("delayCacheUntilActive", given.delay_cache_until_active),
@@ -216,11 +228,7 @@ impl Configuration {
             ("leaderElection.retryPeriod", election.retry_period),
         ];
         Ok(Self {
-            profiles: if profiles.is_empty() {
-                default.profiles
-            } else {
-                Profiles(profiles.into())
-            },
+            profiles: Profiles(profiles.into()),
             lease: election
                 .resource_name
                 .filter(|name| !name.is_empty())
@@ -234,8 +242,13 @@ impl Configuration {
 }
 
 impl GivenProfile {
-    fn profile(self, place: &str) -> Result<Profile, ConfigurationError> {
+    fn profile(self, place: &str, shared_percentage: u8) -> Result<Profile, ConfigurationError> {
+        let own = percentage(
+            self.percentage_of_nodes_to_score,
+            &format!("{place}.percentageOfNodesToScore"),
+        )?;
         let mut profile = Profile {
+            percentage_of_nodes: own.unwrap_or(shared_percentage),
             name: self
                 .scheduler_name
                 .unwrap_or_else(|| DEFAULT_SCHEDULER.to_owned()),

@@ -55,6 +55,50 @@ fn each_profile_places_its_pods_by_its_own_strategy() {
 }
 
 #[test]
+fn a_sample_of_equal_nodes_is_scored_and_a_rare_node_is_still_found() {
+    let document = json!({
+        "apiVersion": "kubescheduler.config.k8s.io/v1", "kind": "KubeSchedulerConfiguration", "percentageOfNodesToScore": 30,
+        "profiles": [
+            {"schedulerName": "shared"},
+            {"schedulerName": "adaptive", "percentageOfNodesToScore": 0},
+            {"schedulerName": "all", "percentageOfNodesToScore": 100},
+        ],
+    });
+    let mut cluster = Cluster::with_profiles(Configuration::read(&document).expect("valid").profiles);
+    for number in 0..1000 {
+        let gpus = if number == 77 { "1" } else { "0" };
+        let allocatable = json!({"cpu": "10", "memory": "10Gi", "pods": "9", "example.com/gpu": gpus});
+        let node = from_value(json!({"status": {"allocatable": allocatable}})).expect("a node");
+        cluster.set_node(&format!("n{number}"), NodeInfo::new(&node));
+    }
+    let volumes = Volumes::default();
+    for (scheduler, expected) in [("shared", 300), ("adaptive", 420), ("all", 1000)] {
+        let mut scored = 0;
+        let pick = |ties| {
+            scored = ties;
+            0
+        };
+        schedule(
+            &mut cluster,
+            &volumes,
+            &pod("new", scheduler, "", 1, 0),
+            None,
+            pick,
+        )
+        .expect("room");
+        assert_eq!(scored, expected, "{scheduler}");
+        let rare = schedule(
+            &mut cluster,
+            &volumes,
+            &pod("new", scheduler, "", 1, 1),
+            None,
+            |_| 0,
+        );
+        assert_eq!(rare.expect("room"), "n77", "{scheduler}");
+    }
+}
+
+#[test]
 fn the_score_point_overrides_the_multi_point() {
     let plugins = json!({
         "multiPoint": {"enabled": [{"name": "NodeAffinity", "weight": 7}, {"name": "TaintToleration", "weight": 7}],
@@ -79,6 +123,10 @@ fn the_score_point_overrides_the_multi_point() {
 fn what_cannot_be_honoured_is_refused_by_name() {
     let shape = json!({"shape": [{"utilization": 5}, {"utilization": 5}]});
     for (profiles, name) in [
+        (
+            json!([{"percentageOfNodesToScore": 101}]),
+            "profiles[0].percentageOfNodesToScore",
+        ),
         (
             json!([{"plugins": {"filter": {"disabled": [{"name": "NodePorts"}]}}}]),
             "`filter`",
