@@ -14,6 +14,7 @@ use crate::object::{Key, MetaView, Object};
 use crate::runner::{Cache, Context, Controller, Informers, SyncError, Urgency, Watches};
 use crate::trimming::with_containers;
 use futures::future::BoxFuture;
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, ResourceQuota, Service};
 use k8s_openapi::api::resource::v1::ResourceClaim;
 use kuberules::quota::{Usage, expiry};
@@ -106,6 +107,13 @@ impl QuotaController {
     }
 }
 
+/// What a pod uses, until when, and the deadline that puts it into the scope `Terminating`.
+/// Source: `pkg/quota/v1/install/update_filter.go` (1.36).
+fn charge(pod: &Pod) -> (Usage, Option<Timestamp>, Option<i64>) {
+    let deadline = pod.spec.as_ref().and_then(|spec| spec.active_deadline_seconds);
+    (Usage::of_pod(&with_containers(pod), None), expiry(pod), deadline)
+}
+
 /// Whether `spec.hard` differs from `status.hard`.
 fn is_new(quota: &ResourceQuota) -> bool {
     let wanted = quota.spec.as_ref().and_then(|spec| spec.hard.as_ref());
@@ -136,9 +144,7 @@ impl Controller for QuotaController {
             }
             vec![key]
         });
-        self.watch_usage(watches, &self.pods, |pod| {
-            (Usage::of_pod(&with_containers(pod), None), expiry(pod))
-        });
+        self.watch_usage(watches, &self.pods, charge);
         self.watch_usage(watches, &self.services, Usage::of_service);
         self.watch_usage(watches, &self.claims, Usage::of_claim);
         self.watch_usage(watches, &self.device_claims, Usage::of_device_claim);

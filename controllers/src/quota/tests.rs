@@ -130,3 +130,11 @@ fn claims_count_in_the_scope_of_their_attributes_class() {
     };
     assert_eq!(body.value["status"]["used"], json!({"requests.storage": "2Gi"}));
 }
+
+#[test]
+fn a_pod_that_gets_a_deadline_causes_a_recount() {
+    let charge = |over: Value| super::charge(&pod("a", None, over));
+    let plain = charge(json!({}));
+    assert_eq!(plain, charge(json!({"status": {"conditions": []}})));
+    assert_ne!(plain, charge(json!({"spec": {"activeDeadlineSeconds": 5}})));
+}
