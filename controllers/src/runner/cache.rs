@@ -165,7 +165,7 @@ impl<K: Object> AnyCache for Cache<K> {
                 informer.synced().await;
             }
             let listed = cache.0.store.len();
-            let mut changes = cache.0.store.subscribe();
+            let mut changes = cache.0.store.subscribe().with_unseen_deletions();
             for handled in 0..listed {
                 let Some(change) = changes.try_recv() else { break };
                 cache.dispatch(&change, true);
@@ -302,6 +302,20 @@ mod tests {
                 "{name}"
             );
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_object_that_is_deleted_at_once_ends_the_wait_for_its_creation() {
+        let pod = serde_json::json!({"metadata": {"namespace": "a", "name": "p", "resourceVersion": "5"}});
+        let pod: Pod = serde_json::from_value(pod).unwrap();
+        let writer = Writer::default();
+        let cache = Cache::new(writer.store().clone(), None);
+        tokio::spawn(cache.run());
+        cache.synced().await;
+        writer.apply(pod.clone());
+        writer.delete(&pod);
+        let visible = cache.wait_for(Key::new("a", "p"), Expectation::Version(5));
+        assert!(timeout(Duration::from_secs(1), visible).await.unwrap());
     }
 
     #[tokio::test(start_paused = true)]

@@ -4,7 +4,7 @@
 //! - A subscriber that falls behind may miss intermediate states of an object, but always gets the latest. Its queue
 //!   holds each changed key once, with the object as last delivered, so the queue's size is limited by the number of
 //!   objects.
-//! - `old` of a change equals `new` of the previous change of the same key.
+//! - `old` of a change equals `new` of the previous change of the same key, except with [`Changes::with_unseen_deletions`].
 
 use super::store::{Entry, ObjectKey, Store};
 use parking_lot::Mutex;
@@ -34,6 +34,14 @@ impl<K> Changes<K> {
         Self { store, pending }
     }
 
+    /// Also reports the deletion of an object that this subscriber never received, with its last state as `old`. That
+    /// is for subscribers whose work reads the store, and so may have seen the object.
+    #[must_use]
+    pub fn with_unseen_deletions(self) -> Self {
+        self.pending.dirty.lock().reports_unseen = true;
+        self
+    }
+
     /// Returns the next change, in the order in which keys first changed. This is cancel safe.
     pub async fn recv(&mut self) -> Change<K> {
         loop {
@@ -60,7 +68,7 @@ impl<K> Changes<K> {
             while let Some(key) = dirty.order.pop_front() {
                 let old = dirty.seen.remove(&key).flatten();
                 let new = objects.get(&key).map(Entry::object);
-                // An object that was created and deleted between two calls isn't reported.
+                // An object that was created and deleted between two calls isn't reported by default.
                 if old.is_some() || new.is_some() {
                     return Some(Change { key, old, new });
                 }
@@ -81,6 +89,7 @@ struct Dirty<K> {
     order: VecDeque<ObjectKey>,
     /// The object that the subscriber last saw for each dirty key.
     seen: BTreeMap<ObjectKey, Option<Arc<K>>>,
+    reports_unseen: bool,
 }
 
 impl<K> Pending<K> {
@@ -88,16 +97,25 @@ impl<K> Pending<K> {
         let order: VecDeque<ObjectKey> = existing.collect();
         let seen = order.iter().map(|key| (key.clone(), None)).collect();
         Self {
-            dirty: Mutex::new(Dirty { order, seen }),
+            dirty: Mutex::new(Dirty {
+                order,
+                seen,
+                reports_unseen: false,
+            }),
             notify: Notify::new(),
         }
     }
 
-    pub(super) fn changed(&self, key: &str, old: Option<&Arc<K>>) {
+    pub(super) fn changed(&self, key: &str, old: Option<&Arc<K>>, is_deleted: bool) {
         let mut dirty = self.dirty.lock();
         if !dirty.seen.contains_key(key) {
             dirty.order.push_back(key.to_owned());
             dirty.seen.insert(key.to_owned(), old.cloned());
+        } else if is_deleted
+            && dirty.reports_unseen
+            && let Some(seen @ None) = dirty.seen.get_mut(key)
+        {
+            *seen = old.cloned();
         }
         drop(dirty);
         self.notify.notify_one();

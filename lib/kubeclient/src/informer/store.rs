@@ -197,7 +197,7 @@ impl<K> Store<K> {
         }
         let subscribers = self.0.subscribers.lock();
         for subscriber in subscribers.iter().filter_map(Weak::upgrade) {
-            subscriber.changed(key, old);
+            subscriber.changed(key, old, new.is_none());
         }
     }
 }
