@@ -117,7 +117,11 @@ async fn visit<'a>(name: &'a str, visitor: &UserAccess) -> anyhow::Result<Report
 
 /// Prints the state of a cluster that isn't a local one, and returns the matching exit code.
 async fn elsewhere(options: &Status) -> anyhow::Result<ExitCode> {
-    let overview = Overview::for_status(&access::open(&options.target)?, &[]).await;
+    let access = access::open(&options.target)?;
+    let mut overview = Overview::for_status(&access, &[]).await;
+    if let Some(server) = access.own_server()? {
+        overview.seen_from(&server.address.to_string());
+    }
     let state = if overview.is_healthy() {
         State::Healthy
     } else {

@@ -7,6 +7,7 @@ use kubeclient::Credentials;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use support::Env;
+use trireme_config::flags::Server;
 use trireme_config::members::{self, Members};
 use trireme_config::pki::{Holder, Pki};
 use trireme_config::saved::server_of;
@@ -72,6 +73,11 @@ impl Access {
         })
     }
 
+    /// Returns the configuration of the server whose keys are used, if there is one.
+    pub fn own_server(&self) -> anyhow::Result<Option<Server>> {
+        self.keys.as_deref().map_or(Ok(None), saved_server)
+    }
+
     /// Returns a client for a single API server or node agent.
     pub fn client_of(&self, server: &str) -> anyhow::Result<kube::Client> {
         api::client(
@@ -109,15 +115,23 @@ impl Access {
 /// Returns the store endpoints known to the server whose PKI directory is `keys`. The list is empty for a third-party
 /// store. Returns `None` if the directory has no server configuration.
 fn stores(keys: &Path) -> anyhow::Result<Option<Vec<String>>> {
+    let Some(server) = saved_server(keys)? else {
+        return Ok(None);
+    };
+    if !server.external.is_ours() {
+        return Ok(Some(Vec::new()));
+    }
+    Ok(Some(server.store_endpoints(&members::known(keys)?)))
+}
+
+/// Reads the server configuration in the PKI directory `keys`, if there is one.
+fn saved_server(keys: &Path) -> anyhow::Result<Option<Server>> {
     let file = keys.join("server.yaml");
     if !file.exists() {
         return Ok(None);
     }
     let server = server_of(&files::read(&file)?).with_context(|| format!("in {}", file.display()))?;
-    if !server.external.is_ours() {
-        return Ok(Some(Vec::new()));
-    }
-    Ok(Some(server.store_endpoints(&members::known(keys)?)))
+    Ok(Some(server))
 }
 
 /// Returns a client for the current context of a kubeconfig.

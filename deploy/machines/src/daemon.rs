@@ -24,8 +24,8 @@ use trireme_roles::member::{self, REMOVED};
 use trireme_roles::supervisor::Supervisor;
 use trireme_roles::{balancer, server_label, threads, traces};
 
-const AFTER_REMOVAL: &str = "It was removed, or the cluster was recovered without it. To join again, first run \
-                             `trireme leave --force --keep-volumes`";
+pub(crate) const AFTER_REMOVAL: &str = "It was removed, or the cluster was recovered without it. To join again, first \
+                                        run `trireme leave --force --keep-volumes`";
 
 /// Runs the component that `command` selects, until it exits.
 pub fn run(command: Command) -> anyhow::Result<ExitCode> {

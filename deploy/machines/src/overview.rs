@@ -55,6 +55,10 @@ pub struct Overview {
     pub certificates: Vec<Certificate>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_backup: Option<backup::Record>,
+    /// The address of the server on which the command runs, if the cluster doesn't list it. Only
+    /// [`Overview::seen_from`] fills this field.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unlisted_server: Option<String>,
     /// The sections that couldn't be determined, each with the reason. Their fields are empty.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub unknown: BTreeMap<Section, String>,

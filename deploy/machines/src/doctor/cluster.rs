@@ -3,6 +3,7 @@
 use super::Subject;
 use super::finding::{Check, Finding};
 use crate::access::Access;
+use crate::daemon::AFTER_REMOVAL;
 use crate::overview::{Overview, Section};
 use crate::setup::as_node;
 use anyhow::Context as _;
@@ -44,7 +45,14 @@ pub async fn examine(kubeconfig: &Path, mut subject: Subject) -> anyhow::Result<
             .peers
             .extend(agents.map(|address| ("node agent", format!("{address}:{AGENT_PORT}"))));
     }
-    Ok((evaluate(&overview), subject))
+    let mut findings = evaluate(&overview);
+    if let Some(own) = own.filter(|own| !subject.listen.is_empty() && overview.lacks(own)) {
+        findings.push(SERVERS.error(
+            format!("this server, {own}, isn't part of the cluster"),
+            AFTER_REMOVAL,
+        ));
+    }
+    Ok((findings, subject))
 }
 
 /// Checks a worker's own node, which is all that a worker can see of the cluster.

@@ -48,6 +48,25 @@ fn a_cluster_is_healthy_only_if_all_parts_are_known_to_work() {
 }
 
 #[test]
+fn a_removed_server_does_not_report_the_health_of_the_others_as_its_own() {
+    let seen_from = |address: &str| {
+        let mut overview = cluster(&[true; 2], &[true; 3]);
+        overview.seen_from(address);
+        (
+            overview.is_healthy(),
+            overview.lines()[0].contains("trireme leave"),
+        )
+    };
+    assert_eq!(seen_from("10.0.0.0"), (true, false));
+    // An API server without a store member.
+    assert_eq!(seen_from("10.0.0.2"), (true, false));
+    assert_eq!(seen_from("10.0.0.3"), (false, true));
+    let mut blind = cluster(&[], &[]);
+    blind.unknown.insert(Section::Servers, String::new());
+    assert!(!blind.lacks("10.0.0.3"));
+}
+
+#[test]
 fn no_machine_is_stopped_while_the_others_need_it() {
     let spare = |store: &[bool], servers: &[bool]| cluster(store, servers).can_spare("10.0.0.0").is_ok();
     assert!(spare(&[true, true, true], &[true, true, true]));

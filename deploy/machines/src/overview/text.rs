@@ -2,6 +2,7 @@
 
 use super::regions::{Left, Region};
 use super::{Overview, Part, Section, StoreMember};
+use crate::daemon::AFTER_REMOVAL;
 use apiserver_server::store_health::Quorum;
 
 const WITHOUT_QUORUM: [&str; 2] = [
@@ -32,7 +33,10 @@ impl Overview {
             Some(record) => format!("last backup: {}, {}", record.time, record.file),
             None => "last backup: none; `trireme backup save FILE` creates one".to_owned(),
         };
+        let unlisted = (self.unlisted_server.as_ref())
+            .map(|address| format!("this server: {address} is NOT PART OF THE CLUSTER. {AFTER_REMOVAL}"));
         [
+            Vec::from_iter(unlisted),
             section(Section::Store, "store", self.store_lines()),
             section(Section::Servers, "API servers", self.server_lines()),
             section(Section::Leaders, "scheduler and controllers", leaders),

@@ -16,10 +16,25 @@ impl Overview {
             && self.simulated_nodes.values().all(|zone| zone.ready == zone.total)
             && self.leaders.iter().all(|leader| leader.healthy)
             && self.alarms.is_empty()
+            && self.unlisted_server.is_none()
             && self
                 .store
                 .iter()
                 .all(|member| member.healthy || member.was_skipped)
+    }
+
+    /// Whether the cluster is known to have neither a store member nor an API server at this IP address.
+    pub fn lacks(&self, address: &str) -> bool {
+        let members = self.store.iter().map(|member| &member.endpoint);
+        let servers = self.servers.iter().map(|server| &server.name);
+        !self.unknown.contains_key(&Section::Servers)
+            && members.chain(servers).all(|endpoint| host(endpoint) != address)
+    }
+
+    /// Records that the overview was taken on the server with this IP address. A removed server can still query the
+    /// others, whose health says nothing about its own.
+    pub fn seen_from(&mut self, address: &str) {
+        self.unlisted_server = self.lacks(address).then(|| address.to_owned());
     }
 
     /// Checks that the store and the API stay available without the machine at this IP address. Also succeeds if the
