@@ -75,12 +75,16 @@ impl Cli {
             .unwrap_or_else(|error| error.exit());
         let mut cli =
             Self::from_arg_matches(&matches).unwrap_or_else(|error| error.format(&mut program).exit());
-        if let Command::Bootstrap(command) = &mut cli.command
-            && let Some(machine) = command.machine_mut()
+        let given = match &mut cli.command {
+            Command::Bootstrap(command) => command.machine_mut().map(|machine| &mut machine.given),
+            Command::Doctor(doctor) => Some(&mut doctor.given),
+            _ => None,
+        };
+        if let Some(given) = given
             && let Some((name, matches)) = matches.subcommand()
             && let Some(command) = program.find_subcommand(name)
         {
-            machine.given = GivenFlags::of(command, matches);
+            *given = GivenFlags::of(command, matches);
         }
         cli.listing = Listing::of(&matches);
         Ok(cli)

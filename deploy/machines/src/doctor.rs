@@ -15,14 +15,16 @@ mod servers;
 mod subject;
 mod system;
 
-pub use network::has_room_for_many_nodes;
+pub use network::choose_pod_range;
 pub use subject::{Node, Subject};
 
 use crate::cli::Output;
 use crate::discovery;
+use crate::given_flags::GivenFlags;
 use anyhow::{bail, ensure};
 use clap::Args;
 use finding::{Finding, Verdict};
+use network::RANGES;
 use serde_json::json;
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -63,6 +65,9 @@ pub struct Doctor {
     network: ClusterNetwork,
     #[command(flatten)]
     runtime: AgentRuntime,
+    /// The flags that the user gave, as opposed to defaults.
+    #[arg(skip)]
+    pub given: GivenFlags,
 }
 
 /// Runs all checks, prints the findings and returns the exit code.
@@ -89,7 +94,7 @@ pub async fn run(options: &Doctor) -> anyhow::Result<ExitCode> {
             } else if subject.pki.is_some() && subject.node.is_some() {
                 of_cluster.push(cluster::own_node(&directories.node()?).await);
             }
-            [examine(&subject).await, of_cluster].concat()
+            [options.examine_machine(subject).await, of_cluster].concat()
         }
     };
     let count = |verdict| {
@@ -114,6 +119,25 @@ pub async fn run(options: &Doctor) -> anyhow::Result<ExitCode> {
 }
 
 impl Doctor {
+    /// Checks this machine. A new one is checked with the pod range that it would get.
+    async fn examine_machine(&self, mut subject: Subject) -> Vec<Finding> {
+        if subject.pki.is_some() || self.given.contains("pod-cidr") {
+            return examine(&subject).await;
+        }
+        if self.server.is_some() {
+            let mut findings = examine(&subject).await;
+            if let Some(guess) = findings.iter_mut().find(|finding| finding.check == RANGES.0) {
+                *guess = RANGES.unknown("`trireme join` checks the cluster's; to check them now, give --pod-cidr and --service-cidr");
+            }
+            return findings;
+        }
+        let (address, data) = (subject.address, &self.directories.server_data);
+        let note = (subject.network.as_mut()).and_then(|network| choose_pod_range(network, address, data));
+        let mut findings = examine(&subject).await;
+        findings.extend(note.map(|note| RANGES.ok(note)));
+        findings
+    }
+
     /// Whether any flag describes a planned setup of this machine.
     fn describes_machine(&self) -> bool {
         let has_network = json!(self.network) != json!(ClusterNetwork::default());

@@ -22,7 +22,7 @@ use support::Env;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use trireme_config::configuration::{check_agent, store_tls};
-use trireme_config::flags::{Agent, ConfigFile, ExternalStore, Keys, LARGE_POD_CIDR, Server, StoreState};
+use trireme_config::flags::{Agent, ConfigFile, ExternalStore, Keys, Server, StoreState};
 use trireme_config::machine::Part;
 use trireme_config::pki::Pki;
 use trireme_config::saved;
@@ -73,10 +73,11 @@ pub async fn init(options: &Init, cancel: CancellationToken) -> anyhow::Result<(
             "this machine is a node of a cluster; run `trireme leave` first"
         );
         let mut server = plan(options)?;
-        // The manifests of network plugins, such as Flannel's, expect the flag's default.
-        if !machine.given.contains("pod-cidr") && server.network.cni.is_built_in() {
-            let is_free = doctor::has_room_for_many_nodes(server.address, &server.network);
-            prefer_large_pod_range(&mut server, is_free);
+        if !machine.given.contains("pod-cidr")
+            && let Some(note) =
+                doctor::choose_pod_range(&mut server.network, Some(server.address), &server.data)
+        {
+            println!("note: {note}");
         }
         let agent = agent(machine, &server);
         server.timers.check()?;
@@ -97,23 +98,6 @@ pub async fn init(options: &Init, cancel: CancellationToken) -> anyhow::Result<(
         found(&env, &steps, options, &server).await?;
     }
     start(&steps, options, cancel).await
-}
-
-/// Gives a new cluster [`LARGE_POD_CIDR`] if that is free. The Nodes of an existing store may already have parts of the
-/// flag's default, so such a cluster keeps it.
-fn prefer_large_pod_range(server: &mut Server, is_free: bool) {
-    let obstacle = if server.data.join("CURRENT").exists() {
-        format!("{} already contains a store", server.data.display())
-    } else if is_free {
-        server.network.pod_cidr.v4 = LARGE_POD_CIDR;
-        return;
-    } else {
-        format!("{LARGE_POD_CIDR} is in use here")
-    };
-    println!(
-        "note: {obstacle}, so pods get {}, which has room for 256 nodes; --pod-cidr chooses another range",
-        server.network.pod_cidr
-    );
 }
 
 /// Starts the server and its agent, if it has one, and waits until they are ready.
@@ -358,25 +342,4 @@ async fn get_ready(
         for_servers.text()
     );
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::prefer_large_pod_range;
-    use trireme_config::saved::server_of;
-
-    #[test]
-    fn only_a_new_store_gets_the_large_pod_range() {
-        let data = tempfile::tempdir().expect("a directory");
-        let range = |is_free: bool| {
-            let mut server = server_of("pki: /keys\naddress: 10.0.0.1\ndata: /data\n").expect("a server");
-            server.data = data.path().to_owned();
-            prefer_large_pod_range(&mut server, is_free);
-            server.network.pod_cidr.to_string()
-        };
-        assert_eq!(range(true), "10.160.0.0/11");
-        assert_eq!(range(false), "10.244.0.0/16");
-        std::fs::write(data.path().join("CURRENT"), "").expect("a file");
-        assert_eq!(range(true), "10.244.0.0/16");
-    }
 }

@@ -5,11 +5,12 @@ use super::{Subject, programs};
 use ipnet::IpNet;
 use serde::Deserialize;
 use std::net::IpAddr;
+use std::path::Path;
 use trireme_config::flags::{ClusterNetwork, LARGE_POD_CIDR};
 use trireme_host::ip::is_local;
 
 const ADDRESS: Check = Check("address");
-const RANGES: Check = Check("ranges");
+pub const RANGES: Check = Check("ranges");
 const OTHER_RANGES: &str =
     "create the cluster with other ranges: `trireme init --pod-cidr RANGE --service-cidr RANGE`";
 
@@ -58,12 +59,43 @@ fn overlap(a: &IpNet, b: &IpNet) -> bool {
     a.contains(b) || b.contains(a)
 }
 
+/// Chooses the pod range of a new cluster for which `--pod-cidr` isn't given. `address` and `data` are those of its first
+/// server. Returns a note for the user if something prevents the large range.
+pub fn choose_pod_range(
+    network: &mut ClusterNetwork,
+    address: Option<IpAddr>,
+    data: &Path,
+) -> Option<String> {
+    let is_free = has_room_for_many_nodes(address, network);
+    prefer_large_pod_range(network, data, is_free)
+}
+
+fn prefer_large_pod_range(network: &mut ClusterNetwork, data: &Path, is_free: bool) -> Option<String> {
+    // The manifests of network plugins, such as Flannel's, expect the flag's default.
+    if !network.cni.is_built_in() {
+        return None;
+    }
+    // The Nodes of an existing store may already have parts of the flag's default.
+    let obstacle = if data.join("CURRENT").exists() {
+        format!("{} already contains a store", data.display())
+    } else if is_free {
+        network.pod_cidr.v4 = LARGE_POD_CIDR;
+        return None;
+    } else {
+        format!("{LARGE_POD_CIDR} is in use here")
+    };
+    Some(format!(
+        "{obstacle}, so pods get {}, which has room for 256 nodes; --pod-cidr chooses another range",
+        network.pod_cidr
+    ))
+}
+
 /// Whether [`LARGE_POD_CIDR`] is clear of this machine's address, routes and name servers, and of the Service range.
-pub fn has_room_for_many_nodes(address: IpAddr, network: &ClusterNetwork) -> bool {
+fn has_room_for_many_nodes(address: Option<IpAddr>, network: &ClusterNetwork) -> bool {
     let resolver = ["/etc/resolv.conf", "/run/systemd/resolve/resolv.conf"];
     let resolver = resolver.map(|path| std::fs::read_to_string(path).unwrap_or_default());
     let name_servers = resolver.iter().flat_map(|text| text.split_whitespace());
-    let hosts = name_servers.filter_map(|word| word.parse().ok()).chain([address]);
+    let hosts = name_servers.filter_map(|word| word.parse().ok()).chain(address);
     is_large_range_free(hosts, network, &routes().unwrap_or_default())
 }
 
@@ -227,6 +259,20 @@ mod tests {
         assert!(!is_free("10.162.0.2", "default", "10.96.0.0/16"));
         assert!(!is_free("10.0.0.2", "10.0.0.0/8", "10.96.0.0/16"));
         assert!(!is_free("192.168.1.2", "default", "10.191.0.0/16"));
+    }
+
+    #[test]
+    fn only_a_new_store_gets_the_large_pod_range() {
+        let data = tempfile::tempdir().expect("a directory");
+        let range = |is_free: bool| {
+            let mut network = ClusterNetwork::default();
+            let note = super::prefer_large_pod_range(&mut network, data.path(), is_free);
+            (network.pod_cidr.to_string(), note.is_some())
+        };
+        assert_eq!(range(true), ("10.160.0.0/11".to_owned(), false));
+        assert_eq!(range(false), ("10.244.0.0/16".to_owned(), true));
+        std::fs::write(data.path().join("CURRENT"), "").expect("a file");
+        assert_eq!(range(true), ("10.244.0.0/16".to_owned(), true));
     }
 
     #[test]
