@@ -418,18 +418,20 @@ pub fn pod_routes(options: &ApiServer) -> anyhow::Result<Option<(ClientConfig, P
     Ok(Some((client, config)))
 }
 
-pub fn scheduler(options: &Scheduler, env: &Env) -> anyhow::Result<SchedulerConfig> {
+/// Returns the scheduler's configuration, and the settings of its client.
+pub fn scheduler(options: &Scheduler, env: &Env) -> anyhow::Result<(SchedulerConfig, ClientConfig)> {
     let configuration = options.scheduling.read()?;
     for setting in configuration.without_effect {
         tracing::warn!(setting, "a setting of the scheduler has no effect");
     }
     let options = &options.client;
     let client = client(&Pki::new(&options.keys.pki), &options.servers, Holder::Scheduler)?;
-    Ok(SchedulerConfig {
+    let config = SchedulerConfig {
         profiles: configuration.profiles,
         lease: configuration.lease,
         ..SchedulerConfig::new(kubeclient::client(env, &client)?, &candidate())
-    })
+    };
+    Ok((config, client))
 }
 
 pub fn controllers(options: &Controllers) -> anyhow::Result<controllers::Config> {

@@ -117,9 +117,7 @@ pub async fn scheduler(
     cancel: CancellationToken,
 ) -> anyhow::Result<()> {
     let env = Env::production();
-    let mut config = configuration::scheduler(&options, &env)?;
-    let pki = Pki::new(&options.client.keys.pki);
-    let client = configuration::client(&pki, &options.client.servers, Holder::Scheduler)?;
+    let (mut config, client) = configuration::scheduler(&options, &env)?;
     config.lease_lane = Some(threads::lease_lane(&env, &client)?);
     Scheduler::new(config, env)
         .with_metrics(&metrics)?
