@@ -1,5 +1,5 @@
 import { useSignal } from "@preact/signals";
-import { useEffect, useErrorBoundary, useRef } from "preact/hooks";
+import { useEffect, useErrorBoundary, useLayoutEffect, useRef } from "preact/hooks";
 import { discover, isCustom, plural, resources, type Resource } from "./api/discovery";
 import { useFeed } from "./api/feeds";
 import { NAMESPACES } from "./api/paths";
@@ -55,7 +55,8 @@ function Console() {
     addEventListener("keydown", onKey);
     return () => removeEventListener("keydown", onKey);
   }, []);
-  useEffect(() => {
+  // A later effect would take the focus from a field of the new page in which somebody has begun to type.
+  useLayoutEffect(() => {
     menu.value = false;
     content.current?.focus({ preventScroll: true });
   }, [route.value]);

@@ -1,5 +1,6 @@
 // YAML in, what the server would make of it, then the write.
 
+import { useSignal } from "@preact/signals";
 import { structuredPatch } from "diff";
 import { Fragment } from "preact";
 import { useState } from "preact/hooks";
@@ -19,22 +20,23 @@ export function Editor(props: {
   /** Whether the text is the result of a write. */
   saved?: boolean;
 }) {
-  const [text, setText] = useState(props.initial);
+  const typed = useSignal(props.initial);
   const [changes, setChanges] = useState<Change[] | null>(null);
   const [said, say] = useState<{ text: string; failed: boolean; written?: Reference[] } | null>(props.saved ? { text: "Applied", failed: false } : null);
-  const [busy, setBusy] = useState(false);
+  const busy = useSignal(false);
   const run = async (work: () => Promise<void>) => {
-    setBusy(true);
+    if (busy.value) return;
+    busy.value = true;
     say(null);
     try {
       await work();
     } catch (error) {
       say({ text: (error as Error).message, failed: true });
     }
-    setBusy(false);
+    busy.value = false;
   };
   const target = namespace.value || "default";
-  const check = () => run(async () => setChanges(await (props.edited ? planEdit(text, props.edited) : planApply(text, target))));
+  const check = () => run(async () => setChanges(await (props.edited ? planEdit(typed.value, props.edited) : planApply(typed.value, target))));
   const apply = () =>
     run(async () => {
       const written: Reference[] = [];
@@ -60,7 +62,7 @@ export function Editor(props: {
           <span class="quiet">{props.readOnly}</span>
         ) : changes ? (
           <>
-            <button type="button" class="main" disabled={busy || changes.every(({ before, after }) => before === after)} onClick={apply}>
+            <button type="button" class="main" disabled={busy.value || changes.every(({ before, after }) => before === after)} onClick={apply}>
               Apply
             </button>
             <button type="button" onClick={() => setChanges(null)}>
@@ -69,7 +71,7 @@ export function Editor(props: {
           </>
         ) : (
           <>
-            <button type="button" class="main" disabled={busy || !text.trim()} onClick={check}>
+            <button type="button" class="main" disabled={busy.value || !typed.value.trim()} onClick={check}>
               Review changes
             </button>
             <span class="quiet">You see the difference before anything is written.{!props.edited && ` Objects without a namespace go to ${target}.`}</span>
@@ -95,14 +97,14 @@ export function Editor(props: {
         </div>
       )}
       <Code
-        text={props.readOnly ? props.initial : text}
+        text={props.readOnly ? props.initial : typed.value}
         readOnly={Boolean(props.readOnly)}
         hidden={changes !== null}
         change={(text) => {
-          setText(text);
+          typed.value = text;
           say(null);
         }}
-        submit={() => void check()}
+        submit={() => void (props.readOnly || check())}
       />
     </div>
   );

@@ -1,10 +1,10 @@
-import { useState } from "preact/hooks";
+import { useSignal } from "@preact/signals";
 
 /** A text field for values of which every prefix would start a request: the text counts at Enter, or when the field is left. */
 export function Entry(props: { class: string; label: string; placeholder: string; value: string; set: (value: string) => void }) {
-  const [typed, type] = useState<string | null>(null);
+  const typed = useSignal<string | null>(null);
   const commit = (text: string) => {
-    type(null);
+    typed.value = null;
     if (text.trim() !== props.value) props.set(text.trim());
   };
   return (
@@ -12,10 +12,10 @@ export function Entry(props: { class: string; label: string; placeholder: string
       class={props.class}
       aria-label={props.label}
       placeholder={props.placeholder}
-      value={typed ?? props.value}
-      onInput={(event) => type(event.currentTarget.value)}
+      value={typed.value ?? props.value}
+      onInput={(event) => (typed.value = event.currentTarget.value)}
       onKeyDown={(event) => event.key === "Enter" && commit(event.currentTarget.value)}
-      onBlur={(event) => typed !== null && commit(event.currentTarget.value)}
+      onBlur={(event) => typed.value !== null && commit(event.currentTarget.value)}
     />
   );
 }

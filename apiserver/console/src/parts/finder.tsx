@@ -1,6 +1,7 @@
 // One place to get anywhere: kinds, and objects of many kinds by their names.
 
-import { useEffect, useMemo, useRef, useState } from "preact/hooks";
+import { useComputed, useSignal } from "@preact/signals";
+import { useEffect, useLayoutEffect, useRef } from "preact/hooks";
 import { getJson, withQuery } from "../api/client";
 import { isCustom, pathOf, plural, resources, type Resource } from "../api/discovery";
 import type { Metadata } from "../api/objects";
@@ -52,85 +53,100 @@ function searched(): Resource[] {
   return [...listed, ...resources.value.filter(isCustom).slice(0, MOST_CUSTOM_KINDS)];
 }
 
+/** Kinds and objects that have all the words of `text`. Those that are named by its first word come first. */
+function matches(text: string, objects: Hit[]): Hit[] {
+  const words = wordsOf(text);
+  const kinds = resources.value.map(({ group, name, kind, shortNames }): Hit => ({
+    title: kind,
+    hint: group || "core",
+    link: listLink(group, name),
+    also: `${name} ${shortNames.join(" ")}`,
+  }));
+  const all = words.length > 0 ? [...kinds, ...objects] : kinds;
+  const found = all.filter(({ title, hint, also = "" }) => words.every((word) => `${title} ${hint} ${also}`.toLowerCase().includes(word)));
+  const inexact = ({ title, also }: Hit) => Number(![title.toLowerCase(), ...(also?.split(" ") ?? [])].includes(words[0] ?? "-"));
+  return [...new Map(found.map((hit) => [hit.link, hit])).values()].sort((a, b) => inexact(a) - inexact(b)).slice(0, MOST);
+}
+
 export function Finder({ close }: { close: () => void }) {
   const dialog = useRef<HTMLDialogElement>(null);
-  const [text, setText] = useState("");
-  const [chosen, choose] = useState(0);
-  const [lists, setLists] = useState<Names[] | null>(null);
-  const [exact, setExact] = useState<Hit[]>([]);
-  useEffect(() => dialog.current!.showModal(), []);
-  useEffect(() => void inLanes(searched(), (resource) => namesOf(resource), 8).then(setLists), [resources.value.length]);
-  const cut = lists?.filter(({ state }) => state === "cut") ?? [];
+  const text = useSignal("");
+  const chosen = useSignal(0);
+  const lists = useSignal<Names[] | null>(null);
+  const exact = useSignal<Hit[]>([]);
+  /** Whether Enter was pressed for this text. If there is no hit yet, it opens the first that arrives. */
+  const entered = useSignal(false);
+  const hits = useComputed(() => matches(text.value, [...exact.value, ...(lists.value ?? []).flatMap(({ hits }) => hits)]));
+  useLayoutEffect(() => dialog.current!.showModal(), []);
   useEffect(() => {
-    const name = text.trim();
+    let ended = false;
+    void inLanes(searched(), (resource) => namesOf(resource), 8).then((found) => ended || (lists.value = found));
+    return () => void (ended = true);
+  }, [resources.value.length]);
+  const cut = lists.value?.filter(({ state }) => state === "cut") ?? [];
+  useEffect(() => {
+    const name = text.value.trim();
     if (!/^[\w.:-]+$/.test(name)) return;
     let ended = false;
     const look = async () => {
       const found = await inLanes(cut, ({ resource }) => namesOf(resource, name));
-      if (!ended) setExact(found.flatMap(({ hits }) => hits));
+      if (!ended) exact.value = found.flatMap(({ hits }) => hits);
     };
     const timer = setTimeout(look, TYPING_MS);
     return () => {
       ended = true;
       clearTimeout(timer);
     };
-  }, [text, lists]);
-
-  const hits = useMemo(() => {
-    const words = wordsOf(text);
-    const kinds = resources.value.map(({ group, name, kind, shortNames }): Hit => ({
-      title: kind,
-      hint: group || "core",
-      link: listLink(group, name),
-      also: `${name} ${shortNames.join(" ")}`,
-    }));
-    const all = words.length > 0 ? [...kinds, ...exact, ...(lists ?? []).flatMap(({ hits }) => hits)] : kinds;
-    const found = all.filter(({ title, hint, also = "" }) => words.every((word) => `${title} ${hint} ${also}`.toLowerCase().includes(word)));
-    const inexact = ({ title, also }: Hit) => Number(![title.toLowerCase(), ...(also?.split(" ") ?? [])].includes(words[0] ?? "-"));
-    return [...new Map(found.map((hit) => [hit.link, hit])).values()].sort((a, b) => inexact(a) - inexact(b)).slice(0, MOST);
-  }, [text, resources.value, lists, exact]);
+  }, [text.value, lists.value]);
 
   const go = (hit: Hit | undefined) => {
     if (!hit) return;
+    entered.value = false;
     location.hash = hit.link;
     close();
   };
+  useLayoutEffect(() => {
+    if (entered.value) go(hits.value[0]);
+  }, [hits.value]);
   const onKeyDown = (event: KeyboardEvent) => {
-    if (event.key === "ArrowDown") choose(Math.min(chosen + 1, hits.length - 1));
-    else if (event.key === "ArrowUp") choose(Math.max(chosen - 1, 0));
-    else if (event.key === "Enter") go(hits[chosen]);
-    else return;
+    if (event.key === "ArrowDown") chosen.value = Math.max(Math.min(chosen.value + 1, hits.value.length - 1), 0);
+    else if (event.key === "ArrowUp") chosen.value = Math.max(chosen.value - 1, 0);
+    else if (event.key === "Enter") {
+      entered.value = true;
+      go(hits.value[chosen.value]);
+    } else return;
     event.preventDefault();
   };
-  const unreadable = lists?.filter(({ state }) => state === "unreadable").length ?? 0;
+  const unreadable = lists.value?.filter(({ state }) => state === "unreadable").length ?? 0;
   return (
     <dialog class="finder" ref={dialog} onClose={close} onClick={(event) => event.target === dialog.current && close()}>
       <input
         autofocus
         placeholder={`A kind, or the name of an object${namespace.value && ` in ${namespace.value}`}`}
         aria-label="Find"
-        value={text}
+        value={text.value}
         onInput={(event) => {
-          setText(event.currentTarget.value);
-          choose(0);
+          entered.value = false;
+          text.value = event.currentTarget.value;
+          chosen.value = 0;
         }}
         onKeyDown={onKeyDown}
       />
       <ul role="listbox">
-        {hits.map((hit, index) => (
+        {hits.value.map((hit, index) => (
           <li
             key={hit.link}
             role="option"
-            aria-selected={index === chosen}
+            aria-selected={index === chosen.value}
             ref={(element) => {
-              if (index === chosen) element?.scrollIntoView({ block: "nearest" });
+              if (index === chosen.value) element?.scrollIntoView({ block: "nearest" });
             }}
             onClick={() => go(hit)}
           >
             <b>{hit.title}</b> <span>{hit.hint}</span>
           </li>
         ))}
-        {hits.length === 0 && <li class="empty">{lists ? "No match." : "Searching…"}</li>}
+        {hits.value.length === 0 && <li class="empty">{lists.value ? "No match." : "Searching…"}</li>}
       </ul>
       {(cut.length > 0 || unreadable > 0) && (
         <p class="quiet">

@@ -1,5 +1,6 @@
 // A table of any length: only the rows on the screen exist. Arrow keys move, Enter opens.
 
+import { useSignal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 
@@ -29,7 +30,8 @@ export function Grid<T>(props: {
 }) {
   const box = useRef<HTMLDivElement>(null);
   const [view, setView] = useState({ top: 0, height: 800 });
-  const [selected, select] = useState(-1);
+  const selection = useSignal(-1);
+  const select = (place: number) => void (selection.value = place);
   const look = () => {
     const { scrollTop, clientHeight } = box.current!;
     setView((before) =>
@@ -58,6 +60,7 @@ export function Grid<T>(props: {
     else if ((next + 2) * ROW > scrollTop + clientHeight) box.current!.scrollTop = (next + 2) * ROW - clientHeight;
   };
   const onKeyDown = (event: KeyboardEvent) => {
+    const selected = selection.value;
     const page = Math.floor(view.height / ROW) - 2;
     const steps: Record<string, number> = {
       ArrowDown: selected + 1,
@@ -83,7 +86,7 @@ export function Grid<T>(props: {
       role="grid"
       aria-label={props.label}
       aria-rowcount={props.rows.length}
-      aria-activedescendant={selected >= 0 ? `row-${selected}` : undefined}
+      aria-activedescendant={selection.value >= 0 ? `row-${selection.value}` : undefined}
       tabIndex={0}
       ref={box}
       onScroll={look}
@@ -114,7 +117,7 @@ export function Grid<T>(props: {
             id={`row-${first + index}`}
             role="row"
             aria-rowindex={first + index + 1}
-            aria-selected={first + index === selected}
+            aria-selected={first + index === selection.value}
             class="grid-row"
             style={{ gridTemplateColumns: tracks, transform: `translateY(${(first + index) * ROW}px)` }}
             onClick={() => select(first + index)}
