@@ -1,6 +1,6 @@
 //! Chromium without a window, driven through Debian's chromedriver (W3C WebDriver).
 
-use crate::world::{succeed, wait};
+use crate::world::wait;
 use serde_json::{Value, json};
 use std::process::{Child, Command, Stdio};
 use test_ports::free_port;
@@ -16,6 +16,9 @@ const ARGUMENTS: [&str; 8] = [
     "--disable-component-update",
     "--disable-sync",
 ];
+
+/// The time limit of one WebDriver command. chromedriver never answers some of them if the page is stuck.
+const COMMAND_SECONDS: &str = "60";
 
 /// A browser with one page.
 pub struct Browser {
@@ -37,9 +40,8 @@ impl Browser {
             session: format!("http://127.0.0.1:{port}"),
             profile: tempfile::tempdir().expect("a folder"),
         };
-        assert!(wait(|| browser
-            .try_call("GET", "/status", &Value::Null)
-            .is_some()));
+        let answers = || browser.try_call("GET", "/status", &Value::Null).is_some();
+        assert!(wait(answers), "chromedriver doesn't start");
         let mut arguments = ARGUMENTS.map(str::to_owned).to_vec();
         arguments.push(format!("--user-data-dir={}", browser.profile.path().display()));
         if rustix::process::geteuid().is_root() {
@@ -79,10 +81,11 @@ impl Browser {
                 .is_some_and(|answer| answer["value"] == true)
         };
         if !wait(is_true) {
-            let text = self.run("return document.body.innerText");
+            let body = json!({"script": "return document.body.innerText", "args": []});
+            let answer = self.try_call("POST", "/execute/sync", &body).unwrap_or_default();
             panic!(
                 "not true: {expression}\nThe page says: {}",
-                text.as_str().unwrap_or("")
+                answer["value"].as_str().unwrap_or("nothing; it doesn't answer")
             );
         }
     }
@@ -101,14 +104,16 @@ impl Browser {
     }
 
     fn call(&self, method: &str, path: &str, body: &Value) -> Value {
-        let answer = self.try_call(method, path, body).expect("chromedriver answers");
+        let Some(answer) = self.try_call(method, path, body) else {
+            panic!("chromedriver doesn't answer {method} {path} {body}");
+        };
         assert!(answer["value"]["error"].is_null(), "{method} {path}: {answer}");
         answer["value"].clone()
     }
 
     fn try_call(&self, method: &str, path: &str, body: &Value) -> Option<Value> {
         let mut curl = Command::new("curl");
-        curl.args(["--silent", "--request", method]);
+        curl.args(["--silent", "--max-time", COMMAND_SECONDS, "--request", method]);
         if !body.is_null() {
             curl.args(["--json", &body.to_string()]);
         }
@@ -123,9 +128,7 @@ impl Browser {
 impl Drop for Browser {
     fn drop(&mut self) {
         // Ends Chromium; the driver alone wouldn't take it along.
-        let mut end = Command::new("curl");
-        end.args(["--silent", "--request", "DELETE", &self.session]);
-        succeed(end);
+        self.try_call("DELETE", "", &Value::Null);
         // It may have ended by itself.
         let _ = self.driver.kill();
         let _ = self.driver.wait();

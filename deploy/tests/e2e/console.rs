@@ -3,8 +3,8 @@
 //! The longer parts are scripts in `console/`, which drive the same browser.
 
 use crate::browser::Browser;
-use crate::world::{World, succeed, wait};
-use std::process::Command;
+use crate::world::World;
+use std::process::{Command, Stdio};
 use std::time::Instant;
 
 const IMAGES: &str =
@@ -39,7 +39,7 @@ fn a_visitor_follows_a_rollout_goes_back_in_time_opens_a_terminal_and_sees_a_lea
     is_told_about_a_lost_quorum(&world, &browser, &killed);
 }
 
-/// Runs `console/NAME.mjs`.
+/// Runs `console/NAME.mjs`. Its output isn't collected, so that it is seen even if the test is killed.
 fn script(world: &World, browser: &Browser, name: &str) {
     let start = Instant::now();
     let kubeconfig = world.kubeconfig();
@@ -51,7 +51,8 @@ fn script(world: &World, browser: &Browser, name: &str) {
     .arg(browser.session())
     .env("KUBECACHEDIR", kubeconfig.with_file_name("kubectl-cache"))
     .env("KUBECONFIG", kubeconfig);
-    succeed(node);
+    let status = node.stdin(Stdio::null()).status().expect("node");
+    assert!(status.success(), "{name}.mjs failed ({status})");
     report(name, start);
 }
 
@@ -166,10 +167,7 @@ fn sees_a_leader_replaced(world: &World, browser: &Browser) -> String {
     report("another leader on the screen after a server was killed", start);
     browser.until("document.querySelector('.members .failing')");
     browser.until("[...document.querySelectorAll('.activity .leader')].some(line => line.textContent.includes('took over'))");
-    assert!(wait(|| browser
-        .run("return document.querySelector('.store .counts').textContent")
-        .to_string()
-        .contains("2 of 3")));
+    browser.until("document.querySelector('.store .counts')?.textContent.includes('2 of 3')");
     machine.to_owned()
 }
 

@@ -1,6 +1,6 @@
 // The console explains each failure of `failures.yaml` on the first screen: of the overview, of the object, and of its pod.
 
-import { click, enter, kubectl, press, run, sees, until, visit } from "./page.mjs";
+import { click, enter, enterAtOnce, kubectl, run, sees, until, visit } from "./page.mjs";
 
 const FAILURES = [
   ["crash", "apps/deployments/shop/orders", "exited with code 3", "starting version 2.4", "DATABASE_URL is not set"],
@@ -11,11 +11,14 @@ const FAILURES = [
   ["endpoints", "core/services/shop/storefront", "matches no pod", "app=webapp", "has app=web"],
 ];
 
-async function explains(problem, texts) {
-  const finding = `.finding[data-problem=${problem}]`;
-  await sees(finding, ...texts);
-  const fits = (finding) => document.querySelector(finding)?.getBoundingClientRect().bottom <= document.querySelector("main").getBoundingClientRect().bottom;
-  await until(`${problem} on the first screen`, () => run(fits, finding));
+/** Findings come and go while containers restart, so the texts and the place are read together. */
+function explains(problem, texts) {
+  const shown = (problem, texts) => {
+    const fold = document.querySelector("main").getBoundingClientRect().bottom;
+    const findings = [...document.querySelectorAll(`.finding[data-problem=${problem}]`)];
+    return findings.some((one) => texts.every((text) => one.textContent.includes(text)) && one.getBoundingClientRect().bottom <= fold);
+  };
+  return until(`the finding ${problem} with ${texts} on the first screen`, () => run(shown, problem, texts));
 }
 
 await visit("");
@@ -42,21 +45,21 @@ const rows = () => run(() => [...document.querySelectorAll(".grid-row")].map((ro
 const onlyWeb = async () => (await rows()).map((row) => row.slice(0, 4)).join() === "web-,web-";
 await until("two pods of web", onlyWeb);
 await sees(".grid-row", "iB");
-await run(() => document.querySelector(".grid-row a").click());
+const openPod = () => {
+  const link = document.querySelector(".grid-row a");
+  link?.click();
+  return Boolean(link);
+};
+await until("a link to a pod", () => run(openPod));
 await sees(".related", "Deployment web");
 await run(() => history.back());
 await until("the same two pods", onlyWeb);
 
 await run(() => document.querySelector("button.find").click());
 await until("the finder", () => run(() => document.activeElement.ariaLabel === "Find"));
-await press("storefr");
-// Other kinds arrive meanwhile and can change the order of the hits, so this doesn't rely on the first one.
-const openService = () => {
-  const hit = [...document.querySelectorAll(".finder li")].find((one) => one.textContent.includes("Service in shop"));
-  (hit?.querySelector("a, button") ?? hit)?.click();
-  return Boolean(hit);
-};
-await until("the Service in the finder", () => run(openService));
+// The drawn hits are still those of the empty field, and the names may not have arrived.
+await enterAtOnce("storefr");
+await until("the Service's page", () => run(() => location.hash === "#/object/core/services/shop/storefront"));
 await click("Forward a port");
 await sees("dialog", "-n shop port-forward service/storefront 8080:80");
 

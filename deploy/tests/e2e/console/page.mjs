@@ -4,11 +4,22 @@ import { execFileSync } from "node:child_process";
 
 const SESSION = process.argv[2];
 const PATIENCE_MS = 120_000;
+/** For one command of WebDriver or kubectl. */
+const COMMAND_MS = 60_000;
+/** All waits of a script end by this time, so that it can report before the test runner's limit. */
+const SCRIPT_END = Date.now() + 240_000;
+/** A wait that takes longer is printed while it lasts. */
+const SLOW_MS = 10_000;
 
 async function call(path, body) {
-  const { value } = await (await fetch(SESSION + path, { method: "POST", body: JSON.stringify(body) })).json();
-  if (value?.error) throw new Error(`${path}: ${value.message}`);
-  return value;
+  const request = { method: "POST", body: JSON.stringify(body), signal: AbortSignal.timeout(COMMAND_MS) };
+  try {
+    const { value } = await (await fetch(SESSION + path, request)).json();
+    if (value?.error) throw new Error(value.message);
+    return value;
+  } catch (cause) {
+    throw new Error(`failed to send ${path} ${request.body} to the browser`, { cause });
+  }
 }
 
 /** The result of a function in the page. */
@@ -18,11 +29,22 @@ export function run(code, ...args) {
 
 /** Waits until `test` returns something true, and returns that. */
 export async function until(what, test) {
-  for (const end = Date.now() + PATIENCE_MS; Date.now() < end; await new Promise((resolve) => setTimeout(resolve, 100))) {
+  const start = Date.now();
+  const end = Math.min(start + PATIENCE_MS, SCRIPT_END);
+  let printed = false;
+  do {
     const result = await test();
     if (result) return result;
-  }
-  throw new Error(`never happened: ${what}\nThe page says: ${await run(() => document.body.innerText)}`);
+    if (!printed && Date.now() > start + SLOW_MS) {
+      console.log(`waiting for ${what}`);
+      printed = true;
+    }
+    await new Promise((resolve) => setTimeout(resolve, 100));
+  } while (Date.now() < end);
+  console.log(`gave up after ${Date.now() - start} ms on ${what}`);
+  console.log(await run(() => `The page ${location.hash} is ${document.visibilityState} and says: ${document.body.innerText}`));
+  console.log(kubectl("get pods --all-namespaces"));
+  throw new Error(`never happened: ${what}`);
 }
 
 /** Waits until one element has all these texts, and returns its own. */
@@ -56,15 +78,27 @@ export async function enter(label, text) {
     const field = document.querySelector(`input[aria-label="${label}"]`);
     field?.focus();
     field?.select();
-    return Boolean(field);
+    // A field is disabled until the user's rights are known.
+    return document.activeElement === field;
   };
   await until(`a field ${label}`, () => run(select, label));
   await press(`${text}\ue007`);
 }
 
-export function press(text) {
+function press(text) {
   const actions = [...text].flatMap((value) => [{ type: "keyDown", value }, { type: "keyUp", value }]);
   return call("/actions", { actions: [{ type: "key", id: "keys", actions }] });
+}
+
+/** Types into the focused field and presses Enter, all between two frames. */
+export function enterAtOnce(text) {
+  const type = (text) => {
+    const field = document.activeElement;
+    field.value = text;
+    field.dispatchEvent(new InputEvent("input", { bubbles: true }));
+    field.dispatchEvent(new KeyboardEvent("keydown", { key: "Enter", bubbles: true }));
+  };
+  return run(type, text);
 }
 
 /** Replaces the text of the YAML editor with what `change` makes of it. */
@@ -73,7 +107,6 @@ export async function edit(change) {
   const view = "document.querySelector('.code')?.shadowRoot?.querySelector('.cm-content')?.cmTile?.root.view";
   const text = await until("the editor", () => run(`() => ${view}?.state.doc.toString()`));
   await run(`(insert, to) => ${view}.dispatch({ changes: { from: 0, to, insert } })`, change(text), text.length);
-  await call("/execute/async", { script: "requestAnimationFrame(() => requestAnimationFrame(arguments[0]))", args: [] });
 }
 
 export function chooseNamespace(name) {
@@ -87,5 +120,5 @@ export function chooseNamespace(name) {
 
 /** `words` are split at spaces. */
 export function kubectl(words, input = "", env = {}) {
-  return execFileSync("kubectl", words.split(" "), { input, encoding: "utf8", env: { ...process.env, ...env } });
+  return execFileSync("kubectl", words.split(" "), { input, encoding: "utf8", timeout: COMMAND_MS, env: { ...process.env, ...env } });
 }

@@ -96,6 +96,11 @@ kubectl("-n theirs edit deployment/web", "", { KUBE_EDITOR: "sed -i s/red$/blue/
 settled();
 same("deployment/web");
 
+// The history has both changes.
+await visit("object/apps/deployments/ours/web/changes");
+await sees(".changes li", "kubectl-set", "trireme/hello:1", "trireme/hello:2");
+await sees(".changes li", "COLOUR", "red", "blue");
+
 await visit("object/apps/deployments/ours/web");
 for (const [act, said, command] of [
   [() => click("Restart"), "Restarting", "rollout restart deployment/web"],
