@@ -18,6 +18,7 @@ mod maintenance;
 mod snapshot_stream;
 mod wait_queue;
 mod watch;
+mod watch_catch_up;
 mod watch_stream;
 
 pub use auth::AuthService;

@@ -48,6 +48,8 @@ pub struct Store {
     pub maintenance: MaintenanceState,
     pub checkpoints: Checkpoints,
     pub metrics: Arc<Metrics>,
+    /// Held while a watcher reads missed events from disk.
+    pub catching_up: tokio::sync::Mutex<()>,
     long_reads: LongReads,
     injected_bug: InjectedBug,
 }
@@ -72,6 +74,7 @@ impl Store {
             maintenance: MaintenanceState::read(&*view, &**state.engine())?,
             checkpoints: Checkpoints::default(),
             metrics: Arc::default(),
+            catching_up: tokio::sync::Mutex::default(),
             long_reads: LongReads::default(),
             state,
             injected_bug,

@@ -1,19 +1,19 @@
 //! A client's watch stream (etcd `server/etcdserver/api/v3rpc/watch.go`).
 
+use super::watch_catch_up::{Page, page};
 use crate::access::Access;
 use crate::auth::Origin;
 use crate::consensus::Consensus;
 use crate::encoded::Encoded;
 use crate::status;
 use crate::store::Store;
-use crate::watch::event::{Behind, CatchUp, EncodedEvents, Interest, Message, Subscription};
+use crate::watch::event::{Behind, EncodedEvents, Interest, Message, Subscription};
 use bytes::Bytes;
-use kvstore_core::{KeyRange, Meta, PageLimits, Rejection, Revision, history_page};
+use kvstore_core::{HistoryPage, KeyRange, Rejection, Revision};
 use prost::Message as _;
 use proto::etcdserverpb::watch_create_request::FilterType;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
-use proto::mvccpb::Event;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,16 +23,14 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::{Status, Streaming};
 
-/// The limits of one message to a watcher that is catching up (etcd: 1000 revisions).
-const PAGE: PageLimits = PageLimits {
-    revisions: 1000,
-    bytes: 1 << 20,
-};
 /// The watch id of a progress notification that applies to all watchers of a stream. Responses to rejected watches have
 /// this id too.
 const ALL: i64 = -1;
 /// The maximum number of queued messages that are delivered before the stream handles anything else.
 const AT_ONCE: usize = 64;
+/// A watcher that wants progress notifications gets one at this interval while it catches up without finding events.
+/// Its client then knows that the member works, and can resume elsewhere without starting over.
+const CATCH_UP_PROGRESS: Duration = Duration::from_secs(1);
 /// How often a stream that requires a leader looks for one.
 const LEADER_CHECK: Duration = Duration::from_millis(500);
 
@@ -83,10 +81,11 @@ pub async fn serve(
 }
 
 /// Those options of a watcher that are applied by the stream's task and not by the watch hub.
-#[derive(Default)]
 struct WatcherOptions {
     fragment: bool,
     progress_notify: bool,
+    /// Since when the watcher has been catching up without a message.
+    silent_since: Option<Instant>,
 }
 
 struct WatchStream {
@@ -269,6 +268,7 @@ impl WatchStream {
             WatcherOptions {
                 fragment: create.fragment,
                 progress_notify: create.progress_notify,
+                silent_since: None,
             },
         );
         let interest = Interest {
@@ -389,8 +389,15 @@ impl WatchStream {
         };
         self.last_caught_up = work.watch_id;
         let (watch_id, to) = (work.watch_id, work.to);
-        match self.page(work) {
-            Ok(Page::Events { events, next }) => {
+        match page(&self.options.store, work, self.has_bug(Bug::CompactionHidesGap)).await {
+            Ok(Page::Events(HistoryPage {
+                events,
+                next_revision: next,
+            })) => {
+                if self.owes_progress(watch_id, events.is_empty() && next <= to) {
+                    let revision = next - 1;
+                    self.deliver(Message::Progress { watch_id, revision }).await?;
+                }
                 if !events.is_empty() {
                     self.send_events(watch_id, to, EncodedEvents::new(&events, true))
                         .await?;
@@ -421,42 +428,16 @@ impl WatchStream {
         }
     }
 
-    fn page(&self, work: CatchUp) -> Result<Page, Status> {
-        let view = self.options.store.view();
-        let meta = Meta::read(&*view).map_err(status::unreadable)?;
-        let hides_gaps = self.has_bug(Bug::CompactionHidesGap);
-        if work.from < meta.compacted && !hides_gaps {
-            return Ok(Page::Compacted(meta.compacted));
-        }
-        if let Some(mut page) = work.recent {
-            for event in &mut page.events {
-                // Omit previous values that are compacted, as a read from disk would.
-                if event
-                    .kv
-                    .as_ref()
-                    .is_some_and(|kv| kv.mod_revision <= meta.compacted.0)
-                {
-                    event.prev_kv = None;
-                }
-            }
-            return Ok(Page::Events {
-                events: page.events,
-                next: page.next_revision,
-            });
-        }
-        let page = history_page(
-            &*view,
-            &work.interest.range,
-            work.from..=work.to,
-            work.interest.previous,
-            PAGE,
-        )
-        .map_err(status::unreadable)?;
-        let events = page.events.iter().filter_map(|event| work.interest.pick(event));
-        Ok(Page::Events {
-            events: events.collect(),
-            next: page.next_revision,
-        })
+    /// Whether a watcher that is catching up needs a progress notification. `is_silent` says that its last page had no
+    /// events and wasn't the final one.
+    fn owes_progress(&mut self, watch_id: i64, is_silent: bool) -> bool {
+        let Some(watcher) = self.watchers.get_mut(&watch_id) else {
+            return false;
+        };
+        let since = watcher.silent_since.unwrap_or_else(Instant::now);
+        let is_due = is_silent && watcher.progress_notify && since.elapsed() >= CATCH_UP_PROGRESS;
+        watcher.silent_since = (is_silent && !is_due).then_some(since);
+        is_due
     }
 
     fn response(&self, revision: Revision) -> WatchResponse {
@@ -487,9 +468,4 @@ impl WatchStream {
     async fn fail(&self, status: Status) -> Result<(), Gone> {
         self.responses.send(Err(status)).await.map_err(|_| Gone)
     }
-}
-
-enum Page {
-    Events { events: Vec<Event>, next: Revision },
-    Compacted(Revision),
 }

@@ -1,5 +1,6 @@
 //! Messages between the hub and the streams.
 
+use super::Spans;
 use bytes::{BufMut as _, Bytes, BytesMut};
 use kvstore_core::{HistoryPage, KeyRange, Revision};
 use prost::Message as _;
@@ -170,4 +171,6 @@ pub struct CatchUp {
     pub to: Revision,
     /// The missed events if they are still in the ring buffer; `None` if they must be read from disk.
     pub recent: Option<HistoryPage>,
+    /// The revisions to read from disk; `None` if the hub doesn't know which of them concern the watcher.
+    pub spans: Option<Spans>,
 }

@@ -9,6 +9,7 @@
 //! - The content of a stream's queue is ordered by revision. A progress notification in the queue therefore guarantees
 //!   that everything before it has been sent (etcd issue 15220).
 
+use super::changed_keys::ChangedKeys;
 use super::event::{Behind, CatchUp, EncodedEvents, Interest, Message, Published, Subscription};
 use kvstore_core::{HistoryPage, Revision, WatchIndex};
 use parking_lot::Mutex;
@@ -111,6 +112,7 @@ struct State {
     revision: Revision,
     ring: VecDeque<Published>,
     ring_bytes: usize,
+    changed_keys: ChangedKeys,
     synced: Synced,
     streams: BTreeMap<u64, Stream>,
     next_stream: u64,
@@ -213,6 +215,7 @@ impl State {
         }
         state.revision = last;
         for published in batch {
+            state.changed_keys.push(&published);
             state.ring_bytes += published.bytes;
             state.ring.push_back(published);
         }
@@ -246,6 +249,7 @@ impl WatchHub {
         Self {
             state: Mutex::new(State {
                 revision,
+                changed_keys: ChangedKeys::after(revision),
                 ..State::default()
             }),
             injected_bug: InjectedBug::NONE,
@@ -386,6 +390,7 @@ impl WatchHub {
         state.revision = revision;
         state.ring.clear();
         state.ring_bytes = 0;
+        state.changed_keys = ChangedKeys::after(revision);
         if self.injected_bug.is(Bug::WatchGapAtSnapshot) {
             return;
         }
@@ -437,7 +442,12 @@ impl WatchHub {
             Some(oldest) if oldest.revision <= from => Some(state.recent(&interest, from)),
             _ => None,
         };
+        let spans = match recent {
+            Some(_) => None,
+            None => state.changed_keys.find(&interest.range, from, state.revision),
+        };
         Behind::Now(CatchUp {
+            spans,
             watch_id,
             interest,
             from,

@@ -338,3 +338,29 @@ fn the_id_of_a_compacted_watcher_is_taken_until_it_is_canceled() {
         );
     });
 }
+
+/// The values that a member keeps in memory are gone after 8 MiB. It then reads only the revisions that matter.
+#[test]
+fn a_watch_that_resumes_far_behind_gets_its_scattered_events_in_order() {
+    let node = single();
+    runtime().block_on(async {
+        let address = &node.address;
+        let first = put_soon(address, "b/0", "").await;
+        let (large, mut expected) = ("x".repeat(300 << 10), Vec::new());
+        for round in 0..90 {
+            let is_watched = round % 7 == 0 || (30..36).contains(&round);
+            let key = format!("{}/{round}", if is_watched { "a" } else { "b" });
+            let revision = put(address, &key, &large).await.unwrap();
+            expected.extend(is_watched.then_some(revision));
+        }
+        let mut watch = Watching::open(address).await;
+        watch.create(prefix(first)).await;
+        expected.push(put(address, "a/last", "").await.unwrap());
+        let mut seen = Vec::new();
+        while seen.last() != expected.last() {
+            let events = watch.next().await.events.into_iter();
+            seen.extend(events.map(|event| event.kv.unwrap().mod_revision));
+        }
+        assert_eq!(seen, expected);
+    });
+}
