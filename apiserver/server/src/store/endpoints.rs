@@ -44,6 +44,10 @@ pub(super) struct Endpoint {
     pub channel: Channel,
     /// The cluster ID that this endpoint reports, if it isn't ours.
     foreign: RwLock<Option<u64>>,
+    /// The number of responses from the member.
+    responses: AtomicU64,
+    /// Held during a liveness check, so that late calls share one.
+    checking: Mutex<()>,
 }
 
 impl Endpoint {
@@ -351,6 +355,8 @@ fn endpoint(env: &Env, address: &str, tls: Option<ClientTls>) -> Arc<Endpoint> {
         address: address.to_owned(),
         channel: support::grpc_channel(env, address, tls),
         foreign: RwLock::default(),
+        responses: AtomicU64::new(0),
+        checking: Mutex::default(),
     })
 }
 

@@ -133,18 +133,19 @@ impl Endpoints {
                 Ok(Err(error)) => return Err(error),
                 Ok(Ok(identity)) => {
                     let (chosen, channel) = self.channel();
-                    let (sent_at, sent) = (Instant::now(), call(channel.clone(), Arc::clone(&identity)));
+                    let (sent_at, sent) = (Instant::now(), call(channel, Arc::clone(&identity)));
                     let time_limit = |time| doubled(self.connectivity.scaled_timeout(time), timeouts);
                     let reply = timeout_at(deadline.max(sent_at + time_limit(ATTEMPT_TIMEOUT)), async {
                         match repeat {
                             RetryPolicy::Always | RetryPolicy::Never => {
-                                await_reply(sent, channel, time_limit).await
+                                await_reply(sent, &chosen.endpoint, time_limit).await
                             }
                             RetryPolicy::NeverButWait => Some(sent.await),
                         }
                     });
                     let failure = match reply.await.ok().flatten() {
                         Some(Ok(response)) => {
+                            chosen.endpoint.responses.fetch_add(1, Ordering::Relaxed);
                             let cluster = cluster_of(response.get_ref().header());
                             if cluster == identity.cluster {
                                 self.connectivity.record_latency(sent_at.elapsed());
@@ -211,7 +212,7 @@ impl Endpoints {
 /// `time_limit` scales the timeouts.
 async fn await_reply<T>(
     call: impl Future<Output = Result<Response<T>, Status>>,
-    channel: Channel,
+    member: &Endpoint,
     time_limit: impl Fn(Duration) -> Duration,
 ) -> Option<Result<Response<T>, Status>> {
     let deadline = Instant::now() + time_limit(ATTEMPT_TIMEOUT);
@@ -226,29 +227,60 @@ async fn await_reply<T>(
             biased;
             reply = &mut call => return Some(reply),
             () = sleep_until(deadline) => return None,
-            lives = is_alive(channel.clone(), time_limit(LIVENESS_TIMEOUT)) => if !lives {
+            lives = is_alive(member, time_limit(LIVENESS_TIMEOUT)) => if !lives {
                 return None;
             }
         }
     }
 }
 
-async fn is_alive(channel: Channel, within: Duration) -> bool {
-    let mut member = MaintenanceClient::new(channel);
-    match timeout(within, member.status(StatusRequest {})).await {
-        Ok(Ok(_)) => true,
+/// Whether the member responds to anything within this time. Only one check is sent to it at once.
+async fn is_alive(member: &Endpoint, within: Duration) -> bool {
+    let before = member.responses.load(Ordering::Relaxed);
+    let has_responded = || member.responses.load(Ordering::Relaxed) != before;
+    let check = async {
+        let _only_one = member.checking.lock().await;
+        if has_responded() {
+            return;
+        }
+        let mut client = MaintenanceClient::new(member.channel.clone());
         // An error response also proves that the member is alive, but a broken connection doesn't.
-        Ok(Err(status)) => !is_transient(&status),
-        Err(_) => false,
-    }
+        if !client
+            .status(StatusRequest {})
+            .await
+            .is_err_and(|status| is_transient(&status))
+        {
+            member.responses.fetch_add(1, Ordering::Relaxed);
+        }
+    };
+    let _ = timeout(within, check).await;
+    has_responded()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{ATTEMPT_TIMEOUT, await_reply};
+    use super::super::endpoint;
+    use super::{ATTEMPT_TIMEOUT, LIVENESS_TIMEOUT, Ordering, await_reply, is_alive};
     use std::sync::Arc;
     use support::{BlackholeNetwork, Env};
     use tokio::time::Instant;
+
+    /// An overloaded member would otherwise get a check for each of its thousands of late calls, and fail them all.
+    #[tokio::test(start_paused = true)]
+    async fn a_member_that_responds_to_other_calls_is_alive() {
+        let env = Env {
+            net: Arc::new(BlackholeNetwork),
+            ..Env::production()
+        };
+        let member = endpoint(&env, "store:2379", None);
+        let other_call = async {
+            tokio::time::sleep(LIVENESS_TIMEOUT / 2).await;
+            member.responses.fetch_add(1, Ordering::Relaxed);
+        };
+        let check = || is_alive(&member, LIVENESS_TIMEOUT);
+        assert_eq!(tokio::join!(check(), check(), other_call), (true, true, ()));
+        assert!(!check().await, "an earlier response proves nothing");
+    }
 
     /// A call must not wait for a partitioned member until its attempt times out.
     #[tokio::test(start_paused = true)]
@@ -257,10 +289,10 @@ mod tests {
             net: Arc::new(BlackholeNetwork),
             ..Env::production()
         };
-        let (began, channel) = (Instant::now(), support::grpc_channel(&env, "store:2379", None));
+        let (began, member) = (Instant::now(), endpoint(&env, "store:2379", None));
         let reply = await_reply(
             std::future::pending::<Result<tonic::Response<()>, _>>(),
-            channel,
+            &member,
             |time| time,
         )
         .await;
