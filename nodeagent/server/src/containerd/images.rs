@@ -28,7 +28,7 @@ pub(crate) enum Preload {
     Complete,
 }
 
-/// Imports the built-in images if they are missing, then every archive in the `images` directory, ordered by name. An
+/// Imports the built-in images if they are missing, then every archive in the `images` directory ([`uploaded_at`] has the order). An
 /// archive that fails is logged and skipped. Afterwards, the future keeps running, and imports the built-in images
 /// again whenever they disappear.
 pub(crate) async fn preload(
@@ -103,8 +103,16 @@ fn archives(dir: &Path) -> Vec<PathBuf> {
             path.is_file() && !name.is_some_and(|name| name.starts_with('.'))
         })
         .collect();
-    found.sort();
+    found.sort_by_cached_key(|path| (uploaded_at(path), path.clone()));
     found
+}
+
+/// Returns when an archive was uploaded, if it is named after its digest. Such archives come last and in that order, so
+/// that a name ends up with the image that was loaded last.
+fn uploaded_at(archive: &Path) -> Option<std::time::SystemTime> {
+    let digest = archive.file_name()?.to_str()?.strip_suffix(".tar")?;
+    hex::decode(digest).ok().filter(|digest| digest.len() == 32)?;
+    archive.metadata().ok()?.modified().ok()
 }
 
 /// Imports an OCI or Docker archive, which may be compressed. Returns the names of its images.
@@ -167,5 +175,18 @@ mod tests {
         let names: Vec<_> = found.iter().filter_map(|path| path.file_name()).collect();
         assert_eq!(names, ["a.tar.gz", "b.tar"]);
         assert!(archives(&dir.path().join("absent")).is_empty());
+    }
+
+    #[test]
+    fn uploaded_archives_are_taken_last_and_oldest_first() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let names =
+            ["z", &"f".repeat(64), &"0".repeat(64)].map(|name| dir.path().join(format!("{name}.tar")));
+        for (name, seconds) in names.iter().zip([9, 1, 2]) {
+            let time = std::time::UNIX_EPOCH + std::time::Duration::from_secs(seconds);
+            let file = std::fs::File::create(name).expect("a file");
+            file.set_modified(time).expect("a time");
+        }
+        assert_eq!(archives(dir.path()), names);
     }
 }
