@@ -23,7 +23,7 @@ const RENEWALS: u32 = 4;
 const LONGEST: u32 = 12;
 
 /// The rate of renewals that all nodes together aim not to exceed, for each second.
-const CLUSTER_RATE: u32 = 400;
+const CLUSTER_RATE: u32 = 100;
 /// The longest interval that a node chooses by itself. It is the kubelet's.
 const MAX_INTERVAL: Duration = Duration::from_secs(10);
 /// How much one renewal may shorten the interval.
@@ -173,7 +173,7 @@ mod tests {
     fn the_interval_grows_with_the_cluster_up_to_the_kubelets() {
         let seconds = |nodes| interval_for(nodes, Duration::from_secs(3)).as_secs();
         assert_eq!(
-            [1, 1200, 1201, 2000, 5000, 50_000].map(seconds),
+            [1, 300, 301, 500, 1000, 50_000].map(seconds),
             [3, 3, 4, 5, 10, 10]
         );
         assert!((1..=5000).all(|nodes| u64::from(nodes) <= 500 * seconds(nodes)));
