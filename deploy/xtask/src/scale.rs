@@ -32,6 +32,8 @@ struct Scale {
     pods: u32,
     /// Creations and deletions of pods in a second.
     rate: u32,
+    /// The servers' `node-eviction-rate`.
+    eviction_rate: u32,
     churn: Duration,
     patience: Duration,
 }
@@ -63,6 +65,7 @@ impl Scale {
             nodes: 1000,
             pods: 30_000,
             rate: 20,
+            eviction_rate: 1,
             churn: Duration::from_secs(300),
             patience: Duration::from_secs(1800),
         };
@@ -79,6 +82,7 @@ impl Scale {
                 "--nodes" => scale.nodes = number()?,
                 "--pods" => scale.pods = number()?,
                 "--rate" => scale.rate = number()?,
+                "--eviction-rate" => scale.eviction_rate = number()?,
                 "--seconds" => scale.churn = Duration::from_secs(number()?.into()),
                 "--patience" => scale.patience = Duration::from_secs(number()?.into()),
                 _ => bail!("unknown flag {flag}"),
@@ -90,15 +94,18 @@ impl Scale {
     }
 
     fn measure(&self) -> anyhow::Result<()> {
+        shell::run(&mut self.trireme(&["up", "--topology", "ha-stacked"]))?;
+        self.set_eviction_rate()?;
+        let api = Api::open(&self.kubeconfig)?;
+        workload::create_services(&api, self.pods)?;
         let (start, nodes) = (Instant::now(), self.nodes.to_string());
-        shell::run(&mut self.trireme(&["up", "--topology", "ha-stacked", "--simulated-nodes", &nodes]))?;
+        shell::run(&mut self.trireme(&["up", "--simulated-nodes", &nodes]))?;
         note(
             &format!("`up` with {nodes} simulated nodes"),
             shell::seconds(start.elapsed()),
         );
-        let api = Api::open(&self.kubeconfig)?;
         let start = Instant::now();
-        workload::create(&api, self.pods)?;
+        workload::create_deployments(&api, self.pods)?;
         self.wait_for_pods(&api)?;
         note(
             &format!("{} pods created and ready", self.pods),
@@ -108,6 +115,19 @@ impl Scale {
         self.churn(&api, idle_rate)?;
         self.lose_server(&api)?;
         self.lose_zone(&api)
+    }
+
+    /// At upstream's rate of 0.1 nodes a second, the pods of a zone of 333 nodes are replaced within an hour.
+    fn set_eviction_rate(&self) -> anyhow::Result<()> {
+        let append = format!(
+            "echo 'node-eviction-rate: {}' >> /etc/trireme/server.yaml",
+            self.eviction_rate
+        );
+        for server in ["server-1", "server-2", "server-3"] {
+            shell::run(&mut self.trireme(&["ssh", server, "--", "sh", "-c", &append]))?;
+        }
+        shell::run(&mut self.trireme(&["stop"]))?;
+        shell::run(&mut self.trireme(&["up"]))
     }
 
     /// Changes a label of a pod that is behind no Service and no policy. Returns the bytes that an idle agent receives
@@ -254,7 +274,7 @@ impl Scale {
         let mut command = Command::new(&self.binary);
         command
             .args(arguments)
-            .args(["-p", PROFILE])
+            .env("TRIREME_PROFILE", PROFILE)
             .env("KUBECONFIG", &self.kubeconfig);
         command
     }

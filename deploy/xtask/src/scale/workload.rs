@@ -26,9 +26,16 @@ fn post(api: &Api, path: &str, (version, kind): (&str, &str), name: &str, spec: 
     api.send("POST", path, &object)
 }
 
-pub fn create(api: &Api, pods: u32) -> anyhow::Result<()> {
+/// Returns the namespace and the name of a Deployment.
+fn place(number: u32) -> (String, String) {
+    let namespace = format!("scale-{}", number / DEPLOYMENTS_IN_NAMESPACE);
+    (namespace, format!("web-{number}"))
+}
+
+/// Creates the namespaces, and the Service and the NetworkPolicy of each Deployment.
+pub fn create_services(api: &Api, pods: u32) -> anyhow::Result<()> {
     for number in 0..pods.div_ceil(REPLICAS) {
-        let namespace = format!("scale-{}", number / DEPLOYMENTS_IN_NAMESPACE);
+        let (namespace, name) = place(number);
         if number.is_multiple_of(DEPLOYMENTS_IN_NAMESPACE) {
             post(
                 api,
@@ -38,36 +45,31 @@ pub fn create(api: &Api, pods: u32) -> anyhow::Result<()> {
                 json!({}),
             )?;
         }
-        let path = |group: &str, resource: &str| format!("/{group}/namespaces/{namespace}/{resource}");
-        let name = format!("web-{number}");
-        let labels = json!({"scale": name});
-        let own = json!({"matchLabels": labels});
+        let own = json!({"matchLabels": {"scale": name}});
         let policy = json!({"podSelector": own, "ingress": [{"from": [{"podSelector": own}]}]});
-        let policies = path("apis/networking.k8s.io/v1", "networkpolicies");
+        let path = format!("/apis/networking.k8s.io/v1/namespaces/{namespace}/networkpolicies");
         post(
             api,
-            &policies,
+            &path,
             ("networking.k8s.io/v1", "NetworkPolicy"),
             &name,
             policy,
         )?;
-        let service = json!({"selector": labels, "ports": [{"port": 80}]});
-        post(
-            api,
-            &path("api/v1", "services"),
-            ("v1", "Service"),
-            &name,
-            service,
-        )?;
-        let deployment = json!({"replicas": REPLICAS.min(pods - number * REPLICAS), "selector": own,
+        let service = json!({"selector": {"scale": name}, "ports": [{"port": 80}]});
+        let path = format!("/api/v1/namespaces/{namespace}/services");
+        post(api, &path, ("v1", "Service"), &name, service)?;
+    }
+    Ok(())
+}
+
+pub fn create_deployments(api: &Api, pods: u32) -> anyhow::Result<()> {
+    for number in 0..pods.div_ceil(REPLICAS) {
+        let (namespace, name) = place(number);
+        let labels = json!({"scale": name});
+        let deployment = json!({"replicas": REPLICAS.min(pods - number * REPLICAS), "selector": {"matchLabels": labels},
             "template": {"metadata": {"labels": labels}, "spec": pod_spec()}});
-        post(
-            api,
-            &path("apis/apps/v1", "deployments"),
-            ("apps/v1", "Deployment"),
-            &name,
-            deployment,
-        )?;
+        let path = format!("/apis/apps/v1/namespaces/{namespace}/deployments");
+        post(api, &path, ("apps/v1", "Deployment"), &name, deployment)?;
     }
     Ok(())
 }
