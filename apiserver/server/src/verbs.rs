@@ -8,6 +8,7 @@ mod existing;
 mod get;
 mod list;
 mod list_body;
+mod pace;
 mod past;
 mod patch;
 mod quota;

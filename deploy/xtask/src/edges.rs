@@ -44,6 +44,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("kubeview", &["kubeschema"]),
     ("quantity", &[]),
     ("kuberules", &["quantity"]),
+    ("delta", &[]),
     ("duration", &[]),
     ("cron", &["duration"]),
     ("yaml", &[]),
@@ -53,7 +54,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("test-ports", &[]),
     ("test-machines", &[]),
     ("test-api", &["support", "kubeclient", "kuberules"]),
-    ("kubeclient", &["support", "proto", "kubeschema"]),
+    ("kubeclient", &["delta", "support", "proto", "kubeschema"]),
     ("kvstore-core", &["proto"]),
     ("kvstore-storage", &["proto", "kvstore-core"]),
     ("kvstore-backup", &["proto", "kvstore-core"]),
@@ -100,6 +101,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "apiserver-server",
         &[
+            "delta",
             "duration",
             "proto",
             "support",

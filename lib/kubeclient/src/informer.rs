@@ -8,9 +8,11 @@ mod reader;
 mod reflector;
 mod source;
 mod store;
+mod texts;
 
 pub use changes::{Change, Changes};
 pub use index::Index;
+pub use source::Delivery;
 pub use store::{ObjectKey, Store, Writer, object_key};
 
 use crate::degraded::Degraded;
@@ -86,7 +88,21 @@ impl<K: Send + Sync + 'static> Informer<K> {
     where
         R: kube::Resource + DeserializeOwned + Send + 'static,
     {
-        let source = Source::new(api, config);
+        Self::with_delivery(api, config, Delivery::default(), env, convert)
+    }
+
+    /// Like [`Informer::converting`], for a collection that every node watches.
+    pub fn with_delivery<R>(
+        api: Api<R>,
+        config: watcher::Config,
+        delivery: Delivery,
+        env: &Env,
+        convert: impl Fn(R) -> K + Send + Sync + 'static,
+    ) -> Self
+    where
+        R: kube::Resource + DeserializeOwned + Send + 'static,
+    {
+        let source = Source::new(api, config, delivery);
         let progress = Arc::new(Progress::new(source.resource()));
         let reflector = Reflector {
             decoder: source.decoder(),

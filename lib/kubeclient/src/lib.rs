@@ -34,7 +34,7 @@ pub use election::{
     LeaderElection, LeaderElectionConfig, Leadership, LeadershipLost, LeaseLane, LeaseRecord,
 };
 pub use events::{EventKind, EventRecorder};
-pub use informer::{Change, Changes, Index, Informer, ObjectKey, Store, Writer, object_key};
+pub use informer::{Change, Changes, Delivery, Index, Informer, ObjectKey, Store, Writer, object_key};
 pub use queue::{Measured, Processing, Queue, QueueMeters};
 pub use request_error::RequestError;
 pub use servers::Servers;

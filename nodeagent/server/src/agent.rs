@@ -31,7 +31,7 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::api::Api;
 use kube::runtime::watcher;
 use kubeclient::{Credentials, EventKind, EventRecorder, Informer, Writer};
-use nodeagent_core::{DnsSettings, Registries, trim_service, trim_slice};
+use nodeagent_core::{DnsSettings, Registries, trim_service};
 use std::error::Error;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -254,7 +254,7 @@ impl NodeAgent {
         }
         // Start the watches for Services and DNS before the node is registered, because running pods need both even
         // while no API server responds.
-        let slices: Informer<EndpointSlice> = Informer::all_with(Api::all(client.clone()), &env, trim_slice);
+        let slices = service_proxy::watch_slices(&client, &env);
         if let Some(sink) = service_rules.clone() {
             let proxy = service_proxy::proxy_services(shared(), slices.store().clone(), sink);
             tasks.spawn(forever(proxy));

@@ -19,19 +19,35 @@ use health::HealthServers;
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
-use kubeclient::{Change, Store};
-use nodeagent_core::{Family, HealthCheck, ProxySettings, Ruleset, Watched};
+use kube::runtime::watcher;
+use kube::{Api, Client};
+use kubeclient::{Change, Delivery, Informer, Store};
+use nodeagent_core::{Family, HealthCheck, ProxySettings, Ruleset, Watched, trim_slice};
 use std::collections::BTreeMap;
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use support::Backoff;
+use support::{Backoff, Env};
 use tokio::time::Instant;
 
 /// The minimum time between two transactions. Changes in between are applied together.
 const DEBOUNCE: Duration = Duration::from_millis(20);
 const RETRY_FIRST: Duration = Duration::from_millis(200);
+
+/// Starts the informer of all EndpointSlices.
+pub(crate) fn watch_slices(client: &Client, env: &Env) -> Informer<EndpointSlice> {
+    let delivery = Delivery {
+        view: None,
+        is_paced: true,
+        has_deltas: true,
+    };
+    let (api, all) = (Api::all(client.clone()), watcher::Config::default());
+    Informer::with_delivery(api, all, delivery, env, |mut slice| {
+        trim_slice(&mut slice);
+        slice
+    })
+}
 
 /// Keeps the rules of Services in the kernel until dropped.
 pub(crate) fn proxy_services(

@@ -1,6 +1,6 @@
 //! One cached object: its bytes as clients get them, and the few fields that selectors read.
 
-use super::json::{Form, Json, Scanned};
+use super::json::{Form, Json, Scanned, WITHOUT_MANAGED_FIELDS};
 use super::pool::{Labels, Pool};
 use super::scan::{Outline, Scanner};
 use super::stored_bytes;
@@ -18,11 +18,6 @@ use std::sync::{Arc, LazyLock, OnceLock};
 pub(crate) const NODE_NAME: &str = "spec.nodeName";
 /// The kinds whose trees aren't kept. The server looks up each of their many objects, but only now and then.
 const NUMEROUS: [&str; 2] = ["Pod", "Node"];
-const WITHOUT_MANAGED_FIELDS: Form = Form {
-    omits_managed_fields: true,
-    only_routes: false,
-    metadata_version: None,
-};
 
 /// What other nodes need to route to a Node.
 static ROUTES: LazyLock<Outline> = LazyLock::new(|| {
@@ -38,6 +33,28 @@ static ROUTES: LazyLock<Outline> = LazyLock::new(|| {
     ]);
     outline.reach(["metadata", "annotations", "trireme.io/wireguard-public-key"]);
     outline
+});
+
+/// What other nodes need to know of a Pod that their NetworkPolicies select as a peer.
+static PEER: LazyLock<Outline> = LazyLock::new(|| {
+    Outline::new([
+        "kind",
+        "apiVersion",
+        "metadata.name",
+        "metadata.namespace",
+        "metadata.uid",
+        "metadata.labels",
+        "spec.nodeName",
+        "spec.hostNetwork",
+        "spec.containers.name",
+        "spec.containers.ports",
+        "spec.initContainers.name",
+        "spec.initContainers.ports",
+        "spec.initContainers.restartPolicy",
+        "status.phase",
+        "status.podIP",
+        "status.podIPs",
+    ])
 });
 
 /// Decodes the stored objects of one resource.
@@ -130,8 +147,8 @@ pub(crate) struct Entry {
     keeps_tree: bool,
     /// The decoded object. It is only set for objects that the server itself reads repeatedly.
     decoded: OnceLock<Arc<Value>>,
-    /// A Node as [`ROUTES`] reduces it.
-    routes: OnceLock<Option<Box<Json>>>,
+    /// A Node as [`ROUTES`] reduces it, or a Pod as [`PEER`] does.
+    reduction: OnceLock<Option<Box<Json>>>,
 }
 
 /// Finds the metadata in a text that the parser has accepted.
@@ -177,7 +194,7 @@ impl Entry {
             json: Json::new(scanned, revision, &mut pool),
             keeps_tree: !NUMEROUS.contains(&object.kind()),
             decoded: OnceLock::new(),
-            routes: OnceLock::new(),
+            reduction: OnceLock::new(),
         }
     }
 
@@ -227,27 +244,28 @@ impl Entry {
         self.source(form).write(form, revision, &mut push);
     }
 
-    /// Whether two versions of a Node agree in what other nodes need to route to it.
-    pub(super) fn has_routes_of(&self, other: &Self) -> bool {
-        let [own, other] = [self, other].map(|entry| entry.routes().joined(Form::default(), 0));
+    /// Whether two versions of an object agree in what other nodes need of it.
+    pub(super) fn has_reduction_of(&self, other: &Self) -> bool {
+        let [own, other] = [self, other].map(|entry| entry.reduction().joined(Form::default(), 0));
         own == other
     }
 
     fn source(&self, form: Form) -> &Json {
-        if form.only_routes {
-            self.routes()
+        if form.is_reduced {
+            self.reduction()
         } else {
             &self.json
         }
     }
 
-    fn routes(&self) -> &Json {
-        let routes = self.routes.get_or_init(|| {
-            let text = stored_bytes(&self.outlined(&ROUTES));
+    fn reduction(&self) -> &Json {
+        let reduction = self.reduction.get_or_init(|| {
+            let outline = if self.namespace.is_empty() { &ROUTES } else { &PEER };
+            let text = stored_bytes(&self.outlined(outline));
             let json = Json::new(&scan_parsed(&text)?, self.revision, &mut Pool::default());
             Some(Box::new(json))
         });
-        routes.as_deref().unwrap_or(&self.json)
+        reduction.as_deref().unwrap_or(&self.json)
     }
 }
 

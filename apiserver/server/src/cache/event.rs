@@ -1,8 +1,10 @@
 //! A change of one object. All watchers share it.
 
-use super::json::LARGE_BYTES;
+use super::json::{LARGE_BYTES, WITHOUT_MANAGED_FIELDS};
 use super::{Entry, Filter, Form};
 use bytes::Bytes;
+use delta::{Delta, members};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 /// The type of a watch event.
@@ -41,8 +43,10 @@ pub(crate) struct Event {
     pub revision: i64,
     pub current: Option<Arc<Entry>>,
     pub previous: Option<Arc<Entry>>,
-    changes_routes: OnceLock<bool>,
+    changes_reduction: OnceLock<bool>,
     lines: OnceLock<Box<Lines>>,
+    delta: OnceLock<Option<Bytes>>,
+    audience: AtomicUsize,
 }
 
 impl Event {
@@ -51,8 +55,10 @@ impl Event {
             revision,
             current,
             previous,
-            changes_routes: OnceLock::new(),
+            changes_reduction: OnceLock::new(),
             lines: OnceLock::new(),
+            delta: OnceLock::new(),
+            audience: AtomicUsize::new(0),
         }
     }
 
@@ -66,18 +72,49 @@ impl Event {
     pub(crate) fn change_for(&self, filter: &Filter) -> Option<Change> {
         let before = self.previous.as_ref().is_some_and(|entry| filter.matches(entry));
         let after = self.current.as_ref().is_some_and(|entry| filter.matches(entry));
-        let is_hidden = before && after && filter.only_routes && !self.changes_routes();
+        let is_hidden = before && after && filter.is_reduced && !self.changes_reduction();
         Change::from_matches(before, after).filter(|_| !is_hidden)
     }
 
-    /// Whether the event changes what other nodes need to route to a Node.
-    pub(super) fn changes_routes(&self) -> bool {
+    /// Whether the event changes what other nodes need of the object.
+    pub(super) fn changes_reduction(&self) -> bool {
         *self
-            .changes_routes
+            .changes_reduction
             .get_or_init(|| match (&self.previous, &self.current) {
-                (Some(previous), Some(current)) => !current.has_routes_of(previous),
+                (Some(previous), Some(current)) => !current.has_reduction_of(previous),
                 _ => true,
             })
+    }
+
+    /// The number of watchers that the event may concern.
+    pub(crate) fn audience(&self) -> usize {
+        self.audience.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set_audience(&self, watchers: usize) {
+        self.audience.store(watchers, Ordering::Relaxed);
+    }
+
+    /// Returns a `DELTA` line for a client that has the previous version without `managedFields`. Returns `None` if it
+    /// wouldn't save at least half of the bytes.
+    pub(crate) fn delta_line(&self) -> Option<Bytes> {
+        let build = || {
+            let (previous, current) = (self.previous.as_ref()?, self.current.as_ref()?);
+            let [old, new] =
+                [previous, current].map(|entry| entry.json_as(WITHOUT_MANAGED_FIELDS, entry.revision));
+            let (old, new) = (str::from_utf8(&old).ok()?, str::from_utf8(&new).ok()?);
+            // A list encodes an object anew unless it begins with its type, so the client may have another text.
+            if [old, new]
+                .iter()
+                .any(|text| members(text).len() + 1 == text.len())
+            {
+                return None;
+            }
+            let delta = Delta::between(current.key.clone(), members(old), members(new));
+            let delta = serde_json::to_vec(&delta).ok()?;
+            (delta.len() < new.len() / 2).then(|| watch_line("DELTA", &delta))
+        };
+        self.delta.get_or_init(build).clone()
     }
 
     /// The object before and after the change, where it exists.
@@ -109,7 +146,7 @@ impl Event {
             entry.write(form, self.revision, |piece| pieces.push(piece));
             line_of(change.name(), &pieces)
         };
-        if entry.size() < LARGE_BYTES || form.only_routes || form.metadata_version.is_some() {
+        if entry.size() < LARGE_BYTES || form.is_reduced || form.metadata_version.is_some() {
             return build();
         }
         let lines = self.lines.get_or_init(Box::default);

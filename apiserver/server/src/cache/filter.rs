@@ -19,8 +19,8 @@ pub(crate) struct Filter {
     pub node: Option<String>,
     /// A label and its value that `labels` requires, if any. It lets the cache use its index of watchers.
     pub label: Option<(String, String)>,
-    /// Whether a watch skips the changes of a Node that don't affect the routes to it.
-    pub only_routes: bool,
+    /// Whether a watch skips the changes that don't affect an object's reduced form.
+    pub is_reduced: bool,
 }
 
 impl Filter {

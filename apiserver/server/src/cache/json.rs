@@ -15,11 +15,17 @@ const MIN_SHARED_BYTES: usize = 256;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Form {
     pub omits_managed_fields: bool,
-    /// Whether a Node is reduced to what other nodes need to route to it.
-    pub only_routes: bool,
+    /// Whether a Node or a Pod is reduced to what other nodes need of it.
+    pub is_reduced: bool,
     /// The version of `PartialObjectMetadata`, if the client wants that in place of the object.
     pub metadata_version: Option<&'static str>,
 }
+
+pub(crate) const WITHOUT_MANAGED_FIELDS: Form = Form {
+    omits_managed_fields: true,
+    is_reduced: false,
+    metadata_version: None,
+};
 
 /// What one pass over a stored object has found.
 #[derive(Default)]

@@ -19,7 +19,7 @@ pub(super) enum Topic<'a> {
     Name(Option<&'a str>, &'a str),
     Node(&'a str),
     Label(Option<&'a str>, &'a str, &'a str),
-    Routes,
+    Reduced,
     All(Option<&'a str>),
 }
 
@@ -31,7 +31,7 @@ impl<'a> Topic<'a> {
             (Some(name), ..) => Self::Name(namespace, name),
             (_, Some(node), _) => Self::Node(node),
             (.., Some((key, value))) => Self::Label(namespace, key, value),
-            _ if filter.only_routes && !filter.selects() => Self::Routes,
+            _ if filter.is_reduced && !filter.selects() => Self::Reduced,
             _ => Self::All(namespace),
         }
     }
@@ -72,7 +72,10 @@ impl Watchers {
 
     /// Queues an event for the watchers that it concerns, and drops those that are gone or too slow.
     pub(super) fn send(&mut self, event: &Arc<Event>) {
-        for topic in self.topics(event) {
+        let topics = self.topics(event);
+        let watchers = topics.iter().filter_map(|topic| self.by_topic.get(topic));
+        event.set_audience(watchers.map(Vec::len).sum());
+        for topic in topics {
             let Some(watchers) = self.by_topic.get_mut(&topic) else {
                 continue;
             };
@@ -100,9 +103,9 @@ impl Watchers {
                 topics.extend(labels.map(|(key, value)| Topic::Label(namespace, key, value).id()));
             }
         }
-        let routes = Topic::Routes.id();
-        if self.by_topic.contains_key(&routes) && event.changes_routes() {
-            topics.push(routes);
+        let reduced = Topic::Reduced.id();
+        if self.by_topic.contains_key(&reduced) && event.changes_reduction() {
+            topics.push(reduced);
         }
         topics.sort_unstable();
         topics.dedup();

@@ -85,17 +85,18 @@ pub(crate) fn filter(
         fields,
         node,
         label,
-        only_routes: false,
+        is_reduced: false,
     })
 }
 
 /// Reads the headers with which Trireme's own clients ask for less of each object. Unknown values are ignored, as other
 /// servers ignore the headers.
 pub(super) fn form(call: &Call, resource: &Resource) -> Form {
-    let is_node = resource.gvr.group.is_empty() && resource.gvr.resource == "nodes";
+    let view = (resource.gvr.resource.as_str(), call.header("trireme-view"));
     Form {
         omits_managed_fields: call.header("trireme-omit") == "managedFields",
-        only_routes: is_node && call.header("trireme-view") == "node-routes",
+        is_reduced: resource.gvr.group.is_empty()
+            && matches!(view, ("nodes", "node-routes") | ("pods", "pod-peers")),
         metadata_version: None,
     }
 }

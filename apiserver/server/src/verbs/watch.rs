@@ -1,8 +1,11 @@
 //! Streams the changes of a resource to a client (WATCH), with bookmarks.
 
 use super::chunk::Chunks;
+use super::pace::Pace;
 use super::selection::{after_conversion, filter, form};
-use crate::cache::{Change, Entry, Event, Filter, Form, Start, Subscription, WatchCache, watch_line};
+use crate::cache::{
+    Change, Entry, Event, Filter, Form, Start, Subscription, WITHOUT_MANAGED_FIELDS, WatchCache, watch_line,
+};
 use crate::call::{Call, table_of_one, table_options};
 use crate::http::{Encoding, Response, View, stream_body};
 use crate::in_flight::{Charge, Transfer};
@@ -37,6 +40,8 @@ const MAX_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 /// made before the request. The response repeats the header if the bookmark's revision is at least the store's.
 /// That needs exact progress notifications.
 const BOOKMARK_HEADER: &str = "trireme-bookmark";
+/// With the value `true`, this header lets a watch send a change as the difference from the previous version.
+const DELTAS_HEADER: &str = "trireme-deltas";
 
 pub(crate) async fn watch(
     state: &Arc<State>,
@@ -49,7 +54,7 @@ pub(crate) async fn watch(
     }
     let form = form(&call, resource);
     let mut filter = filter(resource, &call.info.namespace, &call.info.name, &options)?;
-    filter.only_routes = form.only_routes;
+    filter.is_reduced = form.is_reduced;
     let cache = state.cache_of(resource);
     let from = for_watch(&options.resource_version)?;
     let bookmark_now = call.header(BOOKMARK_HEADER) == "now";
@@ -80,10 +85,12 @@ pub(crate) async fn watch(
             .then_some(subscription.revision),
         bookmark: bookmark_now.then_some(subscription.revision.max(skip_to)),
     };
+    let (final_form, pace) = (final_form(&call, resource, form), Pace::of(&call));
     let view = WatchView {
+        sends_deltas: call.header(DELTAS_HEADER) == "true" && final_form == Some(WITHOUT_MANAGED_FIELDS),
         state: Arc::clone(state),
         form,
-        final_form: final_form(&call, resource, form),
+        final_form,
         selector: after_conversion(resource, &options),
         resource: Arc::clone(resource),
         call,
@@ -97,6 +104,7 @@ pub(crate) async fn watch(
         bookmark_due: None,
         queue: subscription.queue,
         view,
+        pace,
         skip_to,
         seen: subscription.revision,
         deadline: now + timeout,
@@ -195,6 +203,7 @@ struct WatchView {
     state: Arc<State>,
     form: Form,
     final_form: Option<Form>,
+    sends_deltas: bool,
     /// The field requirements that can only be evaluated after the conversion webhook.
     selector: FieldSelector,
     resource: Arc<Resource>,
@@ -221,6 +230,12 @@ impl WatchView {
     }
 
     async fn line(&mut self, change: Change, event: &Event) -> Result<Bytes, ApiError> {
+        if self.sends_deltas
+            && change == Change::Modified
+            && let Some(line) = event.delta_line()
+        {
+            return Ok(line);
+        }
         if let Some(form) = self.final_form {
             return Ok(event.line(change, form));
         }
@@ -304,6 +319,7 @@ struct WatchStream {
     bookmark_due: Option<i64>,
     queue: mpsc::Receiver<(Change, Arc<Event>)>,
     view: WatchView,
+    pace: Pace,
     skip_to: i64,
     /// All events up to this revision have been sent or are in `initial` or `lines`.
     seen: i64,
@@ -322,6 +338,7 @@ impl WatchStream {
         {
             let line = self.view.line(change, event).await?;
             self.lines.push(line);
+            self.pace.sent(event.audience());
         }
         self.seen = self.seen.max(event.revision);
         Ok(())
@@ -384,6 +401,14 @@ impl WatchStream {
                 return None;
             }
             let due = self.next_bookmark.unwrap_or(self.deadline);
+            if let Some(pause) = self.pace.take_pause(&self.view.state.env.random) {
+                self.cancel.run_until_cancelled(tokio::time::sleep(pause)).await?;
+                // A busy watch always pauses, and never gets to the timer below.
+                if due <= Instant::now() {
+                    self.time_passed()?;
+                }
+                continue;
+            }
             if self.timer.deadline() != due {
                 self.timer.as_mut().reset(due);
             }
@@ -397,14 +422,14 @@ impl WatchStream {
                         self.fail(&error);
                     }
                 }
-                () = &mut self.timer => {
-                    if self.next_bookmark.is_none() || Instant::now() >= self.deadline {
-                        return None;
-                    }
-                    self.add_bookmark();
-                }
+                () = &mut self.timer => self.time_passed()?,
             }
         }
+    }
+
+    /// Schedules the bookmark that is due. Returns `None` if the watch has reached its end instead.
+    fn time_passed(&mut self) -> Option<()> {
+        (self.next_bookmark.is_some() && Instant::now() < self.deadline).then(|| self.add_bookmark())
     }
 
     fn add_bookmark(&mut self) {

@@ -1,11 +1,15 @@
 //! The kube crate's client and watcher, as our own components use them.
 
 use crate::cluster::{Cluster, DEADLINE};
+use bytes::Bytes;
+use http::Method;
 use k8s_openapi::api::core::v1::ConfigMap;
+use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams};
+use kube::runtime::watcher;
 use kube::{Api, ResourceExt as _};
-use kubeclient::{ClientConfig, Credentials, Informer};
-use serde_json::json;
+use kubeclient::{ClientConfig, Credentials, Delivery, Informer};
+use serde_json::{Value, json};
 use support::Env;
 
 pub fn client(cluster: &Cluster) -> kube::Client {
@@ -61,4 +65,114 @@ async fn the_kube_crate_writes_lists_applies_and_informs() {
     assert_eq!(listed.items.len(), 1);
     api.delete("a", &DeleteParams::default()).await.expect("deleted");
     assert!(api.get_opt("a").await.expect("answered").is_none());
+}
+
+/// Returns the events of a watch since `revision`.
+async fn events(cluster: &Cluster, path: &str, revision: &Value, headers: &[(&str, &str)]) -> Vec<Value> {
+    let revision = revision.as_str().expect("a resourceVersion");
+    let path = format!("{path}?watch=1&timeoutSeconds=1&resourceVersion={revision}");
+    let (_, _, body) = cluster
+        .client()
+        .send(Method::GET, &path, headers, Bytes::new())
+        .await;
+    let events = serde_json::Deserializer::from_slice(&body).into_iter();
+    events.map(|event| event.expect("an event")).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deltas_keep_an_informer_equal_to_the_server() {
+    const SLICES: &str = "/apis/discovery.k8s.io/v1/namespaces/kube-public/endpointslices";
+    let slice = |hosts: std::ops::Range<u32>| {
+        let endpoint =
+            |host| json!({"addresses": [format!("10.0.0.{host}")], "nodeName": format!("node-{host}")});
+        json!({"metadata": {"name": "a"}, "addressType": "IPv4", "endpoints": Vec::from_iter(hosts.map(endpoint))})
+    };
+    let cluster = Cluster::start().await;
+    let first = cluster.client().create(SLICES, slice(1..50)).await;
+    let api: Api<EndpointSlice> = Api::namespaced(client(&cluster), "kube-public");
+    let delivery = Delivery {
+        view: None,
+        is_paced: true,
+        has_deltas: true,
+    };
+    let (all, env) = (watcher::Config::default(), Env::production());
+    let informer = Informer::with_delivery(api.clone(), all, delivery, &env, |slice| slice);
+    let mut changes = informer.subscribe();
+    tokio::time::timeout(DEADLINE, changes.recv())
+        .await
+        .expect("listed");
+    for hosts in [1..51, 5..51] {
+        let patch = Patch::Merge(slice(hosts));
+        let mut stored = api
+            .patch("a", &PatchParams::default(), &patch)
+            .await
+            .expect("patched");
+        stored.metadata.managed_fields = None;
+        let change = tokio::time::timeout(DEADLINE, changes.recv())
+            .await
+            .expect("seen");
+        assert_eq!(change.new.as_deref(), Some(&stored));
+    }
+
+    // The informer would also have got there by listing again, so the deltas are applied to an item here.
+    let mut headers = vec![("trireme-omit", "managedFields")];
+    let since = &first["metadata"]["resourceVersion"];
+    let whole = events(&cluster, SLICES, since, &headers).await;
+    assert!(whole.iter().all(|event| event["type"] == "MODIFIED"));
+    let (_, _, list) = cluster
+        .client()
+        .send(Method::GET, SLICES, &headers, Bytes::new())
+        .await;
+    let list = str::from_utf8(&list).expect("text");
+    let item = list.split_once(r#""items":["#).expect("items").1;
+    let item = item.strip_suffix("]}\n").expect("the end of the list");
+    let patch = Patch::Merge(slice(5..52));
+    api.patch("a", &PatchParams::default(), &patch)
+        .await
+        .expect("patched");
+    headers.push(("trireme-deltas", "true"));
+    let sent = events(
+        &cluster,
+        SLICES,
+        &whole[1]["object"]["metadata"]["resourceVersion"],
+        &headers,
+    )
+    .await;
+    assert_eq!(sent[0]["type"], "DELTA");
+    let change: delta::Delta = serde_json::from_value(sent[0]["object"].clone()).expect("a delta");
+    let applied = change
+        .apply(delta::members(item), usize::MAX)
+        .expect("it fits the item");
+    assert!(applied.contains("node-51"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_view_of_peers_has_only_what_policies_read_and_skips_other_changes() {
+    const PODS: &str = "/api/v1/namespaces/default/pods";
+    let cluster = Cluster::start().await;
+    let account = json!({"metadata": {"name": "peer"}});
+    let accounts = "/api/v1/namespaces/default/serviceaccounts";
+    cluster.client().create(accounts, account).await;
+    let ports = json!([{"name": "web", "containerPort": 80, "protocol": "TCP"}]);
+    let spec =
+        json!({"serviceAccountName": "peer", "containers": [{"name": "c", "image": "i", "ports": ports}]});
+    let pod = json!({"metadata": {"name": "a"}, "spec": spec});
+    let pod = cluster.client().create(PODS, pod).await;
+    let api: Api<k8s_openapi::api::core::v1::Pod> = Api::namespaced(client(&cluster), "default");
+    for field in ["annotations", "labels"] {
+        let patch = Patch::Merge(json!({"metadata": {field: {"x": "1"}}}));
+        api.patch("a", &PatchParams::default(), &patch)
+            .await
+            .expect("patched");
+    }
+    let view = [("trireme-view", "pod-peers")];
+    let sent = events(&cluster, PODS, &pod["metadata"]["resourceVersion"], &view).await;
+    assert_eq!(sent.len(), 1, "{sent:?}");
+    let peer = &sent[0]["object"];
+    assert_eq!(peer["metadata"]["labels"], json!({"x": "1"}));
+    assert_eq!(
+        peer["spec"],
+        json!({"containers": [{"name": "c", "ports": ports}]})
+    );
+    assert_eq!(peer["status"], json!({"phase": "Pending"}));
 }

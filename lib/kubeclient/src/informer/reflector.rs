@@ -8,6 +8,7 @@ use super::progress::Progress;
 use super::reader::Versioned;
 use super::source::{SILENCE, Source};
 use super::store::{Writer, object_key};
+use super::texts::Texts;
 use crate::adapter::Decoder;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -38,6 +39,8 @@ struct Position {
     backoff: Backoff,
     /// When the pending refresh began or last made progress.
     catching_up_since: Option<Instant>,
+    /// `None` unless watches ask for deltas.
+    texts: Option<Texts>,
 }
 
 impl Position {
@@ -69,6 +72,7 @@ struct Event<'a> {
 enum EventKind {
     Added,
     Modified,
+    Delta,
     Deleted,
     Bookmark,
     Error,
@@ -87,6 +91,7 @@ impl<R: kube::Resource + DeserializeOwned, K> Reflector<R, K> {
             revision: None,
             backoff,
             catching_up_since: None,
+            texts: self.source.delivery.has_deltas.then(Texts::default),
         };
         loop {
             // The number is read first, so that a list or a refresh only satisfies requests made before it began.
@@ -112,8 +117,15 @@ impl<R: kube::Resource + DeserializeOwned, K> Reflector<R, K> {
     async fn list(&self, position: &mut Position, number: u64) -> Result<(), Error> {
         let reader = self.source.list().await?;
         let mut listing = self.writer.begin_list();
+        if let Some(texts) = &mut position.texts {
+            *texts = Texts::default();
+        }
         let revision = reader.list(|json| {
-            listing.add(self.decoder.decode::<R>(json)?, &self.convert);
+            let object = self.decoder.decode::<R>(json)?;
+            if let Some(texts) = &mut position.texts {
+                texts.put(object_key(&object), json);
+            }
+            listing.add(object, &self.convert);
             Ok(())
         });
         let revision = revision.await?;
@@ -124,7 +136,7 @@ impl<R: kube::Resource + DeserializeOwned, K> Reflector<R, K> {
     }
 
     async fn watch(&self, position: &mut Position, after: &str) -> Result<(), Error> {
-        let mut reader = self.source.watch(after).await?;
+        let mut reader = self.source.watch(after, position.texts.is_some()).await?;
         let began = Instant::now();
         while let Some(line) = timeout(SILENCE, reader.line()).await.unwrap_or(Ok(None))? {
             self.apply(position, &line)?;
@@ -183,20 +195,40 @@ impl<R: kube::Resource + DeserializeOwned, K> Reflector<R, K> {
         let revision = match kind {
             EventKind::Error => return Err(serde_json::from_str::<kube::core::Status>(object.get())?.into()),
             EventKind::Bookmark => serde_json::from_str::<Bookmark>(object.get())?.metadata.version,
-            EventKind::Added | EventKind::Modified | EventKind::Deleted => {
+            EventKind::Added | EventKind::Modified => self.put(position, object.get())?,
+            EventKind::Delta => {
+                let delta = serde_json::from_str(object.get())?;
+                let Some(json) = position.texts.as_ref().and_then(|texts| texts.expand(&delta)) else {
+                    // Servers of different releases may encode an object differently. That would happen again.
+                    position.texts = None;
+                    return Err(Error::Malformed);
+                };
+                self.put(position, &json)?
+            }
+            EventKind::Deleted => {
                 let object: R = self.decoder.decode(object.get())?;
-                let revision = object.meta().resource_version.clone();
-                if kind == EventKind::Deleted {
-                    self.writer.remove(&object_key(&object));
-                } else {
-                    self.writer.put(object, &self.convert);
+                let key = object_key(&object);
+                if let Some(texts) = &mut position.texts {
+                    texts.remove(&key);
                 }
-                revision
+                self.writer.remove(&key);
+                object.meta().resource_version.clone()
             }
         };
         let revision = revision.filter(|revision| !revision.is_empty());
         self.advance(position, revision.ok_or(Error::NoResourceVersion)?);
         Ok(())
+    }
+
+    /// Stores an object, and returns its revision.
+    fn put(&self, position: &mut Position, json: &str) -> Result<Option<String>, Error> {
+        let object: R = self.decoder.decode(json)?;
+        if let Some(texts) = &mut position.texts {
+            texts.put(object_key(&object), json);
+        }
+        let revision = object.meta().resource_version.clone();
+        self.writer.put(object, &self.convert);
+        Ok(revision)
     }
 
     fn advance(&self, position: &mut Position, revision: String) {

@@ -16,12 +16,27 @@ use std::time::Duration;
 const OMIT: &str = "trireme-omit";
 /// Asks for a bookmark as soon as the watch has caught up. A server that will send one repeats the header.
 const BOOKMARK: &str = "trireme-bookmark";
+const VIEW: &str = "trireme-view";
+const PACE: &str = "trireme-pace";
+const DELTAS: &str = "trireme-deltas";
 /// The server ends a watch after this many seconds.
 const WATCH_SECONDS: u32 = 290;
 /// A watch that is silent for longer than it should last is started again.
 pub(super) const SILENCE: Duration = Duration::from_secs(WATCH_SECONDS as u64 + 5);
 
+/// How an API server may save work. Other servers than ours ignore these wishes.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Delivery {
+    /// The name of a reduced form of the objects. Changes outside it aren't sent.
+    pub view: Option<&'static str>,
+    /// Whether changes that follow each other closely may be up to a second late if they have many watchers.
+    pub is_paced: bool,
+    /// Whether a change may arrive as a difference. The informer then also keeps each object's JSON.
+    pub has_deltas: bool,
+}
+
 pub(super) struct Source {
+    pub(super) delivery: Delivery,
     client: kube::Client,
     urls: kube::core::Request,
     selection: watcher::Config,
@@ -29,8 +44,13 @@ pub(super) struct Source {
 }
 
 impl Source {
-    pub(super) fn new<R: kube::Resource>(api: kube::Api<R>, selection: watcher::Config) -> Self {
+    pub(super) fn new<R: kube::Resource>(
+        api: kube::Api<R>,
+        selection: watcher::Config,
+        delivery: Delivery,
+    ) -> Self {
         Self {
+            delivery,
             urls: kube::core::Request::new(api.resource_url()),
             client: api.into_client(),
             selection,
@@ -60,8 +80,16 @@ impl Source {
         reader.list(|_| Ok(())).await
     }
 
-    pub(super) async fn watch(&self, after: &str) -> Result<Reader, Error> {
-        Ok(self.send(self.watch_request(after)?).await?.1)
+    pub(super) async fn watch(&self, after: &str, has_deltas: bool) -> Result<Reader, Error> {
+        let mut request = self.watch_request(after)?;
+        for (header, is_wanted) in [(PACE, self.delivery.is_paced), (DELTAS, has_deltas)] {
+            if is_wanted {
+                request
+                    .headers_mut()
+                    .insert(header, HeaderValue::from_static("true"));
+            }
+        }
+        Ok(self.send(request).await?.1)
     }
 
     /// Starts a watch that sends a bookmark as soon as it has caught up. Returns `None` if the server can't do that.
@@ -106,6 +134,9 @@ impl Source {
         request
             .headers_mut()
             .insert(OMIT, HeaderValue::from_static("managedFields"));
+        if let Some(view) = self.delivery.view {
+            request.headers_mut().insert(VIEW, HeaderValue::from_static(view));
+        }
         request.extensions_mut().insert(Unadapted);
         let (head, body) = self.client.send(request.map(Into::into)).await?.into_parts();
         if !head.status.is_success() {

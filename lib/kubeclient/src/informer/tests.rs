@@ -1,4 +1,4 @@
-use super::{Degraded, Informer};
+use super::{Degraded, Delivery, Informer, watcher};
 use bytes::Bytes;
 use futures::stream::{self, StreamExt as _};
 use http::{Request, Response};
@@ -21,6 +21,8 @@ struct Script {
     items: Vec<Value>,
     /// What a watch that asks for a bookmark gets. `None` for a server that doesn't know the header.
     catch_up: Option<Vec<Value>>,
+    /// What a watch that asks for deltas gets.
+    deltas: Vec<Value>,
     rejects_lists: bool,
     rejects_watches: bool,
     /// The number of lists without a limit.
@@ -41,6 +43,9 @@ impl Script {
                 json!({"metadata": {"resourceVersion": self.revision.to_string()}, "items": self.items});
             return (response, vec![list], false);
         }
+        if request.headers().contains_key("trireme-deltas") {
+            return (response, self.deltas.clone(), true);
+        }
         match (request.headers().get("trireme-bookmark"), &self.catch_up) {
             (Some(value), Some(events)) => (response.header("trireme-bookmark", value), events.clone(), true),
             _ => (response, Vec::new(), true),
@@ -58,6 +63,11 @@ fn event(kind: &str, name: &str, revision: u64) -> Value {
 
 /// Starts an informer on a server that has the objects `a` and `b` at revision 2.
 fn start(trim: impl Fn(&mut ConfigMap) + Send + Sync + 'static) -> (Informer<ConfigMap>, Arc<Mutex<Script>>) {
+    let (api, env, script) = serve();
+    (Informer::all_with(api, &env, trim), script)
+}
+
+fn serve() -> (kube::Api<ConfigMap>, Env, Arc<Mutex<Script>>) {
     let script = Arc::new(Mutex::new(Script {
         revision: 2,
         items: vec![map("a", 1), map("b", 2)],
@@ -76,7 +86,7 @@ fn start(trim: impl Fn(&mut ConfigMap) + Send + Sync + 'static) -> (Informer<Con
         ..Env::production()
     };
     let api = kube::Api::all(kube::Client::new(service, "default"));
-    (Informer::all_with(api, &env, trim), script)
+    (api, env, script)
 }
 
 fn names(informer: &Informer<ConfigMap>) -> Vec<String> {
@@ -163,5 +173,28 @@ async fn a_watch_is_degraded_only_while_it_keeps_failing() {
         script.lock().rejects_watches = rejects;
         sleep(Duration::from_secs(seconds)).await;
         assert_eq!(informer.degraded(), expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_delta_that_does_not_fit_causes_one_list_and_no_further_deltas() {
+    let delta = |from: u64, to: u64| {
+        let [from, to] = [from, to].map(|revision| map("a", revision).to_string());
+        let delta = delta::Delta::between("a".to_owned(), delta::members(&from), delta::members(&to));
+        json!({"type": "DELTA", "object": delta})
+    };
+    let misfit = json!({"type": "DELTA", "object": {"key": "a", "crc32c": 0, "parts": [[0, 5]]}});
+    for (deltas, lists, revision) in [(vec![delta(1, 3), delta(3, 4)], 1, "4"), (vec![misfit], 2, "1")] {
+        let (api, env, script) = serve();
+        script.lock().deltas = deltas;
+        let delivery = Delivery {
+            has_deltas: true,
+            ..Delivery::default()
+        };
+        let informer = Informer::with_delivery(api, watcher::Config::default(), delivery, &env, |map| map);
+        sleep(Duration::from_secs(60)).await;
+        let stored = informer.store().get("a").unwrap();
+        assert_eq!(stored.metadata.resource_version.as_deref(), Some(revision));
+        assert_eq!(script.lock().lists, lists);
     }
 }

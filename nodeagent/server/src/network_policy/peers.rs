@@ -7,10 +7,17 @@ use futures::future::select_all;
 use k8s_openapi::api::core::v1::{Namespace, Pod};
 use kube::runtime::watcher;
 use kube::{Api, ResourceExt as _};
-use kubeclient::{Changes, Informer};
+use kubeclient::{Changes, Delivery, Informer};
 use nodeagent_core::{MAX_PEER_WATCHES, PeerWatch, PolicyInput, peer_interest, trim_namespace, trim_peer};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+
+/// The view has the fields that [`trim_peer`] keeps.
+const DELIVERY: Delivery = Delivery {
+    view: Some("pod-peers"),
+    is_paced: true,
+    has_deltas: false,
+};
 
 #[derive(Default)]
 pub(super) struct Peers {
@@ -90,7 +97,7 @@ impl Peers {
         let fields = format!("spec.nodeName!={},status.podIP!=", context.config.node_name);
         let mut selection = watcher::Config::default().fields(&fields);
         selection.label_selector = Some(wanted.label_selector()).filter(|labels| !labels.is_empty());
-        let informer = Informer::converting(api, selection, &context.env, |pod: Pod| {
+        let informer = Informer::with_delivery(api, selection, DELIVERY, &context.env, |pod: Pod| {
             let version = pod.resource_version().and_then(|text| text.parse().ok());
             Peer {
                 version: version.unwrap_or_default(),

@@ -49,7 +49,7 @@ fn each_form_equals_the_edited_tree() {
                 let form = Form {
                     omits_managed_fields,
                     metadata_version,
-                    only_routes: false,
+                    is_reduced: false,
                 };
                 serde_json::from_slice::<Value>(&entry.json_as(form, revision)).unwrap()
             };

@@ -334,7 +334,7 @@ async fn a_quiet_node_or_object_resumes_after_the_history_has_moved_on() {
 async fn a_watch_of_routes_skips_other_changes_of_a_node() {
     let cache = filled();
     let filter = Filter {
-        only_routes: true,
+        is_reduced: true,
         ..Filter::default()
     };
     let mut watch = cache.subscribe(Start::Snapshot, filter.clone()).expect("a watch");
@@ -349,7 +349,7 @@ async fn a_watch_of_routes_skips_other_changes_of_a_node() {
     let line = event.line(
         change,
         Form {
-            only_routes: true,
+            is_reduced: true,
             ..Form::default()
         },
     );

@@ -1,0 +1,72 @@
+//! Lets a watch gather the events that go to many watchers.
+//!
+//! A write to a connection costs about as much for one small event as for a hundred. With a thousand nodes, writing each
+//! change of an EndpointSlice to each node would take all CPU time. So a watch that allows it pauses after it has
+//! written. A single change is still sent at once.
+
+use crate::call::Call;
+use std::time::Duration;
+use support::Random;
+
+/// With the value `true`, this header allows pauses.
+const HEADER: &str = "trireme-pace";
+/// The pause for each watcher of an event. So all watchers of a resource cause at most about 400 writes a second, until
+/// the longest pause is reached.
+const FOR_EACH_WATCHER: Duration = Duration::from_millis(3);
+/// Fewer watchers cause no pause.
+const MIN_WATCHERS: u32 = 16;
+/// The default `minSyncPeriod` of kube-proxy, which delays its changes as long.
+const LONGEST: Duration = Duration::from_secs(1);
+
+pub(super) struct Pace {
+    is_allowed: bool,
+    /// The largest number of watchers of any event since the last pause.
+    audience: usize,
+}
+
+impl Pace {
+    pub(super) fn of(call: &Call) -> Self {
+        Self {
+            is_allowed: call.header(HEADER) == "true",
+            audience: 0,
+        }
+    }
+
+    pub(super) fn sent(&mut self, audience: usize) {
+        self.audience = self.audience.max(audience);
+    }
+
+    /// Returns the pause after the events that have been sent. It varies, so that the watches don't write together.
+    pub(super) fn take_pause(&mut self, random: &Random) -> Option<Duration> {
+        let watchers = u32::try_from(std::mem::take(&mut self.audience)).unwrap_or(u32::MAX);
+        let longest = (FOR_EACH_WATCHER * watchers).min(LONGEST);
+        (self.is_allowed && watchers >= MIN_WATCHERS).then(|| random.jitter(longest.mul_f64(0.8), 0.25))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Pace, Random};
+
+    fn pause(is_allowed: bool, audience: usize) -> Option<u128> {
+        let (mut pace, random) = (
+            Pace {
+                is_allowed,
+                audience: 0,
+            },
+            Random::seeded(1),
+        );
+        pace.sent(audience);
+        pace.sent(1);
+        let pause = pace.take_pause(&random);
+        assert_eq!(pace.take_pause(&random), None, "a quiet watch sends at once");
+        pause.map(|pause| pause.as_millis())
+    }
+
+    #[test]
+    fn the_pause_grows_with_the_watchers_up_to_a_second() {
+        assert_eq!([pause(true, 15), pause(false, 5000)], [None, None]);
+        assert!(matches!(pause(true, 100), Some(240..=300)));
+        assert!(matches!(pause(true, 5000), Some(800..=1000)));
+    }
+}
