@@ -465,7 +465,7 @@ pub struct Agent {
     #[serde(flatten)]
     pub runtime: AgentRuntime,
     /// Duration of the node's lease in seconds; it is renewed four times in that time. 12 grows up to 40 in a cluster of
-    /// more than 1,200 nodes, and other values are fixed [default: 12; upstream: 40]
+    /// more than 300 nodes, and other values are fixed [default: 12; upstream: 40]
     #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(1..=3600))]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub node_lease_duration_seconds: Option<u32>,

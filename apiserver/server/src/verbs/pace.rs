@@ -1,10 +1,12 @@
-//! Lets a watch gather the events that go to many watchers.
+//! Decides when a watch writes, so that one write to a connection carries much.
 //!
 //! A write to a connection costs about as much for one small event as for a hundred. With a thousand nodes, writing each
 //! change of an EndpointSlice to each node would take all CPU time. So a watch that allows it pauses after it has
 //! written. A single change is still sent at once.
 
 use crate::call::Call;
+use jiff::Timestamp;
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::time::Duration;
 use support::Random;
 
@@ -17,6 +19,21 @@ const FOR_EACH_WATCHER: Duration = Duration::from_millis(3);
 const MIN_WATCHERS: u32 = 16;
 /// The default `minSyncPeriod` of kube-proxy, which delays its changes as long.
 const LONGEST: Duration = Duration::from_secs(1);
+
+pub(super) const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
+/// A watch gets no bookmark sooner than this.
+const FIRST_BOOKMARK: Duration = Duration::from_secs(15);
+
+/// Returns the time until a watch's first bookmark. A node has a watch for each ConfigMap, Secret and peer of its pods,
+/// so all watches of a user get their bookmarks in the same second of each minute.
+pub(super) fn until_first_bookmark(user: &str, now: Timestamp) -> Duration {
+    let mut hasher = DefaultHasher::new();
+    user.hash(&mut hasher);
+    let earliest = now.as_nanosecond().unsigned_abs() + FIRST_BOOKMARK.as_nanos();
+    let interval = BOOKMARK_INTERVAL.as_nanos();
+    let wait = interval - (earliest + u128::from(hasher.finish())) % interval;
+    FIRST_BOOKMARK + Duration::from_nanos(wait.try_into().unwrap_or_default())
+}
 
 pub(super) struct Pace {
     is_allowed: bool,
@@ -46,7 +63,7 @@ impl Pace {
 
 #[cfg(test)]
 mod tests {
-    use super::{Pace, Random};
+    use super::{Duration, Pace, Random, Timestamp, until_first_bookmark};
 
     fn pause(is_allowed: bool, audience: usize) -> Option<u128> {
         let (mut pace, random) = (
@@ -61,6 +78,21 @@ mod tests {
         let pause = pace.take_pause(&random);
         assert_eq!(pace.take_pause(&random), None, "a quiet watch sends at once");
         pause.map(|pause| pause.as_millis())
+    }
+
+    #[test]
+    fn the_bookmarks_of_one_user_come_together() {
+        let due = |user, millisecond: u64| {
+            let now = Timestamp::from_millisecond(millisecond.try_into().unwrap()).unwrap();
+            let wait = until_first_bookmark(user, now);
+            assert!((15..=75).contains(&wait.as_secs()));
+            (Duration::from_millis(millisecond) + wait).as_nanos() % 60_000_000_000
+        };
+        assert_eq!(
+            [due("a", 7), due("a", 41_999), due("a", 1 << 40)],
+            [due("a", 0); 3]
+        );
+        assert_ne!(due("a", 0), due("b", 0));
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Streams the changes of a resource to a client (WATCH), with bookmarks.
 
 use super::chunk::Chunks;
-use super::pace::Pace;
+use super::pace::{BOOKMARK_INTERVAL, Pace, until_first_bookmark};
 use super::selection::{after_conversion, filter, form};
 use crate::cache::{
     Change, Entry, Event, Filter, Form, Start, Subscription, WITHOUT_MANAGED_FIELDS, WatchCache, watch_line,
@@ -31,7 +31,6 @@ use tokio_util::sync::CancellationToken;
 /// A watch without `timeoutSeconds` ends after a random time between this duration and twice this duration, as with
 /// upstream's `--min-request-timeout`.
 const MIN_TIMEOUT: Duration = Duration::from_secs(1800);
-const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
 /// The last bookmark is sent this long before a watch times out, so that the client can resume from a recent revision.
 const BOOKMARK_BEFORE_END: Duration = Duration::from_secs(2);
 /// The cap for `timeoutSeconds`. Clients send the largest integer for "no limit", which would overflow the clock.
@@ -86,6 +85,7 @@ pub(crate) async fn watch(
         bookmark: bookmark_now.then_some(subscription.revision.max(skip_to)),
     };
     let (final_form, pace) = (final_form(&call, resource, form), Pace::of(&call));
+    let first_bookmark = until_first_bookmark(&call.user.username, state.now());
     let view = WatchView {
         sends_deltas: call.header(DELTAS_HEADER) == "true" && final_form == Some(WITHOUT_MANAGED_FIELDS),
         state: Arc::clone(state),
@@ -110,7 +110,7 @@ pub(crate) async fn watch(
         deadline: now + timeout,
         next_bookmark: options
             .allow_watch_bookmarks
-            .then(|| now + BOOKMARK_INTERVAL.min(bookmark_at(timeout))),
+            .then(|| now + first_bookmark.min(bookmark_at(timeout))),
         timer: Box::pin(tokio::time::sleep_until(now + timeout)),
         // Each wait locks its token, so watches don't share one.
         cancel: state.cancel.child_token(),
@@ -436,7 +436,10 @@ impl WatchStream {
         // All events up to the cache's revision are already queued, so the bookmark is sent once the queue is drained.
         self.bookmark_due = Some(self.cache.revision());
         let last = self.deadline - BOOKMARK_BEFORE_END.min(self.deadline - Instant::now());
-        let next = Instant::now() + BOOKMARK_INTERVAL;
+        // The phase stays, unless the client has blocked the watch for a whole interval.
+        let next = self.next_bookmark.map(|due| due + BOOKMARK_INTERVAL);
+        let next = next.filter(|next| *next > Instant::now());
+        let next = next.unwrap_or_else(|| Instant::now() + BOOKMARK_INTERVAL);
         self.next_bookmark = if next < last {
             Some(next)
         } else if Instant::now() < last {
