@@ -119,12 +119,9 @@ impl Scale {
 
     /// At upstream's rate of 0.1 nodes a second, the pods of a zone of 333 nodes are replaced within an hour.
     fn set_eviction_rate(&self) -> anyhow::Result<()> {
-        let append = format!(
-            "echo 'node-eviction-rate: {}' >> /etc/trireme/server.yaml",
-            self.eviction_rate
-        );
+        let edit = format!("s/^\\(node-eviction-rate:\\).*/\\1 {}/", self.eviction_rate);
         for server in ["server-1", "server-2", "server-3"] {
-            shell::run(&mut self.trireme(&["ssh", server, "--", "sh", "-c", &append]))?;
+            shell::run(&mut self.trireme(&["ssh", server, "--", "sed", "-i", &edit, "/etc/trireme/server.yaml"]))?;
         }
         shell::run(&mut self.trireme(&["stop"]))?;
         shell::run(&mut self.trireme(&["up"]))
