@@ -266,9 +266,14 @@ impl Cluster {
     }
 
     async fn wait_for_api(&self, client: &kube::Client) -> anyhow::Result<()> {
-        let ready = || async { Ok(api::ready(client).await.map_err(|error| explain(&error))) };
+        let servers = &self.profile.servers;
+        let ready = || async {
+            let is_running = |server: &Machine| self.processes.find(&server.name).is_some();
+            anyhow::ensure!(servers.iter().any(is_running), "no server is running");
+            Ok(api::ready(client).await.map_err(|error| explain(&error)))
+        };
         api::wait_for(START_PATIENCE, ready).await.with_context(|| {
-            let first = self.profile.servers.first();
+            let first = servers.first();
             first.map_or_else(String::new, |server| self.processes.last_words(&server.name))
         })
     }
