@@ -118,6 +118,14 @@ pub fn plan(observed: &Observed) -> Decision {
     plan.actions
         .sweep(actions.into_iter().chain(unready_pods(observed)));
     plan.schedule_requeue(observed.config.monitor_period);
+    // A high eviction rate allows the next taint before the monitor period ends.
+    let pause = Duration::try_from_secs_f64(1.0 / observed.config.eviction_rate).unwrap_or(Duration::MAX);
+    for last in observed.evicted.values().chain(evicting.values()) {
+        let left = pause.saturating_sub(observed.at.saturating_sub(last.at));
+        if !left.is_zero() {
+            plan.schedule_requeue(left);
+        }
+    }
     Decision {
         plan,
         evicting,

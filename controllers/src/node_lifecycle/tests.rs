@@ -227,6 +227,19 @@ fn evictions_of_a_zone_are_rate_limited() {
 }
 
 #[test]
+fn a_high_eviction_rate_is_not_capped_by_the_monitor_period() {
+    let mut world = observed(vec![node("a", "True", json!({}))], &[]);
+    world.config.eviction_rate = 4.0;
+    let mut requeue = |ago| {
+        let last = eviction("a", world.at - Duration::from_millis(ago));
+        world.evicted.insert(":".into(), last);
+        plan(&world).plan.requeue_after
+    };
+    assert_eq!(requeue(100), Some(Duration::from_millis(150)));
+    assert_eq!(requeue(250), Some(Duration::from_secs(1)));
+}
+
+#[test]
 fn the_rate_is_a_zones_own_and_slower_in_a_large_zone_that_lost_most_nodes() {
     let in_zone = |name: &str, ready: &str, zone: &str| {
         node(
