@@ -9,7 +9,10 @@ use parking_lot::Mutex;
 use std::time::Duration;
 use tokio::time::Instant;
 
-const WINDOW: Duration = Duration::from_millis(50);
+const SHORTEST: Duration = Duration::from_millis(50);
+const LONGEST: Duration = Duration::from_millis(250);
+/// A window lasts as long as this many renewals took in the previous one. Larger batches save little more.
+const BATCH: u32 = 25;
 /// Renewals wait only if the previous window had at least this many.
 const BUSY: u32 = 4;
 
@@ -17,13 +20,14 @@ const BUSY: u32 = 4;
 pub(crate) struct Heartbeats(Mutex<Option<Window>>);
 
 struct Window {
+    length: Duration,
     end: Instant,
     renewals: u32,
     gathers: bool,
 }
 
 impl Heartbeats {
-    /// Waits for at most [`WINDOW`] if the request renews a node's Lease.
+    /// Waits for at most [`LONGEST`] if the request renews a node's Lease.
     pub(crate) async fn gather(&self, info: &RequestInfo) {
         let is_renewal = info.resource == "leases"
             && info.namespace == "kube-node-lease"
@@ -37,10 +41,16 @@ impl Heartbeats {
     fn arrive(&self, now: Instant) -> Option<Instant> {
         let mut current = self.0.lock();
         let ended = current.take_if(|window| window.end <= now);
-        let window = current.get_or_insert_with(|| Window {
-            end: now + WINDOW,
-            renewals: 0,
-            gathers: ended.is_some_and(|ended| ended.renewals >= BUSY && now < ended.end + WINDOW),
+        let window = current.get_or_insert_with(|| {
+            let busy = ended.filter(|ended| ended.renewals >= BUSY && now < ended.end + ended.length);
+            let length = busy.as_ref().map(|busy| busy.length * BATCH / busy.renewals);
+            let length = length.unwrap_or(LONGEST).clamp(SHORTEST, LONGEST);
+            Window {
+                length,
+                end: now + length,
+                renewals: 0,
+                gathers: busy.is_some(),
+            }
         });
         window.renewals = window.renewals.saturating_add(1);
         window.gathers.then_some(window.end)
@@ -49,7 +59,7 @@ impl Heartbeats {
 
 #[cfg(test)]
 mod tests {
-    use super::{Duration, Heartbeats, Instant, WINDOW};
+    use super::{Duration, Heartbeats, Instant, LONGEST, SHORTEST};
     use std::collections::BTreeSet;
 
     /// The times at which the renewals of one second go on, each with how long it has waited.
@@ -66,11 +76,15 @@ mod tests {
     async fn only_frequent_renewals_wait_for_each_other() {
         let (heartbeats, start) = (Heartbeats::default(), Instant::now());
         let busy = one_second(&heartbeats, start, 500);
-        assert!(busy.iter().all(|(_, waited)| *waited <= WINDOW));
-        let batches: BTreeSet<Instant> = busy[25..].iter().map(|(end, _)| *end).collect();
-        assert_eq!(batches.len(), 19);
+        assert!(busy.iter().all(|(_, waited)| *waited <= SHORTEST));
+        let batches: BTreeSet<Instant> = busy[125..].iter().map(|(end, _)| *end).collect();
+        assert_eq!(batches.len(), 15);
 
-        let quiet = one_second(&heartbeats, start + Duration::from_secs(2), 20);
+        let moderate = one_second(&heartbeats, start + Duration::from_secs(2), 40);
+        let waits = moderate.iter().map(|(_, waited)| *waited);
+        assert_eq!(waits.max(), Some(LONGEST));
+
+        let quiet = one_second(&heartbeats, start + Duration::from_secs(4), 10);
         assert!(quiet.iter().all(|(_, waited)| waited.is_zero()));
     }
 }
