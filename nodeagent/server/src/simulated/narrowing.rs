@@ -60,6 +60,10 @@ fn split(uri: &Uri, node: &str) -> Option<Narrowing> {
     };
     let (selectors, others): (Vec<_>, Vec<_>) =
         form_urlencoded::parse(query.as_bytes()).partition(|(name, _)| name == FIELDS);
+    // The agent counts the nodes with a page of one, to choose the interval of its heartbeats.
+    if others.iter().any(|(name, value)| name == "limit" && value == "1") {
+        return None;
+    }
     let terms = selectors.iter().flat_map(|(_, selector)| selector.split(','));
     let mut terms: Vec<String> = terms.filter(|term| !term.is_empty()).map(str::to_owned).collect();
     if terms.iter().any(|term| term.starts_with(field)) {
@@ -196,6 +200,7 @@ mod tests {
     fn other_requests_are_left_alone() {
         for uri in [
             "/api/v1/nodes/n1",
+            "/api/v1/nodes?&limit=1",
             "/api/v1/namespaces/pods",
             "/api/v1/pods?fieldSelector=spec.nodeName%3Dn1",
             "/apis/networking.k8s.io/v1/networkpolicies?watch=true",
