@@ -87,9 +87,12 @@ fn modified(file: &Path) -> Option<SystemTime> {
 }
 
 /// Credentials in the form that connections and requests use.
+#[derive(Clone)]
 pub(crate) struct ActiveCredentials {
     /// Incremented at every replacement. Connections of an older generation take no new requests.
     pub(crate) generation: u64,
+    /// See [`ClientHandle::ping_rarely`].
+    pub(crate) pings_rarely: bool,
     pub(crate) http2_tls: Option<ClientTls>,
     pub(crate) http1_tls: Option<ClientTls>,
     pub(crate) authorization: Option<HeaderValue>,
@@ -121,8 +124,24 @@ impl ClientHandle {
     pub fn replace(&self, credentials: &Credentials) -> Result<(), ClientError> {
         let mut active = self.active.write();
         let next = active.generation + 1;
-        *active = Arc::new(activate(self.ca_pem.as_deref(), credentials, next)?);
+        *active = Arc::new(ActiveCredentials {
+            pings_rarely: active.pings_rarely,
+            ..activate(self.ca_pem.as_deref(), credentials, next)?
+        });
         Ok(())
+    }
+
+    /// Chooses whether idle connections are checked every 15 s instead of every second. Thousands of clients would
+    /// otherwise keep the servers busy with pings. A change applies to new requests, which get a new connection.
+    pub fn ping_rarely(&self, pings_rarely: bool) {
+        let mut active = self.active.write();
+        if active.pings_rarely != pings_rarely {
+            *active = Arc::new(ActiveCredentials {
+                generation: active.generation + 1,
+                pings_rarely,
+                ..ActiveCredentials::clone(&active)
+            });
+        }
     }
 
     /// Returns the client's list of API servers.
@@ -177,6 +196,7 @@ fn activate(
         Credentials::Certificate(_) | Credentials::Files(_) | Credentials::Anonymous => None,
     };
     Ok(ActiveCredentials {
+        pings_rarely: false,
         generation,
         http2_tls: tls(b"h2")?,
         http1_tls: tls(b"http/1.1")?,

@@ -29,6 +29,7 @@ pub(crate) struct Connections {
 struct Further {
     config: ClientConfig,
     learned: Vec<String>,
+    pings_rarely: bool,
     open: Vec<Weak<Connection>>,
 }
 
@@ -59,6 +60,7 @@ impl Connections {
             further: Mutex::new(Further {
                 config,
                 learned: Vec::new(),
+                pings_rarely: false,
                 open: Vec::new(),
             }),
         })
@@ -87,6 +89,7 @@ impl Connections {
         }
         let (client, handle) = kubeclient::replaceable_client(&self.env, &further.config)?;
         handle.servers().learn(further.learned.clone());
+        handle.ping_rarely(further.pings_rarely);
         let client = (self.layer)(client);
         let connection = Arc::new(Connection { client, handle });
         further.open.push(Arc::downgrade(&connection));
@@ -102,6 +105,16 @@ impl Connections {
         }
         further.config.credentials = credentials;
         Ok(())
+    }
+
+    /// Applies [`ClientHandle::ping_rarely`] to all connections.
+    pub fn ping_rarely(&self, pings_rarely: bool) {
+        let mut further = self.further.lock();
+        further.pings_rarely = pings_rarely;
+        self.first.handle.ping_rarely(pings_rarely);
+        for open in further.open.iter().filter_map(Weak::upgrade) {
+            open.handle.ping_rarely(pings_rarely);
+        }
     }
 
     /// Passes the API servers that [`Self::servers`] has discovered to the further connections.

@@ -21,6 +21,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// block the connection forever. A ping's timeout is `KEEPALIVE_TIMEOUT` plus twice the time that connecting took.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(3);
+/// The interval and the timeout for a client that pings rarely. Its own requests find a dead server sooner.
+const RARE_KEEPALIVE: Duration = Duration::from_secs(15);
 /// The HTTP/2 flow control windows. They are large, so that lists of several megabytes don't wait for round trips.
 /// Informers read lists only as fast as they decode them, so the connection's window has room for many full streams.
 const STREAM_WINDOW: u32 = 4 << 20;
@@ -86,10 +88,14 @@ pub(super) async fn connect_http2(
 ) -> io::Result<Connection> {
     let began = Instant::now();
     let stream = support::connect(env, server, credentials.http2_tls.as_ref(), CONNECT_TIMEOUT).await?;
+    let (interval, timeout) = match credentials.pings_rarely {
+        true => (RARE_KEEPALIVE, RARE_KEEPALIVE),
+        false => (KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT),
+    };
     let (sender, driver) = http2::Builder::new(panics::Executor(UNIT))
         .timer(TokioTimer::new())
-        .keep_alive_interval(KEEPALIVE_INTERVAL)
-        .keep_alive_timeout(KEEPALIVE_TIMEOUT + began.elapsed() * 2)
+        .keep_alive_interval(interval)
+        .keep_alive_timeout(timeout + began.elapsed() * 2)
         .keep_alive_while_idle(true)
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)

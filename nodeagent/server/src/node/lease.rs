@@ -64,7 +64,7 @@ async fn keep_renewing(context: &Context, wanted: &watch::Sender<Duration>) {
     }
 }
 
-/// Counts the cluster's nodes now and then, and sets the interval that suits their number.
+/// Counts the cluster's nodes now and then, and sets the intervals of renewals and pings that suit their number.
 async fn follow_size(context: &Context, wanted: &watch::Sender<Duration>) {
     let shortest = context.config.lease_renewal;
     if !context.config.lease_renewal_adapts || shortest >= MAX_INTERVAL {
@@ -80,6 +80,7 @@ async fn follow_size(context: &Context, wanted: &watch::Sender<Duration>) {
             Ok(Ok(page)) => {
                 let others = page.metadata.remaining_item_count.unwrap_or(0);
                 let interval = interval_for(u32::try_from(others).unwrap_or(0).saturating_add(1), shortest);
+                context.connections.ping_rarely(interval > shortest);
                 if wanted.send_replace(interval) != interval {
                     intervals = RECOUNT_SOON;
                 }
