@@ -14,10 +14,6 @@ use std::process::Command;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-const PROFILE: &str = "scale";
-/// The node whose traffic is measured, and the node that gets the pods that don't concern it.
-const OBSERVED: &str = "scale-sim-2-1";
-const OTHER: &str = "scale-sim-1-1";
 const UNRELATED_CHANGES: u32 = 1000;
 const IDLE: Duration = Duration::from_secs(30);
 /// How long a server stays dead. It is longer than the time after which a silent node loses its pods.
@@ -27,6 +23,7 @@ const POLL: Duration = Duration::from_secs(3);
 
 struct Scale {
     binary: PathBuf,
+    profile: String,
     kubeconfig: PathBuf,
     nodes: u32,
     pods: u32,
@@ -46,7 +43,8 @@ pub fn run(arguments: &[&str]) -> anyhow::Result<()> {
     let scale = Scale::parse(arguments)?;
     ensure!(
         scale.status()?["state"] == "absent",
-        "the cluster `{PROFILE}` exists; `trireme delete -p {PROFILE}` removes it"
+        "the cluster `{0}` exists; `trireme delete -p {0}` removes it",
+        scale.profile
     );
     let measured = scale.measure();
     let removed = shell::output(&mut scale.trireme(&["delete"]));
@@ -61,6 +59,7 @@ impl Scale {
     fn parse(arguments: &[&str]) -> anyhow::Result<Self> {
         let mut scale = Self {
             binary: PathBuf::new(),
+            profile: "scale".to_owned(),
             kubeconfig: std::env::temp_dir().join(format!("trireme-scale-{}", std::process::id())),
             nodes: 1000,
             pods: 30_000,
@@ -79,6 +78,7 @@ impl Scale {
             };
             match flag {
                 "--binary" => scale.binary = std::path::absolute(value)?,
+                "--profile" => value.clone_into(&mut scale.profile),
                 "--nodes" => scale.nodes = number()?,
                 "--pods" => scale.pods = number()?,
                 "--rate" => scale.rate = number()?,
@@ -121,7 +121,15 @@ impl Scale {
     fn set_eviction_rate(&self) -> anyhow::Result<()> {
         let edit = format!("s/^\\(node-eviction-rate:\\).*/\\1 {}/", self.eviction_rate);
         for server in ["server-1", "server-2", "server-3"] {
-            shell::run(&mut self.trireme(&["ssh", server, "--", "sed", "-i", &edit, "/etc/trireme/server.yaml"]))?;
+            shell::run(&mut self.trireme(&[
+                "ssh",
+                server,
+                "--",
+                "sed",
+                "-i",
+                &edit,
+                "/etc/trireme/server.yaml",
+            ]))?;
         }
         shell::run(&mut self.trireme(&["stop"]))?;
         shell::run(&mut self.trireme(&["up"]))
@@ -130,14 +138,14 @@ impl Scale {
     /// Changes a label of a pod that is behind no Service and no policy. Returns the bytes that an idle agent receives
     /// in a second.
     fn unrelated_change(&self, api: &Api) -> anyhow::Result<f64> {
-        let pod = workload::create_unrelated(api, OTHER)?;
+        let pod = workload::create_unrelated(api, &format!("{}1", self.zone(1)))?;
         sleep(IDLE);
-        let idle_rate = received_during(api, 0.0, || {
+        let idle_rate = self.received_during(api, 0.0, || {
             sleep(IDLE);
             Ok(())
         })? / IDLE.as_secs_f64();
         note("bytes to an idle agent in a second", format!("{idle_rate:.0}"));
-        let bytes = received_during(api, idle_rate, || {
+        let bytes = self.received_during(api, idle_rate, || {
             for number in 0..UNRELATED_CHANGES {
                 let labels = serde_json::json!({"metadata": {"labels": {"change": number.to_string()}}});
                 api.send("PATCH", &pod, &labels)?;
@@ -155,7 +163,7 @@ impl Scale {
 
     fn churn(&self, api: &Api, idle_rate: f64) -> anyhow::Result<()> {
         let mut latencies = churn::Latencies::default();
-        let bytes = received_during(api, idle_rate, || {
+        let bytes = self.received_during(api, idle_rate, || {
             std::thread::scope(|scope| {
                 let sampling = scope.spawn(|| self.sample());
                 latencies = churn::run(api, self.rate, self.churn)?;
@@ -235,10 +243,35 @@ impl Scale {
             shell::seconds(start.elapsed()),
         );
         self.wait("the zone's pods to be replaced", || {
-            Ok(workload::ready(api)? >= u64::from(self.pods) && !workload::has_pods_on(api, "scale-sim-1-")?)
+            Ok(workload::ready(api)? >= u64::from(self.pods) && !workload::has_pods_on(api, &self.zone(1))?)
         })?;
         note("its pods are replaced after", shell::seconds(start.elapsed()));
         Ok(())
+    }
+
+    /// Returns how the names of a zone's nodes begin.
+    fn zone(&self, number: u32) -> String {
+        format!("{}-sim-{number}-", self.profile)
+    }
+
+    /// Returns the bytes that a node of the second zone receives during `work`, less `idle_rate` for each second.
+    fn received_during(
+        &self,
+        api: &Api,
+        idle_rate: f64,
+        work: impl FnOnce() -> anyhow::Result<()>,
+    ) -> anyhow::Result<f64> {
+        let received = || {
+            let metrics = api.text(&format!("/api/v1/nodes/{}1/proxy/metrics", self.zone(2)))?;
+            let counter = metrics
+                .split_whitespace()
+                .last()
+                .and_then(|word| word.parse::<f64>().ok());
+            counter.context("the node has no counter of received bytes")
+        };
+        let (before, start) = (received()?, Instant::now());
+        work()?;
+        Ok(received()? - before - idle_rate * start.elapsed().as_secs_f64())
     }
 
     fn wait_for_pods(&self, api: &Api) -> anyhow::Result<()> {
@@ -271,7 +304,7 @@ impl Scale {
         let mut command = Command::new(&self.binary);
         command
             .args(arguments)
-            .env("TRIREME_PROFILE", PROFILE)
+            .env("TRIREME_PROFILE", &self.profile)
             .env("KUBECONFIG", &self.kubeconfig);
         command
     }
@@ -279,25 +312,6 @@ impl Scale {
 
 fn items(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
-}
-
-/// Returns the bytes that the observed node receives during `work`, less `idle_rate` for each second.
-fn received_during(
-    api: &Api,
-    idle_rate: f64,
-    work: impl FnOnce() -> anyhow::Result<()>,
-) -> anyhow::Result<f64> {
-    let received = || {
-        let metrics = api.text(&format!("/api/v1/nodes/{OBSERVED}/proxy/metrics"))?;
-        let counter = metrics
-            .split_whitespace()
-            .last()
-            .and_then(|word| word.parse::<f64>().ok());
-        counter.context("the node has no counter of received bytes")
-    };
-    let (before, start) = (received()?, Instant::now());
-    work()?;
-    Ok(received()? - before - idle_rate * start.elapsed().as_secs_f64())
 }
 
 /// Returns the resident memory of a process and its descendants.
