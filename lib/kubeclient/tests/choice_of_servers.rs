@@ -3,7 +3,7 @@
 use futures::AsyncReadExt as _;
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::Api;
-use kubeclient::{ClientConfig, Credentials, client};
+use kubeclient::{ClientConfig, Credentials, replaceable_client};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -21,6 +21,14 @@ type Servers = Arc<Mutex<BTreeMap<&'static str, Server>>>;
 
 /// Runs `test` with a client of three servers. Each has one ConfigMap with its own name.
 fn simulate<F: Future<Output = ()>>(seed: u64, test: impl FnOnce(kube::Client, Servers) -> F + 'static) {
+    simulate_with_pings(seed, false, test);
+}
+
+fn simulate_with_pings<F: Future<Output = ()>>(
+    seed: u64,
+    pings_rarely: bool,
+    test: impl FnOnce(kube::Client, Servers) -> F + 'static,
+) {
     let mut sim = turmoil::Builder::new()
         .rng_seed(seed)
         .simulation_duration(Duration::from_secs(600))
@@ -54,7 +62,9 @@ fn simulate<F: Future<Output = ()>>(seed: u64, test: impl FnOnce(kube::Client, S
             credentials: Credentials::Anonymous,
             user_agent: "test".to_owned(),
         };
-        test(client(&sim_env(seed, &Trace::default()), &config)?, servers).await;
+        let (client, handle) = replaceable_client(&sim_env(seed, &Trace::default()), &config)?;
+        handle.ping_rarely(pings_rarely);
+        test(client, servers).await;
         Ok(())
     });
     for (name, millis) in SERVERS {
@@ -104,6 +114,26 @@ fn calls_and_watches_leave_a_server_without_its_store_for_the_next_nearest_and_r
             assert!(away.await.is_some_and(|events| events.contains("middle")));
             assert_eq!(called(&client).await.as_deref(), Some("near"));
             assert_eq!(watch(&client).await.await, None);
+        });
+    }
+}
+
+#[test]
+fn a_watch_of_a_silent_server_fails_after_a_ping_however_rare() {
+    for (pings_rarely, seconds) in [(false, 3..5), (true, 15..31)] {
+        simulate_with_pings(1, pings_rarely, async move |client, _| {
+            called(&client).await;
+            sleep(SETTLE).await;
+            let request = http::Request::get("/api/v1/configmaps?watch=true").body(Vec::new());
+            let events = client.request_stream(request.expect("a request")).await;
+            let mut events = Box::pin(events.expect("a watch"));
+            turmoil::partition("client", "near");
+            let began = tokio::time::Instant::now();
+            let ended = timeout(SETTLE, events.read_to_string(&mut String::new()))
+                .await
+                .is_ok();
+            let waited = began.elapsed().as_secs();
+            assert!(ended && seconds.contains(&waited), "{waited} s");
         });
     }
 }
