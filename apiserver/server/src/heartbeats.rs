@@ -10,7 +10,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 const SHORTEST: Duration = Duration::from_millis(50);
-const LONGEST: Duration = Duration::from_millis(250);
+/// A renewal of the shortest Lease times out after 250 ms.
+const LONGEST: Duration = Duration::from_millis(200);
 /// A window lasts as long as this many renewals took in the previous one. Larger batches save little more.
 const BATCH: u32 = 25;
 /// Renewals wait only if the previous window had at least this many.
@@ -77,8 +78,8 @@ mod tests {
         let (heartbeats, start) = (Heartbeats::default(), Instant::now());
         let busy = one_second(&heartbeats, start, 500);
         assert!(busy.iter().all(|(_, waited)| *waited <= SHORTEST));
-        let batches: BTreeSet<Instant> = busy[125..].iter().map(|(end, _)| *end).collect();
-        assert_eq!(batches.len(), 15);
+        let batches: BTreeSet<Instant> = busy[100..].iter().map(|(end, _)| *end).collect();
+        assert_eq!(batches.len(), 16);
 
         let moderate = one_second(&heartbeats, start + Duration::from_secs(2), 40);
         let waits = moderate.iter().map(|(_, waited)| *waited);

@@ -120,7 +120,7 @@ fn calls_and_watches_leave_a_server_without_its_store_for_the_next_nearest_and_r
 
 #[test]
 fn a_watch_of_a_silent_server_fails_after_a_ping_however_rare() {
-    for (pings_rarely, seconds) in [(false, 3..5), (true, 15..31)] {
+    for (pings_rarely, seconds) in [(false, 3..5), (true, 15..21)] {
         simulate_with_pings(1, pings_rarely, async move |client, _| {
             called(&client).await;
             sleep(SETTLE).await;

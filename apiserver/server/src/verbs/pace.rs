@@ -9,6 +9,7 @@ use jiff::Timestamp;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::time::Duration;
 use support::Random;
+use tokio::sync::mpsc;
 
 /// With the value `true`, this header allows pauses.
 const HEADER: &str = "trireme-pace";
@@ -61,9 +62,20 @@ impl Pace {
     }
 }
 
+/// Sleeps for `pause`, but ends early if events pile up. A watch whose queue is full would be dropped.
+pub(super) async fn rest<T>(pause: Duration, queue: &mpsc::Receiver<T>) {
+    const LOOKS: u32 = 3;
+    for _ in 0..LOOKS {
+        tokio::time::sleep(pause / LOOKS).await;
+        if queue.len() > queue.max_capacity() / 4 {
+            return;
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use super::{Duration, Pace, Random, Timestamp, until_first_bookmark};
+    use super::{Duration, Pace, Random, Timestamp, mpsc, rest, until_first_bookmark};
 
     fn pause(is_allowed: bool, audience: usize) -> Option<u128> {
         let (mut pace, random) = (
@@ -78,6 +90,17 @@ mod tests {
         let pause = pace.take_pause(&random);
         assert_eq!(pace.take_pause(&random), None, "a quiet watch sends at once");
         pause.map(|pause| pause.as_millis())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_pause_ends_early_when_the_queue_fills() {
+        for (events, seconds) in [(2, 3), (3, 1)] {
+            let (sender, queue) = mpsc::channel(8);
+            (0..events).for_each(|event| sender.try_send(event).unwrap());
+            let began = tokio::time::Instant::now();
+            rest(Duration::from_secs(3), &queue).await;
+            assert_eq!(began.elapsed().as_secs(), seconds);
+        }
     }
 
     #[test]

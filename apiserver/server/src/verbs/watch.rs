@@ -1,7 +1,7 @@
 //! Streams the changes of a resource to a client (WATCH), with bookmarks.
 
 use super::chunk::Chunks;
-use super::pace::{BOOKMARK_INTERVAL, Pace, until_first_bookmark};
+use super::pace::{BOOKMARK_INTERVAL, Pace, rest, until_first_bookmark};
 use super::selection::{after_conversion, filter, form};
 use crate::cache::{
     Change, Entry, Event, Filter, Form, Start, Subscription, WITHOUT_MANAGED_FIELDS, WatchCache, watch_line,
@@ -402,7 +402,7 @@ impl WatchStream {
             }
             let due = self.next_bookmark.unwrap_or(self.deadline);
             if let Some(pause) = self.pace.take_pause(&self.view.state.env.random) {
-                self.cancel.run_until_cancelled(tokio::time::sleep(pause)).await?;
+                self.cancel.run_until_cancelled(rest(pause, &self.queue)).await?;
                 // A busy watch always pauses, and never gets to the timer below.
                 if due <= Instant::now() {
                     self.time_passed()?;

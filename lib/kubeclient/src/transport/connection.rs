@@ -21,8 +21,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// block the connection forever. A ping's timeout is `KEEPALIVE_TIMEOUT` plus twice the time that connecting took.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(3);
-/// The interval and the timeout for a client that pings rarely. Its own requests find a dead server sooner.
-const RARE_KEEPALIVE: Duration = Duration::from_secs(15);
+/// The interval and the timeout for a client that pings rarely.
+const RARE_KEEPALIVE: (Duration, Duration) = (Duration::from_secs(15), Duration::from_secs(5));
 /// The HTTP/2 flow control windows. They are large, so that lists of several megabytes don't wait for round trips.
 /// Informers read lists only as fast as they decode them, so the connection's window has room for many full streams.
 const STREAM_WINDOW: u32 = 4 << 20;
@@ -89,7 +89,7 @@ pub(super) async fn connect_http2(
     let began = Instant::now();
     let stream = support::connect(env, server, credentials.http2_tls.as_ref(), CONNECT_TIMEOUT).await?;
     let (interval, timeout) = match credentials.pings_rarely {
-        true => (RARE_KEEPALIVE, RARE_KEEPALIVE),
+        true => RARE_KEEPALIVE,
         false => (KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT),
     };
     let (sender, driver) = http2::Builder::new(panics::Executor(UNIT))
