@@ -8,7 +8,7 @@ import { coreList } from "./api/paths";
 import { inLanes } from "./api/polling";
 import { labelsText, selectorText } from "./api/selectors";
 import { diagnoseClaim } from "./diagnosis/claim";
-import { distinct, rootCauses, unknown, Unreadable, type Fact, type Finding } from "./diagnosis/finding";
+import { distinct, outages, rootCauses, unknown, Unreadable, type Fact, type Finding } from "./diagnosis/finding";
 import { diagnosePod, workloadOf } from "./diagnosis/pod";
 import { diagnoseService, serves } from "./diagnosis/service";
 import { diagnoseNode, diagnoseWorkload, replicasOf } from "./diagnosis/workload";
@@ -40,7 +40,7 @@ export async function examineAll(suspects: Reference[]): Promise<Finding[]> {
     const found = await findings(object);
     return is(object, "Pod") ? found.map((finding) => asThatOf(workloadOf(object), finding)) : found;
   }, LANES);
-  return withLogs(rootCauses(distinct(all.flat())));
+  return withLogs(outages(rootCauses(distinct(all.flat()))));
 }
 
 async function getOwner(pod: Pod): Promise<KubeObject | null> {

@@ -2,7 +2,7 @@ import { describe, expect, test } from "vitest";
 import type { Cell, Item } from "../src/api/feeds";
 import type { Claim, Deployment, EndpointSlice, KubeEvent, Node, Pod, Service, StorageClass } from "../src/api/objects";
 import { diagnoseClaim } from "../src/diagnosis/claim";
-import { distinct, rootCauses, Unreadable, type Finding } from "../src/diagnosis/finding";
+import { distinct, outages, rootCauses, Unreadable, type Finding } from "../src/diagnosis/finding";
 import { diagnosePod, workloadOf } from "../src/diagnosis/pod";
 import { diagnoseService, type ServiceFacts } from "../src/diagnosis/service";
 import { diagnoseStore } from "../src/diagnosis/store";
@@ -142,6 +142,28 @@ test("a node that has never reported isn't healthy", () => {
   const node: Node = { apiVersion: "v1", kind: "Node", metadata: { name: "a" }, spec: {} };
   expect(diagnoseNode(node, NOW)).toMatchObject([{ severity: "failing" }]);
   expect(diagnoseNode({ ...node, status: { conditions: [{ type: "Ready", status: "True" }] } }, NOW)).toEqual([]);
+});
+
+test("three silent nodes of a zone are one outage", () => {
+  const silent = (name: string, zone: string): Node => ({
+    apiVersion: "v1",
+    kind: "Node",
+    metadata: { name, labels: { "topology.kubernetes.io/zone": zone } },
+    spec: {},
+    status: { conditions: [{ type: "Ready", status: "Unknown" }] },
+  });
+  const nodes = [silent("a", "east"), silent("b", "west"), silent("c", "east"), silent("d", "east"), silent("e", "west")];
+  expect(outages(nodes.flatMap((node) => diagnoseNode(node, NOW))).map(({ about, cause }) => `${about?.name}: ${cause}`)).toEqual([
+    "a: It and at least 2 other nodes of zone east have stopped reporting.",
+    "b: It stopped reporting.",
+    "e: It stopped reporting.",
+  ]);
+});
+
+test("a pod that waits for its volume doesn't blame the scheduler", () => {
+  const waiting = pod({ status: { phase: "Pending", conditions: [] } });
+  waiting.spec = { containers: [], volumes: [{ name: "data", persistentVolumeClaim: { claimName: "disk" } }] };
+  expect(of(waiting)).toMatchObject([{ cause: expect.stringContaining("volume"), see: { kind: "PersistentVolumeClaim", name: "disk" } }]);
 });
 
 test("a lost quorum names the missing members, and an unknown one isn't healthy", () => {

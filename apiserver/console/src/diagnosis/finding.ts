@@ -38,6 +38,8 @@ export interface Finding {
   affects?: Reference[];
   /** How many pods have this problem, if several do. */
   pods?: number;
+  /** The zone of a node that has stopped reporting. It is empty for a node without one. */
+  silentIn?: string;
 }
 
 /** Facts that couldn't be read, with the API server's reason. They never count as "there are none". */
@@ -82,6 +84,27 @@ export function distinct(findings: Finding[]): Finding[] {
   const key = ({ about, problem, log }: Finding) => `${nameOf(about)} ${problem} ${log?.container}`;
   const sorted = findings.toSorted((a, b) => ORDER[a.severity] - ORDER[b.severity] || key(a).localeCompare(key(b)) || (b.pods ?? 0) - (a.pods ?? 0));
   return sorted.filter((finding, place) => sorted.findIndex((other) => key(other) === key(finding)) === place);
+}
+
+/** From this many silent nodes in a zone on, one finding stands for all. */
+const OUTAGE = 3;
+
+/** Merges the findings of nodes that have fallen silent together. Only some of many are examined, so there may be more. */
+export function outages(findings: Finding[]): Finding[] {
+  return findings.flatMap((finding) => {
+    const { silentIn } = finding;
+    const all = silentIn === undefined ? [] : findings.filter((other) => other.silentIn === silentIn);
+    if (all.length < OUTAGE) return [finding];
+    if (finding !== all[0]) return [];
+    const others = all.slice(1).map(({ about }) => about?.name);
+    return {
+      ...finding,
+      cause: `It and at least ${others.length} other nodes${silentIn && ` of zone ${silentIn}`} have stopped reporting.`,
+      evidence: [`Among them are ${others.slice(0, OUTAGE).join(", ")}`],
+      advice: "Check the power and the network that these machines share. Their pods are replaced one node after the other.",
+      affects: all.flatMap(({ affects }) => affects ?? []),
+    };
+  });
 }
 
 /** Without the findings that only point to another one. That one names their objects instead. */

@@ -166,6 +166,11 @@ function requests({ spec }: Pod): string | undefined {
   return all.join("; ") || undefined;
 }
 
+function firstClaim({ metadata, spec }: Pod): Reference | undefined {
+  const claim = spec.volumes?.find((volume) => volume.persistentVolumeClaim)?.persistentVolumeClaim;
+  return claim && { apiVersion: "v1", kind: "PersistentVolumeClaim", namespace: metadata.namespace ?? "", name: claim.claimName };
+}
+
 function unscheduled(pod: Pod, now: number): Unaddressed[] {
   const waits = (cause: string, evidence: string, advice: string): Unaddressed[] => [
     { problem: "unschedulable", severity: "pending", cause, evidence: [evidence], advice },
@@ -175,13 +180,18 @@ function unscheduled(pod: Pod, now: number): Unaddressed[] {
   const condition = pod.status?.conditions?.find(({ type, status }) => type === "PodScheduled" && status === "False");
   if (!condition) {
     if (age(pod, now) < PATIENCE_MS) return [];
+    // The scheduler sets no condition while it waits for the volumes on the node that it has chosen.
+    const claim = firstClaim(pod);
+    if (claim) {
+      const waiting = waits("It has no node yet, and may be waiting for its volume.", `It uses the claim ${claim.name}`, `See its claim. If that is bound, check that ${pod.spec.schedulerName} runs.`);
+      return waiting.map((finding) => ({ ...finding, see: claim }));
+    }
     return waits("No scheduler has looked at it.", `Its scheduler is ${pod.spec.schedulerName}`, "Check that this scheduler runs.");
   }
   // What follows is the same list again, for the case that other pods were preempted.
   const [reasons = ""] = (condition.message ?? "").split(/ (?:no new claims to deallocate, )?preemption: /);
   const [, advice = "Compare the scheduler's reasons with the pod's spec.", detail] = REFUSALS.find(([pattern]) => pattern.test(reasons)) ?? [];
-  const claim = advice === REFUSALS[0]![1] && pod.spec.volumes?.find((volume) => volume.persistentVolumeClaim)?.persistentVolumeClaim;
-  const see = claim && { apiVersion: "v1", kind: "PersistentVolumeClaim", namespace: pod.metadata.namespace ?? "", name: claim.claimName };
+  const see = advice === REFUSALS[0]![1] && firstClaim(pod);
   return [{ problem: "unschedulable", severity: "failing", cause: "No node can run it.", evidence: facts(reasons, detail?.(pod)), advice, ...(see && { see }) }];
 }
 

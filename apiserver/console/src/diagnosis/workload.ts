@@ -44,7 +44,9 @@ export function diagnoseNode(node: Node, now: number): Finding[] {
   if (ready?.status !== "True") {
     const since = ready?.lastTransitionTime ? ` ${ago(now - Date.parse(ready.lastTransitionTime))}` : "";
     const cause = !ready ? "It has never reported." : ready.status === "False" ? "It reports that it isn't ready." : `It stopped reporting${since}.`;
-    return finding(cause, facts(ready?.message), "Check that the machine is up and reaches the API servers; run `trireme doctor` on it.");
+    const found = finding(cause, facts(ready?.message), "Check that the machine is up and reaches the API servers; run `trireme doctor` on it.");
+    const silentIn = node.metadata.labels?.["topology.kubernetes.io/zone"] ?? "";
+    return ready?.status === "Unknown" ? found.map((one) => ({ ...one, silentIn })) : found;
   }
   const lacks = conditions.filter(({ type, status }) => /Pressure$|^NetworkUnavailable$/.test(type) && status === "True");
   if (lacks.length === 0) return [];

@@ -39,7 +39,7 @@ export function ChangeList({ path, name, version }: { path: string; name: string
       </label>
       <ol>
         {shown.map((change) => (
-          <Entry key={change.revision} change={change} />
+          <Entry key={change.revision} change={change} withStatus={withStatus} />
         ))}
       </ol>
       {before !== undefined && (
@@ -58,9 +58,10 @@ export function ChangeList({ path, name, version }: { path: string; name: string
   );
 }
 
-function Entry({ change }: { change: Change }) {
+function Entry({ change, withStatus }: { change: Change; withStatus: boolean }) {
   // A deleted object is shown as it was last.
   const revision = change.type === "Deleted" ? change.revision - 1 : change.revision;
+  const fields = change.fields.filter(({ path }) => withStatus || !/^status\b/.test(path));
   return (
     <li>
       <p>
@@ -69,7 +70,7 @@ function Entry({ change }: { change: Change }) {
         </button>{" "}
         <b>{headline(change)}</b>
       </p>
-      {change.fields.map(({ path, before, after }) => (
+      {fields.map(({ path, before, after }) => (
         <p key={path} class="field">
           <code>{path}</code> {before === undefined ? "added: " : <del>{before}</del>}
           {before !== undefined && after !== undefined && " → "}
