@@ -71,14 +71,21 @@ pub fn remove(socket: &Path, listed: &[Listed], names: &BTreeSet<String>) -> any
 }
 
 /// Returns the names, and the IDs and digests of the images that lose their last tag. Those would keep the layers.
+/// A name with a digest also goes if its own repository loses the last tag of that image.
 fn references<'a>(listed: &'a [Listed], names: &BTreeSet<String>) -> Vec<&'a str> {
     let (named, others): (Vec<&Listed>, Vec<&Listed>) =
         listed.iter().partition(|image| names.contains(&image.name));
     let is_unused = |image: &Listed| {
-        named.iter().any(|other| other.digest == image.digest)
-            && !others
-                .iter()
-                .any(|other| other.digest == image.digest && other.is_tag())
+        let is_same = |other: &&Listed| other.digest == image.digest;
+        let repository = image.name.split_once('@').map(|(repository, _)| repository);
+        let is_own = |other: &&Listed| {
+            is_same(other)
+                && other.is_tag()
+                && other.name.rsplit_once(':').map(|(name, _)| name) == repository
+        };
+        let keeps = |other: &&Listed| is_same(other) && other.is_tag();
+        (named.iter().any(is_same) && !others.iter().any(keeps))
+            || (named.iter().any(is_own) && !others.iter().any(is_own))
     };
     let removed = listed
         .iter()
@@ -182,5 +189,12 @@ mod tests {
         assert_eq!(references(&listed, &["a:1".to_owned()].into()), ["a:1"]);
         let both = ["a:1", "a:2"].map(str::to_owned).into();
         assert_eq!(references(&listed, &both), ["a:1", "a:2", "sha256:1"]);
+
+        let pulled = ["a:1", "host:5000/b:3", "host:5000/b@sha256:9", "sha256:1"].map(|name| Listed {
+            name: name.to_owned(),
+            digest: "sha256:9".to_owned(),
+        });
+        let removed = references(&pulled, &["host:5000/b:3".to_owned()].into());
+        assert_eq!(removed, ["host:5000/b:3", "host:5000/b@sha256:9"]);
     }
 }
