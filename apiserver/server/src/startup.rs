@@ -88,10 +88,11 @@ pub(crate) async fn run(state: Arc<State>, health: Arc<Health>) {
 /// so this loop must not wait for slower maintenance work.
 async fn stay_listed(state: &State) {
     loop {
-        let next = Instant::now() + INTERVAL;
+        let began = Instant::now();
         let renewed = endpoints::renew(state).await;
         let next = if renewed.is_ok() {
-            next
+            // On a busy server, the next renewal may take as long as this one, so it begins that much earlier.
+            began + INTERVAL.saturating_sub(began.elapsed())
         } else {
             Instant::now() + RETRY_MAX
         };

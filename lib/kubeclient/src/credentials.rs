@@ -91,8 +91,8 @@ fn modified(file: &Path) -> Option<SystemTime> {
 pub(crate) struct ActiveCredentials {
     /// Incremented at every replacement. Connections of an older generation take no new requests.
     pub(crate) generation: u64,
-    /// See [`ClientHandle::ping_rarely`].
-    pub(crate) pings_rarely: bool,
+    /// See [`ClientHandle::set_one_of_many`].
+    pub(crate) is_one_of_many: bool,
     pub(crate) http2_tls: Option<ClientTls>,
     pub(crate) http1_tls: Option<ClientTls>,
     pub(crate) authorization: Option<HeaderValue>,
@@ -125,20 +125,24 @@ impl ClientHandle {
         let mut active = self.active.write();
         let next = active.generation + 1;
         *active = Arc::new(ActiveCredentials {
-            pings_rarely: active.pings_rarely,
+            is_one_of_many: active.is_one_of_many,
             ..activate(self.ca_pem.as_deref(), credentials, next)?
         });
         Ok(())
     }
 
-    /// Chooses whether idle connections are checked every 15 s instead of every second. Thousands of clients would
-    /// otherwise keep the servers busy with pings. A change applies to new requests, which get a new connection.
-    pub fn ping_rarely(&self, pings_rarely: bool) {
+    /// Says whether hundreds of clients behave like this one. It then spares the servers:
+    /// - It pings an idle connection every 15 s instead of every second.
+    /// - Open watches stay on their server when the client prefers another. Otherwise all clients would leave a busy
+    ///   server together, and overload the next. A server ends its watches itself when it stops or loses its store.
+    ///
+    /// A change applies to new requests, which get a new connection.
+    pub fn set_one_of_many(&self, is_one_of_many: bool) {
         let mut active = self.active.write();
-        if active.pings_rarely != pings_rarely {
+        if active.is_one_of_many != is_one_of_many {
             *active = Arc::new(ActiveCredentials {
                 generation: active.generation + 1,
-                pings_rarely,
+                is_one_of_many,
                 ..ActiveCredentials::clone(&active)
             });
         }
@@ -196,7 +200,7 @@ fn activate(
         Credentials::Certificate(_) | Credentials::Files(_) | Credentials::Anonymous => None,
     };
     Ok(ActiveCredentials {
-        pings_rarely: false,
+        is_one_of_many: false,
         generation,
         http2_tls: tls(b"h2")?,
         http1_tls: tls(b"http/1.1")?,

@@ -338,11 +338,14 @@ impl Transport {
     }
 
     /// Sends further requests to `server`, and ends the watches on other servers. Watches stay on a server whose
-    /// failure no probe has confirmed yet.
+    /// failure no probe has confirmed yet. Those of a client that is one of many move only when they end.
     fn move_to(&self, server: &str) {
         self.0.calls.drop_if(|current| current.server() != server);
         let is_left = |other: &str| other != server && !self.choice().is_unconfirmed_suspect(other);
         self.0.watches.drop_if(|current| is_left(current.server()));
+        if self.0.handle.active().is_one_of_many {
+            return;
+        }
         let mut watched = self.0.watched.lock();
         for (from, end) in watched.extract_if(.., |other, _| is_left(other)) {
             tracing::debug!(from, to = server, "moving watches to another API server");

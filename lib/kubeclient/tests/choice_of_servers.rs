@@ -21,12 +21,12 @@ type Servers = Arc<Mutex<BTreeMap<&'static str, Server>>>;
 
 /// Runs `test` with a client of three servers. Each has one ConfigMap with its own name.
 fn simulate<F: Future<Output = ()>>(seed: u64, test: impl FnOnce(kube::Client, Servers) -> F + 'static) {
-    simulate_with_pings(seed, false, test);
+    simulate_as(seed, false, test);
 }
 
-fn simulate_with_pings<F: Future<Output = ()>>(
+fn simulate_as<F: Future<Output = ()>>(
     seed: u64,
-    pings_rarely: bool,
+    is_one_of_many: bool,
     test: impl FnOnce(kube::Client, Servers) -> F + 'static,
 ) {
     let mut sim = turmoil::Builder::new()
@@ -63,7 +63,7 @@ fn simulate_with_pings<F: Future<Output = ()>>(
             user_agent: "test".to_owned(),
         };
         let (client, handle) = replaceable_client(&sim_env(seed, &Trace::default()), &config)?;
-        handle.ping_rarely(pings_rarely);
+        handle.set_one_of_many(is_one_of_many);
         test(client, servers).await;
         Ok(())
     });
@@ -119,9 +119,29 @@ fn calls_and_watches_leave_a_server_without_its_store_for_the_next_nearest_and_r
 }
 
 #[test]
+fn one_of_many_clients_moves_its_calls_but_keeps_its_open_watches() {
+    simulate_as(1, true, async |client, servers| {
+        let set_near = |faults| servers.lock().expect("no panic")["near"].set_faults(faults);
+        called(&client).await;
+        sleep(SETTLE).await;
+        set_near(Faults {
+            without_store: true,
+            ..Faults::NONE
+        });
+        assert_eq!(called(&client).await, None);
+        sleep(SETTLE).await;
+        assert_eq!(called(&client).await.as_deref(), Some("middle"));
+        let away = watch(&client).await;
+        set_near(Faults::NONE);
+        assert_eq!(away.await, None);
+        assert_eq!(called(&client).await.as_deref(), Some("near"));
+    });
+}
+
+#[test]
 fn a_watch_of_a_silent_server_fails_after_a_ping_however_rare() {
-    for (pings_rarely, seconds) in [(false, 3..5), (true, 15..21)] {
-        simulate_with_pings(1, pings_rarely, async move |client, _| {
+    for (is_one_of_many, seconds) in [(false, 3..5), (true, 15..21)] {
+        simulate_as(1, is_one_of_many, async move |client, _| {
             called(&client).await;
             sleep(SETTLE).await;
             let request = http::Request::get("/api/v1/configmaps?watch=true").body(Vec::new());

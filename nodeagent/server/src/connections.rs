@@ -29,7 +29,7 @@ pub(crate) struct Connections {
 struct Further {
     config: ClientConfig,
     learned: Vec<String>,
-    pings_rarely: bool,
+    is_one_of_many: bool,
     open: Vec<Weak<Connection>>,
 }
 
@@ -60,7 +60,7 @@ impl Connections {
             further: Mutex::new(Further {
                 config,
                 learned: Vec::new(),
-                pings_rarely: false,
+                is_one_of_many: false,
                 open: Vec::new(),
             }),
         })
@@ -89,7 +89,7 @@ impl Connections {
         }
         let (client, handle) = kubeclient::replaceable_client(&self.env, &further.config)?;
         handle.servers().learn(further.learned.clone());
-        handle.ping_rarely(further.pings_rarely);
+        handle.set_one_of_many(further.is_one_of_many);
         let client = (self.layer)(client);
         let connection = Arc::new(Connection { client, handle });
         further.open.push(Arc::downgrade(&connection));
@@ -107,13 +107,13 @@ impl Connections {
         Ok(())
     }
 
-    /// Applies [`ClientHandle::ping_rarely`] to all connections.
-    pub fn ping_rarely(&self, pings_rarely: bool) {
+    /// Applies [`ClientHandle::set_one_of_many`] to all connections.
+    pub fn set_one_of_many(&self, is_one_of_many: bool) {
         let mut further = self.further.lock();
-        further.pings_rarely = pings_rarely;
-        self.first.handle.ping_rarely(pings_rarely);
+        further.is_one_of_many = is_one_of_many;
+        self.first.handle.set_one_of_many(is_one_of_many);
         for open in further.open.iter().filter_map(Weak::upgrade) {
-            open.handle.ping_rarely(pings_rarely);
+            open.handle.set_one_of_many(is_one_of_many);
         }
     }
 

@@ -21,7 +21,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// block the connection forever. A ping's timeout is `KEEPALIVE_TIMEOUT` plus twice the time that connecting took.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(3);
-/// The interval and the timeout for a client that pings rarely.
+/// The interval and the timeout for a client that is one of many.
 const RARE_KEEPALIVE: (Duration, Duration) = (Duration::from_secs(15), Duration::from_secs(5));
 /// The HTTP/2 flow control windows. They are large, so that lists of several megabytes don't wait for round trips.
 /// Informers read lists only as fast as they decode them, so the connection's window has room for many full streams.
@@ -88,7 +88,7 @@ pub(super) async fn connect_http2(
 ) -> io::Result<Connection> {
     let began = Instant::now();
     let stream = support::connect(env, server, credentials.http2_tls.as_ref(), CONNECT_TIMEOUT).await?;
-    let (interval, timeout) = match credentials.pings_rarely {
+    let (interval, timeout) = match credentials.is_one_of_many {
         true => RARE_KEEPALIVE,
         false => (KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT),
     };

@@ -80,7 +80,7 @@ async fn follow_size(context: &Context, wanted: &watch::Sender<Duration>) {
             Ok(Ok(page)) => {
                 let others = page.metadata.remaining_item_count.unwrap_or(0);
                 let interval = interval_for(u32::try_from(others).unwrap_or(0).saturating_add(1), shortest);
-                context.connections.ping_rarely(interval > shortest);
+                context.connections.set_one_of_many(interval > shortest);
                 if wanted.send_replace(interval) != interval {
                     intervals = RECOUNT_SOON;
                 }
