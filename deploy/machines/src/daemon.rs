@@ -4,6 +4,7 @@
 mod readiness;
 
 use crate::backup::schedule;
+use crate::overview::AFTER_REMOVAL;
 use crate::restart::{Restart, restart};
 use crate::{address, maintenance, rotation, servers, unfinished};
 use anyhow::{Context as _, bail};
@@ -23,9 +24,6 @@ use trireme_roles::components;
 use trireme_roles::member::{self, REMOVED};
 use trireme_roles::supervisor::Supervisor;
 use trireme_roles::{balancer, server_label, threads, traces};
-
-pub(crate) const AFTER_REMOVAL: &str = "It was removed, or the cluster was recovered without it. To join again, first \
-                                        run `trireme leave --force --keep-volumes`";
 
 /// Runs the component that `command` selects, until it exits.
 pub fn run(command: Command) -> anyhow::Result<ExitCode> {

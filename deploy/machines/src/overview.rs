@@ -30,6 +30,10 @@ use trireme_config::pki::Pki;
 use trireme_config::simulated_nodes::is_simulated;
 use trireme_host::output::explain;
 
+/// What to tell the user of a server that the cluster no longer lists.
+pub(crate) const AFTER_REMOVAL: &str = "It was removed, or the cluster was recovered without it. To join again, first \
+                                        run `trireme leave --force --keep-volumes`";
+
 #[derive(Debug, Default, Serialize)]
 pub struct Overview {
     /// The store members, sorted by name.

@@ -3,7 +3,7 @@
 use super::Subject;
 use super::finding::{Check, Finding};
 use crate::access::Access;
-use crate::daemon::AFTER_REMOVAL;
+use crate::overview::AFTER_REMOVAL;
 use crate::overview::{Overview, Section};
 use crate::setup::as_node;
 use anyhow::Context as _;

@@ -1,8 +1,7 @@
 //! Formats an overview as text.
 
 use super::regions::{Left, Region};
-use super::{Overview, Part, Section, StoreMember};
-use crate::daemon::AFTER_REMOVAL;
+use super::{AFTER_REMOVAL, Overview, Part, Section, StoreMember};
 use apiserver_server::store_health::Quorum;
 
 const WITHOUT_QUORUM: [&str; 2] = [
