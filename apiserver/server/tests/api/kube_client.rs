@@ -88,7 +88,9 @@ async fn deltas_keep_an_informer_equal_to_the_server() {
         json!({"metadata": {"name": "a"}, "addressType": "IPv4", "endpoints": Vec::from_iter(hosts.map(endpoint))})
     };
     let cluster = Cluster::start().await;
-    let first = cluster.client().create(SLICES, slice(1..50)).await;
+    cluster.client().create(SLICES, slice(1..50)).await;
+    // A watch can't begin before its cache was filled, so it begins at a list.
+    let (_, first) = cluster.client().get(SLICES).await;
     let api: Api<EndpointSlice> = Api::namespaced(client(&cluster), "kube-public");
     let delivery = Delivery {
         view: None,
@@ -118,7 +120,8 @@ async fn deltas_keep_an_informer_equal_to_the_server() {
     let mut headers = vec![("trireme-omit", "managedFields")];
     let since = &first["metadata"]["resourceVersion"];
     let whole = events(&cluster, SLICES, since, &headers).await;
-    assert!(whole.iter().all(|event| event["type"] == "MODIFIED"));
+    let types = Vec::from_iter(whole.iter().map(|event| &event["type"]));
+    assert_eq!(types, ["MODIFIED"; 2], "{whole:?}");
     let (_, _, list) = cluster
         .client()
         .send(Method::GET, SLICES, &headers, Bytes::new())
