@@ -119,7 +119,7 @@ pub fn plan(observed: &Observed) -> Decision {
         .sweep(actions.into_iter().chain(unready_pods(observed)));
     plan.schedule_requeue(observed.config.monitor_period);
     // A high eviction rate allows the next taint before the monitor period ends.
-    let pause = Duration::try_from_secs_f64(1.0 / observed.config.eviction_rate).unwrap_or(Duration::MAX);
+    let pause = pause_at(observed.config.eviction_rate);
     for last in observed.evicted.values().chain(evicting.values()) {
         let left = pause.saturating_sub(observed.at.saturating_sub(last.at));
         if !left.is_zero() {
@@ -216,6 +216,11 @@ fn silenced(observed: &Observed, node: &Arc<Node>) -> Option<Action> {
         .then(|| Action::patch_status_seen(node.as_ref(), json!({"status": {"conditions": conditions}})))
 }
 
+/// The time between two evictions at `rate` nodes a second.
+fn pause_at(rate: f64) -> Duration {
+    Duration::try_from_secs_f64(1.0 / rate).unwrap_or(Duration::MAX)
+}
+
 /// Returns an eviction if the zone's rate limit allows tainting this node now. The node that was tainted last in the
 /// zone is exempt from the limit, because writing its taint may have failed, or the node may have recovered and failed
 /// again.
@@ -228,9 +233,8 @@ fn eviction(observed: &Observed, node: &Node, zone: &str, state: ZoneState) -> O
     if rate <= 0.0 {
         return None;
     }
-    let pause = Duration::try_from_secs_f64(1.0 / rate).unwrap_or(Duration::MAX);
     let last = observed.evicted.get(zone);
-    match last.filter(|last| observed.at.saturating_sub(last.at) < pause) {
+    match last.filter(|last| observed.at.saturating_sub(last.at) < pause_at(rate)) {
         None => Some(Eviction {
             node: node.metadata.name().to_owned(),
             at: observed.at,

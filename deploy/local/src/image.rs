@@ -33,6 +33,12 @@ impl Listed {
         self.name.starts_with("sha256:")
     }
 
+    /// Whether this is `REPOSITORY:TAG`, and `other` is `REPOSITORY@DIGEST`.
+    fn has_repository_of(&self, other: &Self) -> bool {
+        let [own, other] = [self.name.rsplit_once(':'), other.name.split_once('@')];
+        own.map(|(repository, _)| repository) == other.map(|(repository, _)| repository)
+    }
+
     fn is_tag(&self) -> bool {
         !self.is_id() && !self.name.contains('@')
     }
@@ -77,15 +83,11 @@ fn references<'a>(listed: &'a [Listed], names: &BTreeSet<String>) -> Vec<&'a str
         listed.iter().partition(|image| names.contains(&image.name));
     let is_unused = |image: &Listed| {
         let is_same = |other: &&Listed| other.digest == image.digest;
-        let repository = image.name.split_once('@').map(|(repository, _)| repository);
-        let is_own = |other: &&Listed| {
-            is_same(other)
-                && other.is_tag()
-                && other.name.rsplit_once(':').map(|(name, _)| name) == repository
-        };
-        let keeps = |other: &&Listed| is_same(other) && other.is_tag();
-        (named.iter().any(is_same) && !others.iter().any(keeps))
-            || (named.iter().any(is_own) && !others.iter().any(is_own))
+        let is_tag = |other: &&Listed| is_same(other) && other.is_tag();
+        let is_own_tag = |other: &&Listed| is_tag(other) && other.has_repository_of(image);
+        let loses_last_tag = named.iter().any(is_same) && !others.iter().any(is_tag);
+        let loses_last_own_tag = named.iter().any(is_own_tag) && !others.iter().any(is_own_tag);
+        loses_last_tag || loses_last_own_tag
     };
     let removed = listed
         .iter()

@@ -32,9 +32,16 @@ enum Part {
 /// same for an event and for an item of a list, which lacks these fields.
 pub fn members(object: &str) -> &str {
     let text = object.strip_prefix('{').unwrap_or(object);
-    after_member(text, r#""kind":""#)
-        .and_then(|rest| after_member(rest, r#""apiVersion":""#))
-        .unwrap_or(text)
+    after_type(text).unwrap_or(text)
+}
+
+/// Like [`members`], but returns `None` unless the object begins with `kind` and `apiVersion`.
+pub fn members_after_type(object: &str) -> Option<&str> {
+    after_type(object.strip_prefix('{')?)
+}
+
+fn after_type(text: &str) -> Option<&str> {
+    after_member(after_member(text, r#""kind":""#)?, r#""apiVersion":""#)
 }
 
 fn after_member<'a>(text: &'a str, opening: &str) -> Option<&'a str> {

@@ -3,7 +3,7 @@
 use super::json::{LARGE_BYTES, WITHOUT_MANAGED_FIELDS};
 use super::{Entry, Filter, Form};
 use bytes::Bytes;
-use delta::{Delta, members};
+use delta::{Delta, members_after_type};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -102,15 +102,9 @@ impl Event {
             let (previous, current) = (self.previous.as_ref()?, self.current.as_ref()?);
             let [old, new] =
                 [previous, current].map(|entry| entry.json_as(WITHOUT_MANAGED_FIELDS, entry.revision));
-            let (old, new) = (str::from_utf8(&old).ok()?, str::from_utf8(&new).ok()?);
             // A list encodes an object anew unless it begins with its type, so the client may have another text.
-            if [old, new]
-                .iter()
-                .any(|text| members(text).len() + 1 == text.len())
-            {
-                return None;
-            }
-            let delta = Delta::between(current.key.clone(), members(old), members(new));
+            let [from, to] = [&old, &new].map(|json| members_after_type(str::from_utf8(json).ok()?));
+            let delta = Delta::between(current.key.clone(), from?, to?);
             let delta = serde_json::to_vec(&delta).ok()?;
             (delta.len() < new.len() / 2).then(|| watch_line("DELTA", &delta))
         };

@@ -3,8 +3,7 @@
 use super::Subject;
 use super::finding::{Check, Finding};
 use crate::access::Access;
-use crate::overview::AFTER_REMOVAL;
-use crate::overview::{Overview, Section};
+use crate::overview::{AFTER_REMOVAL, Overview, Section};
 use crate::setup::as_node;
 use anyhow::Context as _;
 use apiserver_server::store_health::{Quorum, host};
