@@ -27,8 +27,8 @@ impl Failures {
         self.since.get_or_insert_with(Instant::now).elapsed() >= WARN_AFTER
     }
 
-    /// Returns whether the conflict is worth a warning. Conflicts over ever other objects aren't: a sweep meets them
-    /// for as long as many objects change.
+    /// Returns whether the conflict is worth a warning. Conflicts over a different object each time aren't: a sweep
+    /// meets them for as long as many objects change.
     pub(super) fn record_conflict(&mut self, message: &str) -> bool {
         self.conflict.take_if(|(earlier, _)| earlier.as_str() != message);
         let (_, since) = self

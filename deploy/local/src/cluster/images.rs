@@ -66,7 +66,7 @@ impl Cluster {
                 .with_context(|| format!("failed to import the archive on node {}", machine.name))?;
         }
         let file = self.keep(archive)?;
-        // Agents import archives in the order of their digests, so an earlier image of the same name could win.
+        // Earlier images of the same name go, so that no node imports them again.
         let replaced = image::names_in(&self.kept().join(&file));
         self.forget_archives(&replaced, Some(file.as_str()), &self.runtimes()?)?;
         Ok(names)

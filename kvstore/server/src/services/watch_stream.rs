@@ -80,7 +80,7 @@ pub async fn serve(
     store.hub.unsubscribe(id);
 }
 
-/// Those options of a watcher that are applied by the stream's task and not by the watch hub.
+/// The options and the state of a watcher that the stream's task handles, and not the watch hub.
 struct WatcherOptions {
     fragment: bool,
     progress_notify: bool,

@@ -8,13 +8,13 @@ use kvstore_core::{KeyRange, Revision};
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 
-/// The memory for keys. It holds about 100,000 of Kubernetes.
+/// The memory for keys. It holds about 100,000 keys as long as those of Kubernetes.
 const MAX_BYTES: usize = 8 << 20;
 /// How many keys one search compares. The hub is locked meanwhile.
 const COMPARED: usize = 20_000;
 /// How many revisions one search returns for reading.
 const FOUND: i64 = 1000;
-/// Reading this many revisions in vain costs as much as a seek.
+/// Spans that are at most this many revisions apart are joined, which saves a seek.
 const GAP: i64 = 4;
 
 type Record = (Revision, Box<[u8]>);

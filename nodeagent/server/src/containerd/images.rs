@@ -28,9 +28,9 @@ pub(crate) enum Preload {
     Complete,
 }
 
-/// Imports the built-in images if they are missing, then every archive in the `images` directory ([`uploaded_at`] has the order). An
-/// archive that fails is logged and skipped. Afterwards, the future keeps running, and imports the built-in images
-/// again whenever they disappear.
+/// Imports the built-in images if they are missing, then every archive in the `images` directory: by name, and
+/// uploaded ones last. An archive that fails is logged and skipped. Afterwards, the future keeps running, and imports
+/// the built-in images again whenever they disappear.
 pub(crate) async fn preload(
     config: &NodeAgentConfig,
     runtime: &CriRuntime,
