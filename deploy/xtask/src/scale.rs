@@ -27,6 +27,8 @@ struct Scale {
     kubeconfig: PathBuf,
     nodes: u32,
     pods: u32,
+    /// The percentage of Deployments that have a Service.
+    services: u32,
     /// Creations and deletions of pods in a second.
     rate: u32,
     /// The servers' `node-eviction-rate`.
@@ -63,6 +65,7 @@ impl Scale {
             kubeconfig: std::env::temp_dir().join(format!("trireme-scale-{}", std::process::id())),
             nodes: 1000,
             pods: 30_000,
+            services: 50,
             rate: 20,
             eviction_rate: 1,
             churn: Duration::from_secs(300),
@@ -81,6 +84,10 @@ impl Scale {
                 "--profile" => value.clone_into(&mut scale.profile),
                 "--nodes" => scale.nodes = number()?,
                 "--pods" => scale.pods = number()?,
+                "--services" => {
+                    let percent = value.parse().ok().filter(|percent| *percent <= 100);
+                    scale.services = percent.context("--services needs a percentage from 0 to 100")?;
+                }
                 "--rate" => scale.rate = number()?,
                 "--eviction-rate" => scale.eviction_rate = number()?,
                 "--seconds" => scale.churn = Duration::from_secs(number()?.into()),
@@ -97,7 +104,7 @@ impl Scale {
         shell::run(&mut self.trireme(&["up", "--topology", "ha-stacked"]))?;
         self.set_eviction_rate()?;
         let api = Api::open(&self.kubeconfig)?;
-        workload::create_services(&api, self.pods)?;
+        workload::create_policies_and_services(&api, self.pods, self.services)?;
         let (start, nodes) = (Instant::now(), self.nodes.to_string());
         shell::run(&mut self.trireme(&["up", "--simulated-nodes", &nodes]))?;
         note(
@@ -186,7 +193,7 @@ impl Scale {
             latencies.missing_starts,
         );
         note(
-            "bytes to one agent for a change behind a Service, beyond idle",
+            "bytes to one agent for a change of the churn, beyond idle",
             format!("{:.0}", bytes / changes),
         );
         self.wait_for_pods(api)

@@ -1,4 +1,4 @@
-//! The objects of the measurement: Deployments, each with a Service and a NetworkPolicy.
+//! The objects of the measurement: Deployments, each with a NetworkPolicy and some with a Service.
 
 use super::api::{Api, JSON};
 use super::items;
@@ -32,8 +32,8 @@ fn place(number: u32) -> (String, String) {
     (namespace, format!("web-{number}"))
 }
 
-/// Creates the namespaces, and the Service and the NetworkPolicy of each Deployment.
-pub fn create_services(api: &Api, pods: u32) -> anyhow::Result<()> {
+/// Creates the namespaces, a NetworkPolicy for each Deployment, and a Service for `percent` of them.
+pub fn create_policies_and_services(api: &Api, pods: u32, percent: u32) -> anyhow::Result<()> {
     for number in 0..pods.div_ceil(REPLICAS) {
         let (namespace, name) = place(number);
         if number.is_multiple_of(DEPLOYMENTS_IN_NAMESPACE) {
@@ -55,6 +55,9 @@ pub fn create_services(api: &Api, pods: u32) -> anyhow::Result<()> {
             &name,
             policy,
         )?;
+        if number * percent % 100 >= percent {
+            continue;
+        }
         let service = json!({"selector": {"scale": name}, "ports": [{"port": 80}]});
         let path = format!("/api/v1/namespaces/{namespace}/services");
         post(api, &path, ("v1", "Service"), &name, service)?;
@@ -101,16 +104,17 @@ pub fn pods(api: &Api) -> anyhow::Result<(BTreeSet<String>, String)> {
     Ok((paths.collect(), version.to_owned()))
 }
 
-/// Whether a Service still has a ready endpoint on a node whose name begins with `prefix`.
+/// Whether a node whose name begins with `prefix` has a pod of the Deployments that isn't being deleted.
 pub fn has_pods_on(api: &Api, prefix: &str) -> anyhow::Result<bool> {
-    let list = api.get("/apis/discovery.k8s.io/v1/endpointslices", JSON)?;
-    let mut endpoints = items(&list["items"]).flat_map(|slice| items(&slice["endpoints"]));
-    Ok(endpoints.any(|endpoint| {
-        endpoint["conditions"]["ready"] == true
-            && endpoint["nodeName"]
-                .as_str()
-                .is_some_and(|node| node.starts_with(prefix))
-    }))
+    let nodes = api.get("/api/v1/nodes", METADATA)?;
+    let names = items(&nodes["items"]).filter_map(|node| node["metadata"]["name"].as_str());
+    for name in names.filter(|name| name.starts_with(prefix)) {
+        let pods = api.get(&format!("{PODS}&fieldSelector=spec.nodeName%3D{name}"), METADATA)?;
+        if items(&pods["items"]).any(is_alive) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 fn is_alive(pod: &Value) -> bool {
