@@ -67,7 +67,7 @@ impl AuditLog {
     fn write(&self, event: &Value, now: Timestamp) {
         let mut file = self.file.lock();
         if let Err(error) = file.append(&format!("{event}\n"), now) {
-            tracing::error!(%error, path = %file.path.display(), "failed to write to the audit log; the event is lost");
+            log_limit::error!(%error, path = %file.path.display(), "failed to write to the audit log; the event is lost");
         }
     }
 }

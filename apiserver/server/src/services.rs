@@ -256,6 +256,6 @@ async fn delete_reservation(state: &State, key: &str) {
         Err(error) => Err(error),
     };
     if let Err(error) = deleted {
-        tracing::warn!(key, %error, "failed to release a Service's IP or node port; the repair loop will release it");
+        log_limit::warn!(key, %error, "failed to release a Service's IP or node port; the repair loop will release it");
     }
 }

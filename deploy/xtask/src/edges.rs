@@ -46,6 +46,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("kuberules", &["quantity"]),
     ("delta", &[]),
     ("duration", &[]),
+    ("log-limit", &[]),
     ("cron", &["duration"]),
     ("yaml", &[]),
     ("kubeconfig", &["yaml"]),
@@ -62,6 +63,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         "kvstore-server",
         &[
             "duration",
+            "log-limit",
             "proto",
             "support",
             "kvstore-core",
@@ -103,6 +105,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         &[
             "delta",
             "duration",
+            "log-limit",
             "proto",
             "support",
             "kubeschema",
@@ -136,6 +139,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "nodeagent-server",
         &[
+            "log-limit",
             "proto",
             "support",
             "kubeclient",

@@ -254,10 +254,10 @@ pub async fn serve(
         let error = handshake_failure(error);
         match endpoint {
             Endpoint::Client => {
-                tracing::warn!("remote-addr" = %remote, error, "rejected connection on client endpoint");
+                log_limit::warn!("remote-addr" = %remote, error, "rejected connection on client endpoint");
             }
             Endpoint::Peer => {
-                tracing::warn!("remote-addr" = %remote, error, "rejected connection on peer endpoint");
+                log_limit::warn!("remote-addr" = %remote, error, "rejected connection on peer endpoint");
             }
         }
     });

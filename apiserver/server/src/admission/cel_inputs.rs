@@ -148,7 +148,7 @@ impl<'a> Parameters<'a> {
             if let Some(resource) = resource {
                 let cache = state.cache_of(&resource);
                 if let Err(error) = state.caches.serving(&cache).await {
-                    tracing::warn!(%error, kind = %kind.kind, "failed to load the parameters of an admission policy");
+                    log_limit::warn!(%error, kind = %kind.kind, "failed to load the parameters of an admission policy");
                 }
             }
         }

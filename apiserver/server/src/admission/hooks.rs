@@ -321,7 +321,7 @@ async fn call_webhook(
         }) => Err(error),
         Ok(verdict) => Ok(Some(verdict)),
         Err(failure) if ignored => {
-            tracing::warn!(webhook = %webhook.name, ?failure, "failed calling webhook, failing open");
+            log_limit::warn!(webhook = %webhook.name, ?failure, "failed calling webhook, failing open");
             Ok(None)
         }
         Err(failure) => Err(failure.into_error(&webhook.name)),

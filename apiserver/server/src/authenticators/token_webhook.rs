@@ -64,7 +64,7 @@ impl TokenWebhook {
         match self.cache.get_or_call(&review, call).await {
             Ok(found) => found,
             Err(error) => {
-                tracing::warn!(%error, "failed to call the token webhook; rejecting the token");
+                log_limit::warn!(%error, "failed to call the token webhook; rejecting the token");
                 None
             }
         }

@@ -117,7 +117,7 @@ impl WebhookAuthorizer {
     }
 
     fn failed(&self, error: String) -> WebhookDecision {
-        tracing::warn!(authorizer = %self.config.name, %error, "failed to evaluate an authorization webhook; applying its failure policy");
+        log_limit::warn!(authorizer = %self.config.name, %error, "failed to evaluate an authorization webhook; applying its failure policy");
         let decision = if self.config.denies_on_failure {
             Decision::Deny
         } else {

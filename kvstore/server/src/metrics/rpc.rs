@@ -208,7 +208,7 @@ impl Started {
         self.begun.elapsed()
     }
 
-    /// Logs a unary call that has taken longer than `slow`. A `slow` of zero disables this.
+    /// Logs a unary call that has taken longer than `slow`, within a rate limit. A `slow` of zero disables this.
     pub fn warn_if_slower(&self, slow: Duration) {
         if slow.is_zero() || !self.is_unary() {
             return;
@@ -216,7 +216,7 @@ impl Started {
         let spent = self.elapsed();
         if spent > slow {
             // The fields are those of etcd's `logExpensiveRequestStats` (`server/etcdserver/api/v3rpc/interceptor.go`).
-            tracing::warn!("response type" = self.method.path, "time spent" = ?spent, "request stats");
+            log_limit::warn!("response type" = self.method.path, "time spent" = ?spent, "request stats");
         }
     }
 

@@ -179,7 +179,7 @@ fn unauthorized() -> Response {
 }
 
 fn review_failed(error: &kube::Error) -> Response {
-    tracing::warn!(
+    log_limit::warn!(
         error = error as &dyn Error,
         "failed to authenticate or authorize the request with the API server"
     );

@@ -79,7 +79,7 @@ pub(super) async fn handle(
                 match dial(&context, &url).await {
                     Ok(runtime) => relay(client, runtime).await,
                     Err(error) => {
-                        tracing::warn!(%error, "failed to connect to the runtime's streaming server")
+                        log_limit::warn!(%error, "failed to connect to the runtime's streaming server")
                     }
                 }
             }),

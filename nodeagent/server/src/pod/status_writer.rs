@@ -33,7 +33,7 @@ pub(super) async fn write(context: &Context, pod: &Pod, status: &PodStatus) -> S
             Err(kube::Error::Api(response)) if response.is_not_found() => return StatusWrite::Gone,
             Err(kube::Error::Api(response)) if response.is_conflict() => {}
             Err(error) => {
-                tracing::warn!(
+                log_limit::warn!(
                     pod = name,
                     namespace,
                     error = &error as &dyn Error,
@@ -46,7 +46,7 @@ pub(super) async fn write(context: &Context, pod: &Pod, status: &PodStatus) -> S
             Ok(Some(fresh)) if fresh.metadata.uid == pod.metadata.uid => base = fresh,
             Ok(_) => return StatusWrite::Gone,
             Err(error) => {
-                tracing::warn!(
+                log_limit::warn!(
                     pod = name,
                     namespace,
                     error = &error as &dyn Error,
