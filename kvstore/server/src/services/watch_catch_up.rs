@@ -3,9 +3,11 @@
 use crate::status;
 use crate::store::Store;
 use crate::watch::Spans;
-use crate::watch::event::CatchUp;
+use crate::watch::event::{CatchUp, Interest, Missed};
 use kvstore_core::{HistoryPage, Meta, PageLimits, Read, ReadError, Revision, history_page};
 use prost::Message as _;
+use std::time::Duration;
+use tokio::time::Instant;
 use tonic::Status;
 
 /// The limits of one message to a watcher that is catching up (etcd: 1000 revisions).
@@ -13,6 +15,24 @@ const PAGE: PageLimits = PageLimits {
     revisions: 1000,
     bytes: 1 << 20,
 };
+/// A watcher that wants progress notifications gets one at this interval while it catches up without finding events.
+/// Its client then knows that the member works, and can resume elsewhere without starting over.
+const CATCH_UP_PROGRESS: Duration = Duration::from_secs(1);
+
+/// Since when a watcher has been catching up without a message.
+#[derive(Default)]
+pub(super) struct Silence(Option<Instant>);
+
+impl Silence {
+    /// Records a page of a catch-up to revision `to`. Returns the revision of a progress notification, if one is due.
+    pub(super) fn progress(&mut self, page: &HistoryPage, to: Revision, now: Instant) -> Option<Revision> {
+        let is_silent = page.events.is_empty() && page.next_revision <= to;
+        let since = self.0.unwrap_or(now);
+        let is_due = is_silent && now - since >= CATCH_UP_PROGRESS;
+        self.0 = (is_silent && !is_due).then_some(since);
+        is_due.then(|| page.next_revision - 1)
+    }
+}
 
 pub(super) enum Page {
     Events(HistoryPage),
@@ -20,11 +40,11 @@ pub(super) enum Page {
 }
 
 /// Returns the next events of `work`. `hides_gaps` is an injected bug.
-pub(super) async fn page(store: &Store, mut work: CatchUp, hides_gaps: bool) -> Result<Page, Status> {
+pub(super) async fn page(store: &Store, work: CatchUp, hides_gaps: bool) -> Result<Page, Status> {
     // Pages from disk take milliseconds. They take turns, so that Raft's tasks wait for one of them at most.
-    let _turn = match work.recent {
-        Some(_) => None,
-        None => {
+    let _turn = match work.missed {
+        Missed::Recent(_) => None,
+        Missed::OnDisk(_) => {
             let turn = store.catching_up.lock().await;
             tokio::task::yield_now().await;
             Some(turn)
@@ -35,10 +55,13 @@ pub(super) async fn page(store: &Store, mut work: CatchUp, hides_gaps: bool) -> 
     if work.from < compacted && !hides_gaps {
         return Ok(Page::Compacted(compacted));
     }
-    let Some(mut page) = work.recent.take() else {
-        return from_disk(&*view, work)
-            .map(Page::Events)
-            .map_err(status::unreadable);
+    let mut page = match work.missed {
+        Missed::Recent(page) => page,
+        Missed::OnDisk(spans) => {
+            return from_disk(&*view, &work.interest, spans)
+                .map(Page::Events)
+                .map_err(status::unreadable);
+        }
     };
     for event in &mut page.events {
         // Omit previous values that are compacted, as a read from disk would.
@@ -49,12 +72,8 @@ pub(super) async fn page(store: &Store, mut work: CatchUp, hides_gaps: bool) -> 
     Ok(Page::Events(page))
 }
 
-fn from_disk(view: &dyn Read, work: CatchUp) -> Result<HistoryPage, ReadError> {
-    let spans = work.spans.unwrap_or_else(|| Spans {
-        revisions: vec![work.from..=work.to],
-        next: work.to + 1,
-    });
-    let (interest, mut events, mut limits) = (work.interest, Vec::new(), PAGE);
+fn from_disk(view: &dyn Read, interest: &Interest, spans: Spans) -> Result<HistoryPage, ReadError> {
+    let (mut events, mut limits) = (Vec::new(), PAGE);
     let mut next_revision = spans.next;
     for span in spans.revisions {
         let last = *span.end();
@@ -72,4 +91,32 @@ fn from_disk(view: &dyn Read, work: CatchUp) -> Result<HistoryPage, ReadError> {
         events,
         next_revision,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Silence;
+    use kvstore_core::{HistoryPage, Revision};
+    use proto::mvccpb::Event;
+    use std::time::Duration;
+    use tokio::time::Instant;
+
+    #[test]
+    fn a_silent_catch_up_reports_only_the_revisions_that_it_has_read() {
+        let (began, mut silence) = (Instant::now(), Silence::default());
+        let mut read = |millis: u64, events: usize, next: i64| {
+            let page = HistoryPage {
+                events: vec![Event::default(); events],
+                next_revision: Revision(next),
+            };
+            silence.progress(&page, Revision(900), began + Duration::from_millis(millis))
+        };
+        assert_eq!(read(0, 0, 100), None);
+        assert_eq!(read(999, 0, 200), None);
+        assert_eq!(read(1000, 0, 300), Some(Revision(299)));
+        assert_eq!(read(1100, 0, 400), None, "a notification ends the silence");
+        assert_eq!(read(2100, 1, 500), None, "progress must not overtake events");
+        assert_eq!(read(2200, 0, 600), None, "events end the silence");
+        assert_eq!(read(3200, 0, 901), None, "the catch-up is over");
+    }
 }

@@ -1,6 +1,6 @@
 //! A client's watch stream (etcd `server/etcdserver/api/v3rpc/watch.go`).
 
-use super::watch_catch_up::{Page, page};
+use super::watch_catch_up::{Page, Silence, page};
 use crate::access::Access;
 use crate::auth::Origin;
 use crate::consensus::Consensus;
@@ -9,7 +9,7 @@ use crate::status;
 use crate::store::Store;
 use crate::watch::event::{Behind, EncodedEvents, Interest, Message, Subscription};
 use bytes::Bytes;
-use kvstore_core::{HistoryPage, KeyRange, Rejection, Revision};
+use kvstore_core::{KeyRange, Rejection, Revision};
 use prost::Message as _;
 use proto::etcdserverpb::watch_create_request::FilterType;
 use proto::etcdserverpb::watch_request::RequestUnion;
@@ -28,9 +28,6 @@ use tonic::{Status, Streaming};
 const ALL: i64 = -1;
 /// The maximum number of queued messages that are delivered before the stream handles anything else.
 const AT_ONCE: usize = 64;
-/// A watcher that wants progress notifications gets one at this interval while it catches up without finding events.
-/// Its client then knows that the member works, and can resume elsewhere without starting over.
-const CATCH_UP_PROGRESS: Duration = Duration::from_secs(1);
 /// How often a stream that requires a leader looks for one.
 const LEADER_CHECK: Duration = Duration::from_millis(500);
 
@@ -84,8 +81,7 @@ pub async fn serve(
 struct WatcherOptions {
     fragment: bool,
     progress_notify: bool,
-    /// Since when the watcher has been catching up without a message.
-    silent_since: Option<Instant>,
+    silence: Silence,
 }
 
 struct WatchStream {
@@ -268,7 +264,7 @@ impl WatchStream {
             WatcherOptions {
                 fragment: create.fragment,
                 progress_notify: create.progress_notify,
-                silent_since: None,
+                silence: Silence::default(),
             },
         );
         let interest = Interest {
@@ -390,14 +386,16 @@ impl WatchStream {
         self.last_caught_up = work.watch_id;
         let (watch_id, to) = (work.watch_id, work.to);
         match page(&self.options.store, work, self.has_bug(Bug::CompactionHidesGap)).await {
-            Ok(Page::Events(HistoryPage {
-                events,
-                next_revision: next,
-            })) => {
-                if self.owes_progress(watch_id, events.is_empty() && next <= to) {
-                    let revision = next - 1;
+            Ok(Page::Events(read)) => {
+                let progress = self
+                    .watchers
+                    .get_mut(&watch_id)
+                    .filter(|watcher| watcher.progress_notify)
+                    .and_then(|watcher| watcher.silence.progress(&read, to, Instant::now()));
+                if let Some(revision) = progress {
                     self.deliver(Message::Progress { watch_id, revision }).await?;
                 }
+                let (events, next) = (read.events, read.next_revision);
                 if !events.is_empty() {
                     self.send_events(watch_id, to, EncodedEvents::new(&events, true))
                         .await?;
@@ -426,18 +424,6 @@ impl WatchStream {
                 Err(Gone)
             }
         }
-    }
-
-    /// Whether a watcher that is catching up needs a progress notification. `is_silent` says that its last page had no
-    /// events and wasn't the final one.
-    fn owes_progress(&mut self, watch_id: i64, is_silent: bool) -> bool {
-        let Some(watcher) = self.watchers.get_mut(&watch_id) else {
-            return false;
-        };
-        let since = watcher.silent_since.unwrap_or_else(Instant::now);
-        let is_due = is_silent && watcher.progress_notify && since.elapsed() >= CATCH_UP_PROGRESS;
-        watcher.silent_since = (is_silent && !is_due).then_some(since);
-        is_due
     }
 
     fn response(&self, revision: Revision) -> WatchResponse {

@@ -2,7 +2,7 @@
 
 use super::{Committed, Store};
 use crate::received_state::ReceivedState;
-use crate::watch::event::{Behind, Interest, Message, Subscription};
+use crate::watch::event::{Behind, Interest, Message, Missed, Subscription};
 use kvstore_core::{Command, KeyRange, PageLimits, Revision, history_page};
 use kvstore_storage::{MemoryDisk, StagedState, StorageError, each_state_chunk};
 use prost::Message as _;
@@ -64,9 +64,9 @@ fn told(store: &Store, stream: &mut Subscription, delivered: &mut u64) -> Vec<i6
             revisions: 4,
             bytes: 1 << 20,
         };
-        let page = match work.recent {
-            Some(page) => page,
-            None => {
+        let page = match work.missed {
+            Missed::Recent(page) => page,
+            Missed::OnDisk(_) => {
                 let view = store.view();
                 history_page(&*view, &work.interest.range, work.from..=work.to, false, limits).unwrap()
             }

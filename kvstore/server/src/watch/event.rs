@@ -169,8 +169,13 @@ pub struct CatchUp {
     pub interest: Interest,
     pub from: Revision,
     pub to: Revision,
-    /// The missed events if they are still in the ring buffer; `None` if they must be read from disk.
-    pub recent: Option<HistoryPage>,
-    /// The revisions to read from disk; `None` if the hub doesn't know which of them concern the watcher.
-    pub spans: Option<Spans>,
+    pub missed: Missed,
+}
+
+/// Where the events are that a watcher has missed.
+pub enum Missed {
+    /// The next events, which were still in the ring buffer.
+    Recent(HistoryPage),
+    /// The revisions to read from disk.
+    OnDisk(Spans),
 }

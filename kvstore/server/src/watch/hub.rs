@@ -9,8 +9,8 @@
 //! - The content of a stream's queue is ordered by revision. A progress notification in the queue therefore guarantees
 //!   that everything before it has been sent (etcd issue 15220).
 
-use super::changed_keys::ChangedKeys;
-use super::event::{Behind, CatchUp, EncodedEvents, Interest, Message, Published, Subscription};
+use super::changed_keys::{ChangedKeys, Spans};
+use super::event::{Behind, CatchUp, EncodedEvents, Interest, Message, Missed, Published, Subscription};
 use kvstore_core::{HistoryPage, Revision, WatchIndex};
 use parking_lot::Mutex;
 use proto::mvccpb::Event;
@@ -438,21 +438,24 @@ impl WatchHub {
                 Behind::Nobody
             };
         };
-        let recent = match state.ring.front() {
-            Some(oldest) if oldest.revision <= from => Some(state.recent(&interest, from)),
-            _ => None,
-        };
-        let spans = match recent {
-            Some(_) => None,
-            None => state.changed_keys.find(&interest.range, from, state.revision),
+        let to = state.revision;
+        let missed = match state.ring.front() {
+            Some(oldest) if oldest.revision <= from => Missed::Recent(state.recent(&interest, from)),
+            _ => {
+                let found = state.changed_keys.find(&interest.range, from, to);
+                // Without the keys, any revision may concern the watcher.
+                Missed::OnDisk(found.unwrap_or_else(|| Spans {
+                    revisions: vec![from..=to],
+                    next: to + 1,
+                }))
+            }
         };
         Behind::Now(CatchUp {
-            spans,
             watch_id,
             interest,
             from,
-            to: state.revision,
-            recent,
+            to,
+            missed,
         })
     }
 

@@ -2,7 +2,7 @@
 #![allow(clippy::unwrap_used)]
 
 use super::WatchHub;
-use crate::watch::event::{Behind, Interest, Message, Published, Subscription};
+use crate::watch::event::{Behind, Interest, Message, Missed, Published, Subscription};
 use kvstore_core::{KeyRange, Revision};
 use prost::Message as _;
 use proto::etcdserverpb::WatchResponse;
@@ -100,10 +100,10 @@ impl Client {
             return false;
         };
         self.last = work.watch_id;
-        let (events, next) = match work.recent {
-            Some(page) => (page.events, page.next_revision),
+        let (events, next) = match work.missed {
+            Missed::Recent(page) => (page.events, page.next_revision),
             // Simulate a read from disk, which returns only some revisions.
-            None => {
+            Missed::OnDisk(_) => {
                 let next = (work.from + 1 + random.below(0..40) as i64).min(work.to + 1);
                 let page = history.iter().filter(|p| (work.from..next).contains(&p.revision));
                 let page = page.flat_map(|published| published.events.iter());

@@ -1,7 +1,7 @@
 #![allow(clippy::unwrap_used)]
 
 use super::{STREAM_QUEUE, WatchHub};
-use crate::watch::event::{Behind, Interest, Message, Published, Subscription};
+use crate::watch::event::{Behind, Interest, Message, Missed, Published, Subscription};
 use kvstore_core::{KeyRange, Revision};
 use prost::Message as _;
 use proto::etcdserverpb::WatchResponse;
@@ -93,7 +93,9 @@ fn a_watcher_with_a_full_queue_is_caught_up_only_after_what_is_queued() {
         panic!("the watcher is behind");
     };
     assert_eq!((work.from.0, work.to.0), (queued + 2, queued + 11));
-    let page = work.recent.unwrap();
+    let Missed::Recent(page) = work.missed else {
+        panic!("the events are in the ring buffer");
+    };
     assert_eq!((page.events.len(), page.next_revision.0), (10, queued + 12));
     hub.caught_up(stream.id, 0, page.next_revision);
     assert!(matches!(
@@ -116,5 +118,35 @@ fn a_snapshot_sends_synced_watchers_to_the_disk() {
     let Behind::Now(work) = hub.catch_up(stream.id, -1, 0) else {
         panic!("the watcher is behind");
     };
-    assert_eq!((work.from.0, work.to.0, work.recent.is_none()), (2, 20, true));
+    assert_eq!((work.from.0, work.to.0), (2, 20));
+    let Missed::OnDisk(spans) = work.missed else {
+        panic!("the events of a snapshot are only on disk");
+    };
+    assert_eq!(spans.revisions, [Revision(2)..=Revision(20)]);
+    assert_eq!(spans.next, Revision(21));
+}
+
+#[test]
+fn progress_that_is_requested_during_a_catch_up_never_speaks_for_the_watcher_that_is_behind() {
+    let hub = WatchHub::new(Revision(20));
+    let mut stream = hub.subscribe();
+    let (synced, behind) = (0, 1);
+    hub.watch(stream.id, synced, interest(), Revision::NONE);
+    hub.watch(stream.id, behind, interest(), Revision(2));
+    // The second page ends at revision 20, but revision 21 is published while it is read.
+    for (next, newest) in [(10, None), (21, Some(published(21, "b/x")))] {
+        assert!(matches!(hub.catch_up(stream.id, -1, 0), Behind::Now(_)));
+        if let Some(newest) = newest {
+            hub.publish(vec![newest]);
+        }
+        hub.caught_up(stream.id, behind, Revision(next));
+        hub.progress(stream.id, None);
+        hub.progress(stream.id, Some(behind));
+        assert_eq!(drain(&mut stream), (vec![], vec![]), "before revision {next}");
+    }
+    hub.progress(stream.id, Some(synced));
+    assert_eq!(drain(&mut stream), (vec![], vec![21]));
+    hub.caught_up(stream.id, behind, Revision(22));
+    hub.progress(stream.id, None);
+    assert_eq!(drain(&mut stream), (vec![], vec![21]));
 }
