@@ -49,7 +49,7 @@ pub enum ClientError {
 #[derive(Clone)]
 pub struct ClientHandle {
     ca_pem: Option<Arc<str>>,
-    active: Arc<RwLock<Arc<ActiveCredentials>>>,
+    active: Arc<RwLock<Settings>>,
     files: Option<Arc<WatchedFiles>>,
     servers: Servers,
 }
@@ -86,13 +86,18 @@ fn modified(file: &Path) -> Option<SystemTime> {
         .ok()
 }
 
-/// Credentials in the form that connections and requests use.
+/// The settings for new connections and requests. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct ActiveCredentials {
-    /// Incremented at every replacement. Connections of an older generation take no new requests.
+pub(crate) struct Settings {
+    /// Incremented at every change. Connections of an older generation take no new requests.
     pub(crate) generation: u64,
     /// See [`ClientHandle::set_one_of_many`].
     pub(crate) is_one_of_many: bool,
+    pub(crate) credentials: Arc<ActiveCredentials>,
+}
+
+/// Credentials in the form that connections and requests use.
+pub(crate) struct ActiveCredentials {
     pub(crate) http2_tls: Option<ClientTls>,
     pub(crate) http1_tls: Option<ClientTls>,
     pub(crate) authorization: Option<HeaderValue>,
@@ -113,7 +118,11 @@ impl ClientHandle {
             files,
             servers,
             ca_pem: ca_pem.map(Arc::from),
-            active: Arc::new(RwLock::new(Arc::new(activate(ca_pem, credentials, 0)?))),
+            active: Arc::new(RwLock::new(Settings {
+                generation: 0,
+                is_one_of_many: false,
+                credentials: Arc::new(activate(ca_pem, credentials)?),
+            })),
         })
     }
 
@@ -123,11 +132,8 @@ impl ClientHandle {
     /// When the new credentials can't be parsed. The old credentials then stay in use.
     pub fn replace(&self, credentials: &Credentials) -> Result<(), ClientError> {
         let mut active = self.active.write();
-        let next = active.generation + 1;
-        *active = Arc::new(ActiveCredentials {
-            is_one_of_many: active.is_one_of_many,
-            ..activate(self.ca_pem.as_deref(), credentials, next)?
-        });
+        active.credentials = Arc::new(activate(self.ca_pem.as_deref(), credentials)?);
+        active.generation += 1;
         Ok(())
     }
 
@@ -140,11 +146,8 @@ impl ClientHandle {
     pub fn set_one_of_many(&self, is_one_of_many: bool) {
         let mut active = self.active.write();
         if active.is_one_of_many != is_one_of_many {
-            *active = Arc::new(ActiveCredentials {
-                generation: active.generation + 1,
-                is_one_of_many,
-                ..ActiveCredentials::clone(&active)
-            });
+            active.is_one_of_many = is_one_of_many;
+            active.generation += 1;
         }
     }
 
@@ -153,7 +156,7 @@ impl ClientHandle {
         &self.servers
     }
 
-    pub(crate) fn active(&self) -> Arc<ActiveCredentials> {
+    pub(crate) fn active(&self) -> Settings {
         if let Some(watched) = self.files.as_deref().filter(|watched| watched.have_changed()) {
             match self.replace(&Credentials::Files(watched.files.clone())) {
                 Ok(()) => {
@@ -165,7 +168,7 @@ impl ClientHandle {
                 }
             }
         }
-        Arc::clone(&self.active.read())
+        self.active.read().clone()
     }
 }
 
@@ -175,11 +178,7 @@ impl std::fmt::Debug for ClientHandle {
     }
 }
 
-fn activate(
-    ca_pem: Option<&str>,
-    credentials: &Credentials,
-    generation: u64,
-) -> Result<ActiveCredentials, ClientError> {
+fn activate(ca_pem: Option<&str>, credentials: &Credentials) -> Result<ActiveCredentials, ClientError> {
     let identity = match credentials {
         Credentials::Certificate(identity) => Some(identity.clone()),
         Credentials::Files(files) => Some(files.read()?),
@@ -200,8 +199,6 @@ fn activate(
         Credentials::Certificate(_) | Credentials::Files(_) | Credentials::Anonymous => None,
     };
     Ok(ActiveCredentials {
-        is_one_of_many: false,
-        generation,
         http2_tls: tls(b"h2")?,
         http1_tls: tls(b"http/1.1")?,
         authorization,

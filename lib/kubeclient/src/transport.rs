@@ -316,7 +316,7 @@ impl Transport {
 
     fn identify(&self, headers: &mut HeaderMap) {
         headers.insert(USER_AGENT, self.0.user_agent.clone());
-        if let Some(authorization) = &self.0.handle.active().authorization {
+        if let Some(authorization) = &self.0.handle.active().credentials.authorization {
             headers.insert(AUTHORIZATION, authorization.clone());
         }
     }
@@ -354,16 +354,16 @@ impl Transport {
     }
 
     async fn connection(&self, channel: &Channel) -> Result<Connection, TransportError> {
-        let credentials = self.0.handle.active();
-        if let Some(connection) = channel.usable(credentials.generation) {
+        let settings = self.0.handle.active();
+        if let Some(connection) = channel.usable(settings.generation) {
             return Ok(connection);
         }
         let _connecting = channel.connecting.lock().await;
-        if let Some(connection) = channel.usable(credentials.generation) {
+        if let Some(connection) = channel.usable(settings.generation) {
             return Ok(connection);
         }
-        let (env, credentials) = (&self.0.env, &credentials);
-        let connect = |server: String| async move { connect_http2(env, &server, credentials).await };
+        let (env, settings) = (&self.0.env, &settings);
+        let connect = |server: String| async move { connect_http2(env, &server, settings).await };
         let (_, connection) = self.connect_any(connect).await?;
         channel.set(connection.clone());
         Ok(connection)
@@ -417,7 +417,7 @@ impl Transport {
 
     /// Sends an upgrade request on a new HTTP/1.1 connection, which then belongs to the caller.
     async fn upgrade(&self, mut parts: Parts, body: Bytes) -> Result<Response<ResponseBody>, BoxError> {
-        let (env, credentials) = (&self.0.env, &self.0.handle.active());
+        let (env, credentials) = (&self.0.env, &self.0.handle.active().credentials);
         let connect = |server: String| async move { connect_http1(env, &server, credentials).await };
         let (server, mut sender) = self.connect_any(connect).await?;
         parts.headers.insert(HOST, HeaderValue::try_from(&server)?);

@@ -33,6 +33,12 @@ struct Further {
     open: Vec<Weak<Connection>>,
 }
 
+impl Further {
+    fn connections(&self) -> impl Iterator<Item = Arc<Connection>> {
+        self.open.iter().filter_map(Weak::upgrade)
+    }
+}
+
 struct Connection {
     client: Client,
     handle: ClientHandle,
@@ -99,8 +105,7 @@ impl Connections {
     /// Makes all connections use `credentials` for new requests.
     pub fn replace_credentials(&self, credentials: Credentials) -> Result<(), ClientError> {
         let mut further = self.further.lock();
-        self.first.handle.replace(&credentials)?;
-        for open in further.open.iter().filter_map(Weak::upgrade) {
+        for open in self.all(&further) {
             open.handle.replace(&credentials)?;
         }
         further.config.credentials = credentials;
@@ -111,8 +116,7 @@ impl Connections {
     pub fn set_one_of_many(&self, is_one_of_many: bool) {
         let mut further = self.further.lock();
         further.is_one_of_many = is_one_of_many;
-        self.first.handle.set_one_of_many(is_one_of_many);
-        for open in further.open.iter().filter_map(Weak::upgrade) {
+        for open in self.all(&further) {
             open.handle.set_one_of_many(is_one_of_many);
         }
     }
@@ -121,9 +125,13 @@ impl Connections {
     pub fn learn(&self, servers: &[String]) {
         let mut further = self.further.lock();
         further.learned = servers.to_vec();
-        for open in further.open.iter().filter_map(Weak::upgrade) {
+        for open in further.connections() {
             open.handle.servers().learn(servers.to_vec());
         }
+    }
+
+    fn all(&self, further: &Further) -> impl Iterator<Item = Arc<Connection>> {
+        std::iter::once(Arc::clone(&self.first)).chain(further.connections())
     }
 }
 

@@ -1,6 +1,6 @@
 //! Opens connections and checks that they are alive.
 
-use crate::credentials::ActiveCredentials;
+use crate::credentials::{ActiveCredentials, Settings};
 use crate::term::FENCE;
 use bytes::Bytes;
 use http::{Request, Response};
@@ -81,14 +81,11 @@ impl Connection {
     }
 }
 
-pub(super) async fn connect_http2(
-    env: &Env,
-    server: &str,
-    credentials: &ActiveCredentials,
-) -> io::Result<Connection> {
+pub(super) async fn connect_http2(env: &Env, server: &str, settings: &Settings) -> io::Result<Connection> {
+    let credentials = &settings.credentials;
     let began = Instant::now();
     let stream = support::connect(env, server, credentials.http2_tls.as_ref(), CONNECT_TIMEOUT).await?;
-    let (interval, timeout) = match credentials.is_one_of_many {
+    let (interval, timeout) = match settings.is_one_of_many {
         true => RARE_KEEPALIVE,
         false => (KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT),
     };
@@ -113,7 +110,7 @@ pub(super) async fn connect_http2(
     Ok(Connection {
         server,
         tls: credentials.http2_tls.is_some(),
-        generation: credentials.generation,
+        generation: settings.generation,
         opened_at: Instant::now(),
         understands_fences: Arc::default(),
         sender,
