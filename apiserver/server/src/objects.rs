@@ -62,18 +62,16 @@ pub(crate) async fn all_to_served_version(
     to_version(state, values, resource, &resource.gvk()).await
 }
 
-/// Converts an object from the version of `resource` to the storage version, and serializes it. The object may lose its
-/// resourceVersion, which the write replaces.
+/// Converts an object from the version of `resource` to the storage version, and serializes it.
 ///
 /// # Errors
 /// 500 when the conversion webhook fails; 413 or 422 when the result exceeds a limit.
 pub(crate) async fn to_storage(
     state: &State,
-    value: &mut Value,
+    value: &Value,
     resource: &Resource,
 ) -> Result<Vec<u8>, ApiError> {
     if !resource.needs_conversion() {
-        apiserver_core::tree::remove(value, &["metadata", "resourceVersion"]);
         return Ok(crate::store::term_first(value).unwrap_or_else(|| stored_bytes(value)));
     }
     let mut stored = value.clone();

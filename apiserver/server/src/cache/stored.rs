@@ -1,6 +1,7 @@
 //! The bytes of an object in the store.
 
 use bytes::Bytes;
+use serde::Serializer as _;
 use serde_json::{Map, Value};
 
 const METADATA: &[u8] = b"\"metadata\":{";
@@ -9,19 +10,6 @@ const SEARCH: usize = 512;
 
 /// Serializes an object for the store: `kind`, `apiVersion` and `metadata` first, without the resourceVersion.
 pub(crate) fn stored_bytes(value: &Value) -> Vec<u8> {
-    match value.pointer("/metadata/resourceVersion") {
-        None => ordered_bytes(value),
-        Some(_) => {
-            let mut value = value.clone();
-            if let Some(metadata) = value.get_mut("metadata").and_then(Value::as_object_mut) {
-                metadata.remove("resourceVersion");
-            }
-            ordered_bytes(&value)
-        }
-    }
-}
-
-fn ordered_bytes(value: &Value) -> Vec<u8> {
     let empty = Map::new();
     let object = value.as_object().unwrap_or(&empty);
     let mut bytes = Vec::with_capacity(4096);
@@ -31,7 +19,16 @@ fn ordered_bytes(value: &Value) -> Vec<u8> {
         first = false;
         serde_json::to_writer(&mut bytes, key).expect("writing to memory");
         bytes.push(b':');
-        serde_json::to_writer(&mut bytes, value).expect("a JSON tree has string keys only");
+        let written = match value {
+            Value::Object(metadata) if key == "metadata" => {
+                let kept = metadata
+                    .iter()
+                    .filter(|(name, _)| name.as_str() != "resourceVersion");
+                serde_json::Serializer::new(&mut bytes).collect_map(kept)
+            }
+            _ => serde_json::to_writer(&mut bytes, value),
+        };
+        written.expect("a JSON tree has string keys only");
     };
     const FIRST: [&str; 3] = ["kind", "apiVersion", "metadata"];
     for key in FIRST {
@@ -66,6 +63,19 @@ pub(crate) fn with_resource_version(stored: &[u8], revision: i64) -> Bytes {
 mod tests {
     use super::{stored_bytes, with_resource_version};
     use serde_json::{Value, json};
+
+    #[test]
+    fn only_the_objects_own_resource_version_is_left_out() {
+        let object = json!({"metadata": {"name": "a", "resourceVersion": "9", "uid": "u"},
+            "spec": {"metadata": {"resourceVersion": "8"}}, "target": {"resourceVersion": "7"}});
+        let expected = concat!(
+            r#"{"metadata":{"name":"a","uid":"u"},"#,
+            r#""spec":{"metadata":{"resourceVersion":"8"}},"target":{"resourceVersion":"7"}}"#
+        );
+        assert_eq!(stored_bytes(&object), expected.as_bytes());
+        let bare = json!({"metadata": {"resourceVersion": "9"}});
+        assert_eq!(stored_bytes(&bare), br#"{"metadata":{}}"#);
+    }
 
     #[test]
     fn the_resource_version_is_added_to_the_objects_own_metadata() {

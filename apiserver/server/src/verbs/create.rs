@@ -92,7 +92,7 @@ pub(crate) async fn create_object(
             "events" if !resource.custom => state.event_leases.lease(&state.store).await?,
             _ => 0,
         };
-        let bytes = to_storage(state, &mut new, resource).await?;
+        let bytes = to_storage(state, &new, resource).await?;
         let pending = Pending::new(resource, new, bytes);
         let written = state
             .store

@@ -176,7 +176,7 @@ async fn delete_from(
             }
         }
         DeletionOutcome::Update(mut new) => {
-            let bytes = to_storage(state, &mut new, resource).await?;
+            let bytes = to_storage(state, &new, resource).await?;
             let put = state
                 .store
                 .put(key, &bytes, writer.guard(revision), existing.lease)

@@ -178,7 +178,7 @@ async fn change_from(
     if writer.dry_run {
         return Ok(Attempt::Nothing(Ok(Changed::updated(new))));
     }
-    let bytes = to_storage(state, &mut new, resource).await?;
+    let bytes = to_storage(state, &new, resource).await?;
     let pending = Pending::new(resource, new, bytes);
     // The old tree is dropped too, unless the new one is kept.
     let old = Some(existing.value.take()).filter(|_| pending.tree().is_some());
