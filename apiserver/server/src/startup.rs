@@ -90,14 +90,19 @@ async fn stay_listed(state: &State) {
     loop {
         let began = Instant::now();
         let renewed = endpoints::renew(state).await;
-        let next = if renewed.is_ok() {
-            // On a busy server, the next renewal may take as long as this one, so it begins that much earlier.
-            began + INTERVAL.saturating_sub(began.elapsed())
-        } else {
-            Instant::now() + RETRY_MAX
-        };
+        let next = began + next_renewal(began.elapsed(), renewed.is_ok());
         log("failed to update the endpoints of default/kubernetes", renewed);
         tokio::time::sleep_until(next).await;
+    }
+}
+
+/// The time from the beginning of a renewal that `took` so long to the beginning of the next one.
+fn next_renewal(took: Duration, succeeded: bool) -> Duration {
+    if succeeded {
+        // On a busy server, the next renewal may take as long as this one, so it begins that much earlier.
+        INTERVAL.saturating_sub(took)
+    } else {
+        took + RETRY_MAX
     }
 }
 
@@ -180,4 +185,26 @@ fn authentication_config(state: &State) -> Value {
         "metadata": {"name": "extension-apiserver-authentication", "namespace": "kube-system"},
         "data": {"client-ca-file": state.config.client_ca_pem},
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::next_renewal;
+    use std::time::Duration;
+
+    #[test]
+    fn a_slow_renewal_brings_the_next_one_forward() {
+        for (took, next) in [(0, 10), (1, 9), (4, 6), (10, 0), (60, 0)] {
+            let found = next_renewal(Duration::from_secs(took), true);
+            assert_eq!(found, Duration::from_secs(next), "after a renewal of {took} s");
+        }
+    }
+
+    #[test]
+    fn a_failed_renewal_is_repeated_three_seconds_after_its_end() {
+        for took in [0, 4, 60] {
+            let found = next_renewal(Duration::from_secs(took), false);
+            assert_eq!(found, Duration::from_secs(took + 3));
+        }
+    }
 }
