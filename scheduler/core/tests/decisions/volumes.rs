@@ -1,0 +1,222 @@
+//! The volumes for a pod's claims.
+
+use super::{cluster, info, merge, node, pod};
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use k8s_openapi::api::storage::v1::StorageClass;
+use scheduler_core::{Claim, Class, PodInfo, Volume, VolumeAction, Volumes, schedule};
+use serde_json::{Value, json};
+use std::sync::Arc;
+
+#[test]
+fn volumes_restrict_nodes_and_are_reserved_or_asked_for() {
+    let claim =
+        |value: Value| Claim::new(&serde_json::from_value::<PersistentVolumeClaim>(value).expect("a claim"));
+    let on_n2 = json!({"required": {"nodeSelectorTerms": [{"matchExpressions": [
+        {"key": "kubernetes.io/hostname", "operator": "In", "values": ["n2"]}]}]}});
+    let volume: PersistentVolume = serde_json::from_value(json!({"spec": {"capacity": {"storage": "2Gi"},
+        "accessModes": ["ReadWriteOnce"], "storageClassName": "local", "nodeAffinity": on_n2},
+        "status": {"phase": "Available"}}))
+    .expect("a volume");
+    let class: StorageClass = serde_json::from_value(
+        json!({"metadata": {}, "provisioner": "kubernetes.io/no-provisioner",
+        "volumeBindingMode": "WaitForFirstConsumer"}),
+    )
+    .expect("a class");
+    let mut volumes = Volumes::default();
+    volumes.volumes.insert("v".to_owned(), Volume::new(&volume));
+    volumes.classes.insert("local".to_owned(), Class::new(&class));
+    let unbound = json!({"spec": {"storageClassName": "local", "accessModes": ["ReadWriteOnce"],
+        "resources": {"requests": {"storage": "1Gi"}}}});
+    volumes
+        .claims
+        .insert("default/c".to_owned(), claim(unbound.clone()));
+    let mut cluster = cluster(vec![node("n1", json!({})), node("n2", json!({}))], vec![]);
+    let user = info(pod(
+        "new",
+        json!({"volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": "c"}}]}),
+    ));
+    let decision = schedule(&mut cluster, &volumes, &user, None, |_| 0).expect("room on n2");
+    assert_eq!(decision, "n2");
+    let actions = volumes.actions(&user, "n2", cluster.node("n2").expect("known"));
+    assert_eq!(
+        actions,
+        [VolumeAction::Reserve {
+            claim: "default/c".to_owned(),
+            volume: "v".to_owned()
+        }]
+    );
+
+    let mut bound = unbound;
+    merge(
+        &mut bound,
+        json!({"spec": {"volumeName": "v"}, "status": {"phase": "Bound"}}),
+    );
+    volumes.claims.insert("default/c".to_owned(), claim(bound));
+    assert!(volumes.are_bound(&user));
+    assert!(
+        volumes
+            .actions(&user, "n2", cluster.node("n2").expect("known"))
+            .is_empty()
+    );
+    assert_eq!(
+        schedule(&mut cluster, &volumes, &user, None, |_| 0).expect("room on n2"),
+        "n2"
+    );
+}
+
+/// A claim of 1Gi and a volume of 2Gi, both of class `slow`, changed as told; and the class.
+fn matched(claim: Value, volume: Value, class: Value) -> Volumes {
+    let mut volumes = Volumes::default();
+    let spec = |storage: Value| {
+        let mut spec = json!({"spec": {"storageClassName": "slow", "accessModes": ["ReadWriteOnce"]}});
+        merge(&mut spec, storage);
+        spec
+    };
+    let mut wanted = spec(json!({"spec": {"resources": {"requests": {"storage": "1Gi"}}}}));
+    merge(&mut wanted, claim);
+    let mut offered =
+        spec(json!({"spec": {"capacity": {"storage": "2Gi"}}, "status": {"phase": "Available"}}));
+    merge(&mut offered, volume);
+    let mut slow = json!({"metadata": {}, "provisioner": "kubernetes.io/no-provisioner",
+        "volumeBindingMode": "WaitForFirstConsumer"});
+    merge(&mut slow, class);
+    let wanted: PersistentVolumeClaim = serde_json::from_value(wanted).expect("a claim");
+    let offered: PersistentVolume = serde_json::from_value(offered).expect("a volume");
+    let slow: StorageClass = serde_json::from_value(slow).expect("a class");
+    volumes.claims.insert("default/c".to_owned(), Claim::new(&wanted));
+    volumes.volumes.insert("v".to_owned(), Volume::new(&offered));
+    volumes.classes.insert("slow".to_owned(), Class::new(&slow));
+    volumes
+}
+
+fn with_claim(name: &str, claim: &str) -> Arc<PodInfo> {
+    info(pod(
+        name,
+        json!({"volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": claim}}]}),
+    ))
+}
+
+#[test]
+fn a_volume_must_be_what_the_claim_asks_for() {
+    let nothing = || json!({});
+    let provisions = |more: Value| {
+        let mut class = json!({"provisioner": "example.com/disks"});
+        merge(&mut class, more);
+        class
+    };
+    let in_zone = |zone: &str| json!({"allowedTopologies": [{"matchLabelExpressions": [{"key": "zone", "values": [zone]}]}]});
+    let block = json!({"spec": {"volumeMode": "Block"}});
+    let gold = json!({"spec": {"volumeAttributesClassName": "gold"}});
+    let old_name = json!({"metadata": {"annotations": {"volume.beta.kubernetes.io/storage-class": "other"}}});
+    let reserved = json!({"spec": {"claimRef": {"namespace": "default", "name": "d"}}});
+    let selected =
+        |node: &str| json!({"metadata": {"annotations": {"volume.kubernetes.io/selected-node": node}}});
+    for (why, volumes, fits) in [
+        ("same", matched(nothing(), nothing(), nothing()), true),
+        ("block claim", matched(block.clone(), nothing(), nothing()), false),
+        (
+            "block volume",
+            matched(nothing(), block.clone(), nothing()),
+            false,
+        ),
+        ("both block", matched(block.clone(), block, nothing()), true),
+        ("attributes", matched(gold.clone(), nothing(), nothing()), false),
+        ("old class name", matched(nothing(), old_name, nothing()), false),
+        ("reserved", matched(nothing(), reserved.clone(), nothing()), false),
+        (
+            "provisioned",
+            matched(nothing(), reserved.clone(), provisions(json!({}))),
+            true,
+        ),
+        (
+            "here",
+            matched(nothing(), reserved.clone(), provisions(in_zone("a"))),
+            true,
+        ),
+        (
+            "elsewhere",
+            matched(nothing(), reserved, provisions(in_zone("b"))),
+            false,
+        ),
+        (
+            "being made here",
+            matched(selected("n1"), nothing(), provisions(json!({}))),
+            true,
+        ),
+        (
+            "being made elsewhere",
+            matched(selected("n2"), nothing(), provisions(json!({}))),
+            false,
+        ),
+    ] {
+        let mut cluster = cluster(
+            vec![node("n1", json!({"metadata": {"labels": {"zone": "a"}}}))],
+            vec![],
+        );
+        let decision = schedule(&mut cluster, &volumes, &with_claim("new", "c"), None, |_| 0);
+        assert_eq!(decision.is_ok(), fits, "{why}: {decision:?}");
+    }
+}
+
+#[test]
+fn a_volume_that_was_decided_for_one_claim_is_not_given_to_another() {
+    let mut volumes = matched(json!({}), json!({}), json!({}));
+    let other = volumes.claims["default/c"].clone();
+    volumes.claims.insert("default/d".to_owned(), other);
+    let mut cluster = cluster(vec![node("n1", json!({}))], vec![]);
+    let (first, second) = (with_claim("a", "c"), with_claim("b", "d"));
+    let n1 = cluster.node("n1").expect("known").clone();
+    let actions = volumes.actions(&first, "n1", &n1);
+    assert_eq!(actions.len(), 1);
+    volumes.assume(&actions, "n1");
+    let decision = schedule(&mut cluster, &volumes, &second, None, |_| 0);
+    assert_eq!(
+        decision.expect_err("taken").diagnosis.message(),
+        "0/1 nodes are available: 1 node(s) didn't find available persistent volumes to bind."
+    );
+    volumes.forget(&actions);
+    assert!(schedule(&mut cluster, &volumes, &second, None, |_| 0).is_ok());
+}
+
+#[test]
+fn a_claim_for_one_pod_is_used_by_one_pod() {
+    let once = json!({"spec": {"accessModes": ["ReadWriteOncePod"], "volumeName": "v"}, "status": {"phase": "Bound"}});
+    let volumes = matched(once.clone(), once, json!({}));
+    let mut cluster = cluster(vec![node("n1", json!({})), node("n2", json!({}))], vec![]);
+    cluster.assume(&with_claim("first", "c"), "n1");
+    let second = with_claim("second", "c");
+    let refused = schedule(&mut cluster, &volumes, &second, None, |_| 0).expect_err("in use");
+    assert_eq!(
+        refused.diagnosis.message(),
+        "0/2 nodes are available: 2 node has pod using PersistentVolumeClaim with the same name and \
+         ReadWriteOncePod access mode."
+    );
+    cluster.remove_pod("default/first");
+    assert!(schedule(&mut cluster, &volumes, &second, None, |_| 0).is_ok());
+}
+
+#[test]
+fn folders_are_provisioned_only_on_nodes_that_have_a_directory_for_them() {
+    let class = json!({"provisioner": "trireme.io/folder", "volumeBindingMode": "WaitForFirstConsumer"});
+    let mut volumes = Volumes::default();
+    volumes.classes.insert(
+        "standard".to_owned(),
+        Class::new(&serde_json::from_value(class).expect("a class")),
+    );
+    volumes.claims.insert(
+        "default/c".to_owned(),
+        Claim::new(
+            &serde_json::from_value(json!({"spec": {"storageClassName": "standard"}})).expect("a claim"),
+        ),
+    );
+    let ours = json!({"metadata": {"annotations": {"trireme.io/volumes-folder": "/data"}}});
+    let mut cluster = cluster(vec![node("kubelet", json!({})), node("ours", ours)], vec![]);
+    let user = info(pod(
+        "new",
+        json!({"volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": "c"}}]}),
+    ));
+    assert_eq!(
+        schedule(&mut cluster, &volumes, &user, None, |_| 0).expect("room"),
+        "ours"
+    );
+}
