@@ -215,7 +215,7 @@ pub enum Image {
 
 #[derive(Debug, Subcommand)]
 pub enum Node {
-    /// List the nodes with their role, address and state
+    /// List the nodes with their role, address and state; simulated nodes are counted by zone
     List(Shown),
     /// Add a node
     Add {

@@ -4,7 +4,7 @@
 
 use crate::cli::Shown;
 use crate::cluster::Cluster;
-use crate::profile::{self, Role};
+use crate::profile::{self, Profile, Role};
 use crate::{health, image};
 use anyhow::Context as _;
 use serde::Serialize;
@@ -13,39 +13,75 @@ use std::collections::BTreeMap;
 use trireme_host::output::{is_for_person, print_json, table};
 use trireme_machines::cli::Output;
 
-pub async fn nodes(options: &Shown) -> anyhow::Result<()> {
-    #[derive(Serialize)]
-    struct Node<'a> {
-        name: &'a str,
-        role: Role,
-        address: String,
-        state: &'a str,
+/// A line of `trireme node list`: a node, or the machine that runs the simulated nodes of a zone.
+#[derive(Serialize)]
+struct Node<'a> {
+    name: &'a str,
+    role: Role,
+    address: String,
+    state: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    simulated: Option<Simulated>,
+}
+
+#[derive(Serialize)]
+struct Simulated {
+    zone: String,
+    count: u16,
+}
+
+impl<'a> Node<'a> {
+    fn all(profile: &'a Profile, states: &'a BTreeMap<String, String>) -> Vec<Self> {
+        let machines = profile.with_runtime().chain(&profile.simulators);
+        let nodes = machines.map(|machine| Self {
+            name: &machine.name,
+            role: machine.role,
+            address: profile.address_of(machine).to_string(),
+            state: states.get(&machine.name).map_or("unknown", String::as_str),
+            simulated: (machine.role == Role::Simulator).then(|| Simulated {
+                zone: profile.zone_of(machine),
+                count: profile.share_of(machine),
+            }),
+        });
+        nodes.collect()
     }
+
+    fn role_text(&self) -> String {
+        match &self.simulated {
+            Some(Simulated { zone, count }) => format!("{count} simulated in {zone}"),
+            None if self.role == Role::Server => "server".to_owned(),
+            None => "node".to_owned(),
+        }
+    }
+}
+
+pub async fn nodes(options: &Shown) -> anyhow::Result<()> {
     let cluster = Cluster::open(&options.selected.profile)?;
     let (profile, output) = (&cluster.profile, options.format.output);
     if output == Output::Text && !is_for_person() {
-        for node in profile.with_runtime() {
-            println!("{:<20} {}", node.name, profile.address_of(node));
+        let no_states = BTreeMap::new();
+        for node in Node::all(profile, &no_states) {
+            // Scripts take each line of the standard output for a node.
+            if node.simulated.is_some() {
+                eprintln!("{:<20} {}", node.name, node.role_text());
+            } else {
+                println!("{:<20} {}", node.name, node.address);
+            }
         }
         return Ok(());
     }
     let states = health::of_components(&cluster).await;
-    let nodes = profile.with_runtime().map(|node| Node {
-        name: &node.name,
-        role: node.role,
-        address: profile.address_of(node).to_string(),
-        state: states.get(&node.name).map_or("unknown", String::as_str),
-    });
+    let nodes = Node::all(profile, &states);
     if output == Output::Json {
-        return print_json(&Vec::from_iter(nodes));
+        return print_json(&nodes);
     }
-    let rows = nodes.map(|node| {
-        let role = if node.role == Role::Server {
-            "server"
-        } else {
-            "node"
-        };
-        [node.name, role, &node.address, node.state].map(str::to_owned)
+    let rows = nodes.iter().map(|node| {
+        [
+            node.name.to_owned(),
+            node.role_text(),
+            node.address.clone(),
+            node.state.to_owned(),
+        ]
     });
     print!("{}", table(["NAME", "ROLE", "ADDRESS", "STATE"], rows));
     Ok(())
@@ -133,4 +169,34 @@ pub async fn profiles(output: Output) -> anyhow::Result<()> {
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Node, Profile, Role};
+    use serde_json::json;
+    use std::collections::BTreeMap;
+
+    #[test]
+    fn simulated_nodes_are_listed_by_zone_after_the_real_ones() {
+        let mut profile =
+            Profile::parse(r#"{"version": 1, "name": "blue", "slot": 0, "nodes": []}"#).unwrap();
+        profile.grow(Role::Node, 1).unwrap();
+        profile.simulate(4, true).unwrap();
+        let states = BTreeMap::new();
+        let nodes = Node::all(&profile, &states);
+        assert_eq!(
+            Vec::from_iter(nodes.iter().map(Node::role_text)),
+            [
+                "node",
+                "2 simulated in zone-1",
+                "1 simulated in zone-2",
+                "1 simulated in zone-3"
+            ]
+        );
+        let listed = serde_json::to_value(&nodes).unwrap();
+        assert!(listed[0].get("simulated").is_none());
+        assert_eq!(listed[1]["role"], "simulator");
+        assert_eq!(listed[1]["simulated"], json!({"zone": "zone-1", "count": 2}));
+    }
 }

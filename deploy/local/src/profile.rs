@@ -189,7 +189,7 @@ impl Profile {
             .map(Some)
     }
 
-    fn parse(text: &str) -> anyhow::Result<Self> {
+    pub(crate) fn parse(text: &str) -> anyhow::Result<Self> {
         #[derive(Deserialize)]
         struct Version {
             version: u32,
