@@ -37,7 +37,7 @@ pub enum Command {
     Logs(Logs),
     /// Show the URLs of a Service, or with `list` those of all Services
     Service(Service),
-    /// Load, build, list and remove container images
+    /// Load and build container images; in a local cluster, also list and remove them
     #[command(subcommand)]
     Image(Image),
     /// Manage the nodes of a local cluster
@@ -200,7 +200,7 @@ pub enum Image {
     },
     /// Build an image with this machine's Docker or Podman, and load it into all nodes
     Build(minikube::Build),
-    /// List the images of all nodes
+    /// List the images of all nodes of a local cluster
     #[command(visible_alias = "ls")]
     List(Shown),
     /// Remove images from all nodes of a local cluster; running containers aren't affected

@@ -15,7 +15,7 @@ mod removal;
 mod simulators;
 mod single_process;
 
-pub use images::remove_images;
+pub use images::{open_for_images, remove_images};
 pub use removal::remove_node;
 
 use crate::cli::Up;

@@ -3,7 +3,7 @@
 //! When the output goes to a program, the lines have no header and keep the columns of the first release.
 
 use crate::cli::Shown;
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, open_for_images};
 use crate::profile::{self, Profile, Role};
 use crate::{health, image};
 use anyhow::Context as _;
@@ -88,8 +88,7 @@ pub async fn nodes(options: &Shown) -> anyhow::Result<()> {
 }
 
 pub fn images(options: &Shown) -> anyhow::Result<()> {
-    let cluster = Cluster::open(&options.selected.profile)?;
-    cluster.ensure_started()?;
+    let cluster = open_for_images(&options.selected.profile)?;
     let is_plain = options.format.output == Output::Text && !is_for_person();
     let mut images: BTreeMap<image::Listed, Vec<&str>> = BTreeMap::new();
     for node in cluster.profile.with_runtime() {

@@ -4,7 +4,7 @@
 
 use super::Cluster;
 use crate::image;
-use crate::profile::{self, Machine};
+use crate::profile::{self, Machine, Profile};
 use anyhow::{Context as _, ensure};
 use sha2::{Digest as _, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,6 +15,19 @@ use trireme_host::{files, sudo};
 /// The images that an agent imports at every start.
 const BUILT_IN: [&str; 2] = ["localhost/trireme/pause:", "docker.io/trireme/hello:"];
 
+/// Opens the started cluster whose images are listed or removed. Unlike loading, that needs the runtimes' sockets.
+pub fn open_for_images(name: &str) -> anyhow::Result<Cluster> {
+    let profile = Profile::load(name)?.with_context(|| {
+        format!(
+            "no local cluster `{name}`: {}; other clusters have only `image load` and `image build`",
+            profile::how_to_create(name)
+        )
+    })?;
+    let cluster = Cluster::new(profile);
+    cluster.ensure_started()?;
+    Ok(cluster)
+}
+
 /// Removes images from all nodes, and from the archives that agents import when they start.
 ///
 /// # Errors
@@ -22,8 +35,7 @@ const BUILT_IN: [&str; 2] = ["localhost/trireme/pause:", "docker.io/trireme/hell
 pub fn remove_images(profile: &str, given: &[String]) -> anyhow::Result<()> {
     sudo::require_root()?;
     let _guard = profile::lock(profile)?;
-    let cluster = Cluster::open(profile)?;
-    cluster.ensure_started()?;
+    let cluster = open_for_images(profile)?;
     let runtimes = cluster.runtimes()?;
     let is_listed = |name: &str| {
         runtimes
