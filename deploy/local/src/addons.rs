@@ -170,7 +170,11 @@ async fn list(options: &List) -> anyhow::Result<()> {
         Ok(states) => states,
         Err(error) => {
             eprintln!("the state of the add-ons is unknown: {}", explain(&error));
-            vec!["available"; ADDONS.len()]
+            let mut states = Vec::new();
+            for addon in ADDONS {
+                states.push(("available", manifest::Manifest::of(addon)?.images()));
+            }
+            states
         }
     };
     let mut rows = Vec::from_iter(BUILT_IN.iter().map(|feature| Row {
@@ -179,12 +183,12 @@ async fn list(options: &List) -> anyhow::Result<()> {
         description: feature.description,
         images: Vec::new(),
     }));
-    for (addon, state) in ADDONS.iter().zip(states) {
+    for (addon, (state, images)) in ADDONS.iter().zip(states) {
         rows.push(Row {
             name: addon.name,
             state,
             description: addon.description,
-            images: manifest::Manifest::of(addon)?.images(),
+            images,
         });
     }
     match options.output {
@@ -198,7 +202,7 @@ async fn list(options: &List) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn states(target: &Target) -> anyhow::Result<Vec<&'static str>> {
+async fn states(target: &Target) -> anyhow::Result<Vec<(&'static str, Vec<String>)>> {
     let client = access::open(target)?.client;
     let mut states = Vec::new();
     for addon in ADDONS {

@@ -90,18 +90,18 @@ impl Installation {
         Ok(true)
     }
 
-    /// The state for `trireme addons list`.
-    pub async fn state(&self) -> anyhow::Result<&'static str> {
+    /// The state and the images for `trireme addons list`. A disabled add-on has its public images.
+    pub async fn state(&self) -> anyhow::Result<(&'static str, Vec<String>)> {
         let observed = self.observe().await?;
-        Ok(
-            if observed.deployments.is_empty() && observed.daemon_sets.is_empty() {
-                "disabled"
-            } else if self.verdict(&observed).is_ok() {
-                "enabled"
-            } else {
-                "not ready"
-            },
-        )
+        if observed.deployments.is_empty() && observed.daemon_sets.is_empty() {
+            return Ok(("disabled", self.images()));
+        }
+        let state = if self.verdict(&observed).is_ok() {
+            "enabled"
+        } else {
+            "not ready"
+        };
+        Ok((state, observed.images()))
     }
 
     /// Waits until the add-on works. An API server that fails for a moment doesn't end the wait.

@@ -114,15 +114,7 @@ impl Manifest {
 
     /// The images of all containers, each once.
     pub fn images(&self) -> Vec<String> {
-        let pods = self
-            .objects
-            .iter()
-            .filter_map(|object| object.template.as_ref()?.spec.as_ref());
-        let containers = pods.flat_map(|pod| &pod.containers);
-        let mut images = Vec::from_iter(containers.filter_map(|container| container.image.clone()));
-        images.sort();
-        images.dedup();
-        images
+        images_of(self.objects.iter().filter_map(|object| object.template.as_ref()))
     }
 
     pub fn replace_images(&mut self, images: &Images) {
@@ -181,4 +173,14 @@ fn complete(template: &mut PodTemplateSpec, addon: &Addon) {
         }),
         ..Affinity::default()
     });
+}
+
+/// The images of the containers of these pods, each once.
+pub fn images_of<'a>(templates: impl Iterator<Item = &'a PodTemplateSpec>) -> Vec<String> {
+    let pods = templates.filter_map(|template| template.spec.as_ref());
+    let containers = pods.flat_map(|pod| &pod.containers);
+    let mut images = Vec::from_iter(containers.filter_map(|container| container.image.clone()));
+    images.sort();
+    images.dedup();
+    images
 }

@@ -2,7 +2,7 @@
 //!
 //! The probes in the manifests test each add-on's function, so ready pods mean a working add-on.
 
-use super::manifest::WORKLOAD_LABEL;
+use super::manifest::{WORKLOAD_LABEL, images_of};
 use k8s_openapi::api::apps::v1::{DaemonSet, Deployment};
 use k8s_openapi::api::core::v1::{ContainerStatus, Event, Node, PersistentVolumeClaim, Pod, Service};
 use kube::{Resource, ResourceExt as _};
@@ -64,6 +64,15 @@ impl Obstacle {
 }
 
 impl Observed {
+    /// The images that the workloads name in the cluster, each once.
+    pub fn images(&self) -> Vec<String> {
+        let deployments = self.deployments.iter();
+        let deployments = deployments.filter_map(|deployment| Some(&deployment.spec.as_ref()?.template));
+        let sets = self.daemon_sets.iter();
+        let sets = sets.filter_map(|set| Some(&set.spec.as_ref()?.template));
+        images_of(deployments.chain(sets))
+    }
+
     pub fn verdict(&self) -> Result<Working, Obstacle> {
         let mut working = Working::default();
         for deployment in &self.deployments {

@@ -140,6 +140,20 @@ fn names_are_addons_or_built_in_or_refused() {
     assert!(Wanted::by_names(&["ingress", "istio"].map(String::from)).is_err());
 }
 
+#[test]
+fn an_installed_addon_has_the_images_of_its_workloads() {
+    let workload = |image: &str| {
+        let pod = json!({"containers": [{"name": "c", "image": image}]});
+        json!({"metadata": {"name": "w"}, "spec": {"selector": {}, "template": {"spec": pod}}})
+    };
+    let observed = Observed {
+        deployments: vec![typed(workload("mirror/b:1"))],
+        daemon_sets: vec![typed(workload("mirror/a:1")), typed(workload("mirror/b:1"))],
+        ..Observed::default()
+    };
+    assert_eq!(observed.images(), ["mirror/a:1", "mirror/b:1"]);
+}
+
 /// A Deployment whose only pod is in this state.
 fn starting(node: Option<&str>, status: &Value) -> Observed {
     Observed {
