@@ -14,6 +14,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// Prints a command's progress. Steps must not overlap, because each keeps its output line open.
 pub struct Steps {
     start: Instant,
+    is_quiet: bool,
 }
 
 impl Steps {
@@ -21,6 +22,15 @@ impl Steps {
         println!("{title}");
         Self {
             start: Instant::now(),
+            is_quiet: false,
+        }
+    }
+
+    /// Like [`Self::begin`], but only the title and the final message are printed.
+    pub fn begin_quietly(title: &str) -> Self {
+        Self {
+            is_quiet: true,
+            ..Self::begin(title)
         }
     }
 
@@ -33,13 +43,17 @@ impl Steps {
         what: &str,
         body: impl Future<Output = anyhow::Result<T>>,
     ) -> anyhow::Result<T> {
-        print!("  {what} ... ");
-        // If the terminal is gone, the work continues without output.
-        let _closed_output = std::io::stdout().flush();
+        if !self.is_quiet {
+            print!("  {what} ... ");
+            // If the terminal is gone, the work continues without output.
+            let _closed_output = std::io::stdout().flush();
+        }
         let start = Instant::now();
         let result = body.await;
-        let verdict = if result.is_ok() { "" } else { "FAILED after " };
-        println!("{verdict}{:.1} s", start.elapsed().as_secs_f64());
+        if !self.is_quiet {
+            let verdict = if result.is_ok() { "" } else { "FAILED after " };
+            println!("{verdict}{:.1} s", start.elapsed().as_secs_f64());
+        }
         result.with_context(|| format!("{what} failed"))
     }
 

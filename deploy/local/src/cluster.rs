@@ -179,14 +179,24 @@ impl Cluster {
     /// # Errors
     /// When a component fails; the error includes its last log lines.
     pub async fn launch(&self) -> anyhow::Result<()> {
-        pause::resume(self);
         let steps = Steps::begin(&format!("cluster `{}`:", self.profile.name));
+        self.launch_in(&steps).await
+    }
+
+    /// Like [`Self::launch`], for a cluster that is started. Its steps aren't printed, because most have nothing to do.
+    async fn recover(&self) -> anyhow::Result<()> {
+        let title = format!("waiting for cluster `{}` to be ready", self.profile.name);
+        self.launch_in(&Steps::begin_quietly(&title)).await
+    }
+
+    async fn launch_in(&self, steps: &Steps) -> anyhow::Result<()> {
+        pause::resume(self);
         match self.profile.topology {
-            None => self.launch_single_process(&steps).await?,
-            Some(_) => self.launch_bootstrapped(&steps).await?,
+            None => self.launch_single_process(steps).await?,
+            Some(_) => self.launch_bootstrapped(steps).await?,
         }
         trireme_machines::leaders::wait(&self.client()?, START_PATIENCE).await?;
-        self.launch_simulators(&steps).await?;
+        self.launch_simulators(steps).await?;
         steps.finish(&format!(
             "cluster `{}` is ready; kubectl uses it as context `{}` of {}",
             self.profile.name,

@@ -34,8 +34,8 @@ pub fn pause(name: &str) -> anyhow::Result<()> {
 pub async fn unpause(name: &str) -> anyhow::Result<()> {
     sudo::require_root()?;
     let _guard = profile::lock(name)?;
-    // `launch` resumes the processes first.
-    Cluster::open(name)?.launch().await
+    // `recover` resumes the processes first.
+    Cluster::open(name)?.recover().await
 }
 
 pub fn is_paused(profile: &Profile) -> bool {

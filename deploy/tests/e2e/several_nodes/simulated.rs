@@ -83,7 +83,11 @@ fn simulated_nodes_run_pods_are_killed_by_zone_and_shrink() {
     world.trireme(&["fault", "kill", "sim-2"]);
     let unhealthy = world.trireme_command(&["status"]).output().expect("a status");
     assert_eq!(unhealthy.status.code(), Some(4));
-    world.trireme(&["fault", "heal"]);
+    let healed = world.trireme(&["fault", "heal"]);
+    assert!(
+        healed.contains("is ready") && !healed.contains("creating"),
+        "{healed}"
+    );
     world.trireme(&["status"]);
 
     world.trireme(&["up", "--simulated-nodes", "2"]);

@@ -68,7 +68,8 @@ pub async fn run(command: Fault) -> anyhow::Result<()> {
         }
         Fault::Heal(which) if which.machines.is_empty() => {
             fault::end_all(&cluster).await?;
-            cluster.launch().await?;
+            println!("all faults have ended");
+            cluster.recover().await?;
         }
         Fault::Heal(which) => {
             let (machines, mut links) = (resolve(&cluster, &which.machines)?, load(profile)?);
