@@ -5,9 +5,9 @@ use crate::machine;
 use crate::profile::Machine;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::Node;
+use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::ResourceExt as _;
-use kube::api::{Api, DeleteParams, ListParams};
+use kube::api::{Api, DeleteParams, ListParams, Preconditions};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -121,7 +121,7 @@ impl Cluster {
         self.profile.run_directory_of(simulator).join("count")
     }
 
-    /// Deletes the Nodes of this cluster's simulators that aren't wanted. The controllers then delete their pods.
+    /// Deletes the Nodes of this cluster's simulators that aren't wanted, and their pods.
     async fn delete_others(&self, nodes: &Api<Node>, wanted: &Wanted) -> anyhow::Result<()> {
         let listed = api::patiently(|| async { nodes.list_metadata(&simulated()).await }).await?;
         let names = listed.items.iter().map(|node| node.name_any());
@@ -133,11 +133,17 @@ impl Cluster {
                 Err(error) if !api::is_status(&error, 404) => {
                     Err(error.context(format!("failed to delete node {name}")))
                 }
-                _ => Ok(()),
+                _ => Ok(name),
             }
         };
+        // All Nodes go first, so that no replacement of a pod is scheduled to one of them.
         let deletions = stream::iter(others)
             .map(delete)
+            .buffer_unordered(PARALLEL_DELETIONS);
+        let deleted: Vec<String> = deletions.try_collect().await?;
+        let client = self.client()?;
+        let deletions = stream::iter(deleted)
+            .map(|node| delete_pods(&client, node))
             .buffer_unordered(PARALLEL_DELETIONS);
         deletions.try_collect().await
     }
@@ -159,6 +165,32 @@ impl Cluster {
         })
         .await
     }
+}
+
+/// Deletes the pods of a removed node without a grace period, because no agent is left to end them. The pod garbage
+/// collector does the same, but only after a delay.
+async fn delete_pods(client: &kube::Client, node: String) -> anyhow::Result<()> {
+    let all = Api::<Pod>::all(client.clone());
+    let here = ListParams::default().fields(&format!("spec.nodeName={node}"));
+    let listed = api::patiently(|| all.list(&here)).await?;
+    for pod in listed.items {
+        let (namespace, name) = (pod.namespace().unwrap_or_default(), pod.name_any());
+        let pods = Api::<Pod>::namespaced(client.clone(), &namespace);
+        // The UID protects a StatefulSet's replacement, which has the same name.
+        let params = DeleteParams::default()
+            .grace_period(0)
+            .preconditions(Preconditions {
+                uid: pod.uid(),
+                resource_version: None,
+            });
+        match api::patiently(|| pods.delete(&name, &params)).await {
+            Err(error) if !api::is_status(&error, 404) && !api::is_status(&error, 409) => {
+                return Err(error.context(format!("failed to delete pod {namespace}/{name}")));
+            }
+            _ => {}
+        }
+    }
+    Ok(())
 }
 
 fn simulated() -> ListParams {

@@ -90,7 +90,14 @@ fn simulated_nodes_run_pods_are_killed_by_zone_and_shrink() {
     );
     world.trireme(&["status"]);
 
+    let place = format!(
+        r#"--overrides={{"spec":{{"nodeName":"{}-sim-3-1"}}}}"#,
+        world.profile
+    );
+    world.kubectl(&["run", "left", "--image=example.invalid/left:1", &place]);
     world.trireme(&["up", "--simulated-nodes", "2"]);
+    let refusal = world.kubectl_refused(&["get", "pod", "left"]);
+    assert!(refusal.contains("not found"), "{refusal}");
     let names = world.kubectl(&[
         "get",
         "nodes",
