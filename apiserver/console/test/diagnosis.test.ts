@@ -74,6 +74,20 @@ describe("a pod", () => {
     ]);
   });
 
+  test("that matches no node has its nodeSelector and its required affinity", () => {
+    const reasons = "0/2 nodes are available: 2 node(s) didn't match Pod's node affinity/selector.";
+    const status = { phase: "Pending", conditions: [{ type: "PodScheduled", status: "False", message: reasons }] };
+    const nodeSelectorTerms = [
+      { matchExpressions: [{ key: "zone", operator: "In", values: ["a", "b"] }, { key: "gpu", operator: "Exists" }] },
+      { matchFields: [{ key: "metadata.name", operator: "In", values: ["n1"] }] },
+    ];
+    const spec = { nodeName: undefined, affinity: { nodeAffinity: { requiredDuringSchedulingIgnoredDuringExecution: { nodeSelectorTerms } } } };
+    const affinity = "Its nodeAffinity requires zone In (a, b) and gpu Exists, or metadata.name In (n1)";
+    expect(of(pod({ spec, status }))).toMatchObject([{ evidence: [reasons, affinity] }]);
+    const both = pod({ spec: { ...spec, nodeSelector: { disk: "ssd" } }, status });
+    expect(of(both)).toMatchObject([{ evidence: [reasons, `Its nodeSelector is disk=ssd. ${affinity}`] }]);
+  });
+
   test("that is being created is given time, unless a mount has failed", () => {
     const creating = pod({ metadata: { creationTimestamp: before(3) }, status: { phase: "Pending" }, container: { ready: false, state: { waiting: {} } } });
     expect(of(creating)).toEqual([]);

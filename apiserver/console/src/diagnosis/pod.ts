@@ -150,7 +150,7 @@ function crash(pod: Pod, container: Container, status: ContainerStatus, events: 
 const REFUSALS: [RegExp, string, (pod: Pod) => string | undefined][] = [
   [/persistentvolumeclaim|persistent volumes|volume node affinity/i, "It waits for its volume: see its claim.", () => undefined],
   [/Insufficient/, "Lower its requests, free room on a node, or add a node.", requests],
-  [/affinity\/selector/, "Label a node to match, or correct nodeSelector and nodeAffinity.", ({ spec }) => spec.nodeSelector && `Its nodeSelector is ${labelsText(spec.nodeSelector)}`],
+  [/affinity\/selector/, "Label a node to match, or correct nodeSelector and nodeAffinity.", nodeRules],
   [/free ports/, "Remove its hostPort, or add a node.", () => undefined],
   [/affinity|topology spread/, "Relax its affinity or spread rules, or add nodes.", () => undefined],
   [/Too many pods|no nodes available/, "Add a node.", () => undefined],
@@ -164,6 +164,18 @@ function requests({ spec }: Pod): string | undefined {
     return asked.length > 0 ? [`Container ${name} requests ${asked.join(", ")}`] : [];
   });
   return all.join("; ") || undefined;
+}
+
+/** A node must match the nodeSelector, and all requirements of one term of the required affinity. */
+function nodeRules({ spec }: Pod): string | undefined {
+  const required = spec.affinity?.nodeAffinity?.requiredDuringSchedulingIgnoredDuringExecution?.nodeSelectorTerms ?? [];
+  const terms = required.map(({ matchExpressions = [], matchFields = [] }) => {
+    const all = [...matchExpressions, ...matchFields].map(({ key, operator, values = [] }) => `${key} ${operator}${values.length > 0 ? ` (${values.join(", ")})` : ""}`);
+    return all.join(" and ") || "an empty term, which matches no node";
+  });
+  const selector = labelsText(spec.nodeSelector);
+  const rules = facts(selector && `Its nodeSelector is ${selector}`, terms.length > 0 && `Its nodeAffinity requires ${terms.join(", or ")}`);
+  return rules.join(". ") || undefined;
 }
 
 function firstClaim({ metadata, spec }: Pod): Reference | undefined {
