@@ -39,6 +39,7 @@ pub enum Command {
 pub struct List {
     #[command(flatten)]
     target: Target,
+    /// Format of the output
     #[arg(short, long, value_enum, default_value_t)]
     output: Output,
 }

@@ -196,6 +196,7 @@ pub enum Image {
     Load {
         #[command(flatten)]
         target: Target,
+        /// The file, or `-`
         archive: PathBuf,
     },
     /// Build an image with this machine's Docker or Podman, and load it into all nodes
@@ -208,6 +209,7 @@ pub enum Image {
     Rm {
         #[command(flatten)]
         selected: Selected,
+        /// As `trireme image list` lists them; `app` means `docker.io/library/app:latest`
         #[arg(value_name = "IMAGE", required = true)]
         names: Vec<String>,
     },
