@@ -37,7 +37,7 @@ pub enum Command {
     Logs(Logs),
     /// Show the URLs of a Service, or with `list` those of all Services
     Service(Service),
-    /// Load, build, list and remove container images
+    /// Load and build container images; in a local cluster, also list and remove them
     #[command(subcommand)]
     Image(Image),
     /// Manage the nodes of a local cluster
@@ -196,11 +196,12 @@ pub enum Image {
     Load {
         #[command(flatten)]
         target: Target,
+        /// The file, or `-`
         archive: PathBuf,
     },
     /// Build an image with this machine's Docker or Podman, and load it into all nodes
     Build(minikube::Build),
-    /// List the images of all nodes
+    /// List the images of all nodes of a local cluster
     #[command(visible_alias = "ls")]
     List(Shown),
     /// Remove images from all nodes of a local cluster; running containers aren't affected
@@ -208,6 +209,7 @@ pub enum Image {
     Rm {
         #[command(flatten)]
         selected: Selected,
+        /// As `trireme image list` lists them; `app` means `docker.io/library/app:latest`
         #[arg(value_name = "IMAGE", required = true)]
         names: Vec<String>,
     },
@@ -215,7 +217,7 @@ pub enum Image {
 
 #[derive(Debug, Subcommand)]
 pub enum Node {
-    /// List the nodes with their role, address and state
+    /// List the nodes with their role, address and state; simulated nodes are counted by zone
     List(Shown),
     /// Add a node
     Add {

@@ -83,10 +83,21 @@ fn simulated_nodes_run_pods_are_killed_by_zone_and_shrink() {
     world.trireme(&["fault", "kill", "sim-2"]);
     let unhealthy = world.trireme_command(&["status"]).output().expect("a status");
     assert_eq!(unhealthy.status.code(), Some(4));
-    world.trireme(&["fault", "heal"]);
+    let healed = world.trireme(&["fault", "heal"]);
+    assert!(
+        healed.contains("is ready") && !healed.contains("creating"),
+        "{healed}"
+    );
     world.trireme(&["status"]);
 
+    let place = format!(
+        r#"--overrides={{"spec":{{"nodeName":"{}-sim-3-1"}}}}"#,
+        world.profile
+    );
+    world.kubectl(&["run", "left", "--image=example.invalid/left:1", &place]);
     world.trireme(&["up", "--simulated-nodes", "2"]);
+    let refusal = world.kubectl_refused(&["get", "pod", "left"]);
+    assert!(refusal.contains("not found"), "{refusal}");
     let names = world.kubectl(&[
         "get",
         "nodes",
