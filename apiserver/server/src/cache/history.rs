@@ -24,6 +24,8 @@ struct Record {
     at: Instant,
     /// The topics of the object's node before and after the event. They let a node's watch skip other events quickly.
     nodes: [Option<u64>; 2],
+    /// The topic of the object's namespace, for the same purpose.
+    namespace: Option<u64>,
     event: Arc<Event>,
 }
 
@@ -31,6 +33,10 @@ impl Record {
     fn size(&self) -> usize {
         EVENT_BYTES + self.event.previous.as_ref().map_or(0, |entry| entry.size())
     }
+}
+
+fn namespace_topic(namespace: &str) -> u64 {
+    Topic::All(Some(namespace)).id()
 }
 
 #[derive(Default)]
@@ -69,26 +75,37 @@ impl History {
         revision >= self.complete_after || filter.node.as_ref().is_some_and(of_node)
     }
 
-    /// Iterates over the events after `revision`. If `filter` names a node, those of other nodes are left out.
+    /// Iterates over the events after `revision`. If `filter` names a node or a namespace, those of others are left out.
     pub(super) fn after(
         &self,
         revision: i64,
         filter: &Filter,
     ) -> impl Iterator<Item = &Arc<Event>> + use<'_> {
         let node = filter.node.as_ref().map(|node| Topic::Node(node).id());
+        let namespace = filter.namespace.as_deref().map(namespace_topic);
         let first = self
             .records
             .partition_point(|record| record.event.revision <= revision);
         self.records
             .range(first..)
             .filter(move |record| node.is_none() || record.nodes.contains(&node))
+            .filter(move |record| namespace.is_none() || record.namespace == namespace)
             .map(|record| &record.event)
     }
 
     pub(super) fn push(&mut self, at: Instant, event: Arc<Event>) {
         let nodes =
             [&event.previous, &event.current].map(|entry| Some(Topic::Node(entry.as_ref()?.node()?).id()));
-        let record = Record { at, nodes, event };
+        let namespace = event
+            .entries()
+            .next()
+            .map(|entry| namespace_topic(&entry.namespace));
+        let record = Record {
+            at,
+            nodes,
+            namespace,
+            event,
+        };
         self.bytes += record.size();
         self.records.push_back(record);
     }
@@ -114,5 +131,32 @@ impl History {
             self.dropped_by_node.clear();
             self.seen_after = self.complete_after;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Arc, Event, Filter, History, Instant};
+    use crate::cache::{Decoding, Entry, stored_bytes};
+    use apiserver_core::field_selector::FieldRule;
+    use serde_json::json;
+
+    #[tokio::test]
+    async fn a_watch_of_one_namespace_resumes_without_visiting_the_events_of_others() {
+        let mut history = History::default();
+        let decoding = Decoding::new(FieldRule::built_in("", "pods", true), None);
+        for revision in 1..=100 {
+            let namespace = format!("space-{}", revision % 10);
+            let object = json!({"metadata": {"name": "web", "namespace": namespace}});
+            let key = format!("{namespace}/web");
+            let entry = Entry::decode(key, &stored_bytes(&object), revision, &decoding).expect("an object");
+            history.push(
+                Instant::now(),
+                Arc::new(Event::new(revision, Some(Arc::new(entry)), None)),
+            );
+        }
+        let visited = |filter| Vec::from_iter(history.after(70, &filter).map(|event| event.revision));
+        assert_eq!(visited(Filter::namespace("space-3")), [73, 83, 93]);
+        assert_eq!(visited(Filter::default()).len(), 30);
     }
 }

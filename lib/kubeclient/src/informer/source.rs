@@ -19,10 +19,11 @@ const BOOKMARK: &str = "trireme-bookmark";
 const VIEW: &str = "trireme-view";
 const PACE: &str = "trireme-pace";
 const DELTAS: &str = "trireme-deltas";
-/// The server ends a watch after this many seconds.
-const WATCH_SECONDS: u32 = 290;
-/// A watch that is silent for longer than it should last is started again.
-pub(super) const SILENCE: Duration = Duration::from_secs(WATCH_SECONDS as u64 + 5);
+/// The timeout that lets the server choose how long a watch lasts: by default, a random time between 30 and 60 minutes.
+/// With a fixed time, the watches of nodes that have started together would also restart together.
+const SERVER_CHOOSES: u32 = 0;
+/// A watch without an event or a bookmark for this long is started again. Servers send a bookmark every minute.
+pub(super) const SILENCE: Duration = Duration::from_secs(300);
 
 /// How an API server may save work. Other servers than ours ignore these wishes.
 #[derive(Debug, Clone, Copy, Default)]
@@ -120,7 +121,7 @@ impl Source {
         let params = WatchParams {
             label_selector: self.selection.label_selector.clone(),
             field_selector: self.selection.field_selector.clone(),
-            timeout: Some(WATCH_SECONDS),
+            timeout: Some(SERVER_CHOOSES),
             bookmarks: true,
             send_initial_events: false,
         };

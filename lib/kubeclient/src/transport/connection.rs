@@ -21,8 +21,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// block the connection forever. A ping's timeout is `KEEPALIVE_TIMEOUT` plus twice the time that connecting took.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(3);
-/// The interval and the timeout for a client that is one of many.
-const RARE_KEEPALIVE: (Duration, Duration) = (Duration::from_secs(15), Duration::from_secs(5));
+/// The interval and the timeout for a client that is one of many. The timeout is client-go's. If it were short, an
+/// overloaded server would lose all connections, and their watches would overload the next one.
+const RARE_KEEPALIVE: (Duration, Duration) = (Duration::from_secs(15), Duration::from_secs(15));
 /// The HTTP/2 flow control windows. They are large, so that lists of several megabytes don't wait for round trips.
 /// Informers read lists only as fast as they decode them, so the connection's window has room for many full streams.
 const STREAM_WINDOW: u32 = 4 << 20;

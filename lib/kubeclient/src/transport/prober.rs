@@ -16,7 +16,8 @@ const FIRST: Duration = Duration::from_secs(5);
 /// The interval between rounds of probing, and the shortest interval between probes of a failed server.
 const ROUND: Duration = Duration::from_secs(2);
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
-/// How often the round trip to a working server is measured.
+/// How often the round trip to a working server is measured. Each client adds up to as much again, so that clients
+/// that have started together don't probe together.
 const REMEASURE_INTERVAL: Duration = Duration::from_secs(600);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(15);
 /// The number of pings in a probe. The fastest one gives the round-trip time.
@@ -29,8 +30,11 @@ const READY: &str = "/readyz?exclude=stored-objects";
 pub(super) async fn run(transport: Weak<Inner>) {
     // For each server, the time of its last probe and the delay between probes while it is marked as failed.
     let mut probes: BTreeMap<String, (Instant, Duration)> = BTreeMap::new();
+    let mut remeasure_interval = None;
     sleep(FIRST).await;
     while let Some(transport) = transport.upgrade().map(Transport) {
+        let remeasure_interval =
+            *remeasure_interval.get_or_insert_with(|| transport.0.env.random.jitter(REMEASURE_INTERVAL, 1.0));
         let servers = transport.0.handle.servers().current();
         if servers.len() > 1 {
             probes.retain(|server, _| servers.contains(server));
@@ -40,7 +44,7 @@ pub(super) async fn run(transport: Weak<Inner>) {
                         >= if transport.choice().is_suspect(server) {
                             *pause
                         } else {
-                            REMEASURE_INTERVAL
+                            remeasure_interval
                         }
                 })
             });
