@@ -91,6 +91,9 @@ pub struct NodeAgentConfig {
     pub observe_interval: Duration,
     /// How often ConfigMaps, Secrets and tokens in volumes are brought up to date.
     pub volume_refresh: Duration,
+    /// How many times less often the agent looks for changes that it hasn't caused: new plugins, lost rules, growing
+    /// logs and the like. It is 1, except on a simulated machine, which has no such changes.
+    pub recheck_slowdown: u32,
     /// The root of the node's cgroups: an absolute path, different for each node on a machine.
     pub cgroup_root: String,
     /// The cgroup driver. It is overridden if the runtime reports its own.
@@ -201,6 +204,7 @@ impl NodeAgentConfig {
             status_interval: Duration::from_secs(5),
             observe_interval: Duration::from_secs(1),
             volume_refresh: Duration::from_secs(20),
+            recheck_slowdown: 1,
             cgroup_root: format!("/trireme-{node_name}"),
             cgroup_driver: CgroupDriver::default(),
             containerd: ContainerdConfig::default(),

@@ -146,7 +146,7 @@ impl Writer {
                 match self.sync(has_policies, &mut waiting).await {
                     Round::Written => {
                         backoff.reset();
-                        RECHECK
+                        RECHECK * self.context.config.recheck_slowdown
                     }
                     Round::Failed => backoff.delay(),
                     Round::AwaitsPeers(left) => left,

@@ -131,7 +131,7 @@ impl ServiceProxy {
             );
             let pause = if result.is_ok() {
                 backoff.reset();
-                RECHECK
+                RECHECK * context.config.recheck_slowdown
             } else {
                 backoff.delay()
             };

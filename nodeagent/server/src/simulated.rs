@@ -77,7 +77,8 @@ impl Simulation {
         // These loops poll the machine, on which almost nothing happens unless the agent causes it.
         config.observe_interval = Duration::from_secs(5);
         config.eviction_interval = Duration::from_secs(60);
-        config.volume_refresh = Duration::from_secs(120);
+        config.volume_refresh = Duration::from_secs(300);
+        config.recheck_slowdown = 20;
         let host = Arc::new(FakeHost::new(CPUS, MEMORY_BYTES));
         let runtime = FakeRuntime::of_simulated_node(Arc::clone(&env.clock), Arc::clone(&host));
         let (name, lists) = (config.node_name.clone(), Arc::clone(&self.lists));

@@ -82,7 +82,7 @@ pub(crate) async fn watch_plugins(context: Arc<Context>) {
     let mut plugins: BTreeMap<String, Plugin> = BTreeMap::new();
     let mut reported_at: Option<Instant> = None;
     let mut cleanup = SliceCleanup::default();
-    let mut ticks = interval(CHECK);
+    let mut ticks = interval(CHECK * context.config.recheck_slowdown);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;

@@ -14,7 +14,7 @@ const MAX_FILES: usize = 5;
 
 /// Rotates logs until dropped.
 pub(crate) async fn rotate_logs(context: Arc<Context>, pods: Arc<PodManager>) {
-    let mut ticks = interval(CHECK);
+    let mut ticks = interval(CHECK * context.config.recheck_slowdown);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;

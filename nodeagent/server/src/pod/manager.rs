@@ -146,7 +146,7 @@ impl PodManager {
                     self.compare(&mut overview, complete, &mut tasks).await;
                     METRICS.relist_duration.observe(began.elapsed().as_secs_f64());
                     if complete && Instant::now() >= sweep_at {
-                        sweep_at = Instant::now() + SWEEP;
+                        sweep_at = Instant::now() + SWEEP * self.context.config.recheck_slowdown;
                         self.sweep(&mut tasks).await;
                     }
                     self.retry_resizes(&mut tasks).await;

@@ -39,7 +39,7 @@ pub(crate) async fn sync_mirror_pods(
     pods.synced().await;
     // The status that was last written to each mirror pod, by the mirror's UID.
     let mut reported: BTreeMap<String, PodStatus> = BTreeMap::new();
-    let mut ticks = interval(CHECK);
+    let mut ticks = interval(CHECK * context.config.recheck_slowdown);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;

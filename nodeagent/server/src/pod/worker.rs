@@ -168,10 +168,11 @@ impl Worker {
             if self.finalized && self.state.removed && !self.refreshing {
                 return Ok(());
             }
+            let resync = RESYNC * self.context.config.recheck_slowdown;
             let wake = wake
                 .and_then(|w| Duration::try_from(w).ok())
-                .unwrap_or(RESYNC)
-                .min(RESYNC);
+                .unwrap_or(resync)
+                .min(resync);
             let mut wake = Instant::now() + wake;
             if let Some(retry) = self.retry_at.take() {
                 wake = wake.min(retry);
