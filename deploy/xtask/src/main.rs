@@ -41,7 +41,7 @@ tasks:
   scale --binary FILE  measure a cluster with simulated nodes under churn and faults; needs root;
                    [--nodes 1000] [--pods 30000] [--rate 20] [--seconds 300] [--patience 1800]
   fuzz [--seconds N] [TARGET...]  fuzz the parsers, for 600 seconds each by default
-  vm [SCENARIO...] test the package on Debian machines under QEMU; [--binary FILE] [--previous FILE]; needs root
+  vm [SCENARIO...] test the package on Debian machines under QEMU; [--binary FILE] [--previous FILE] [--containers]; needs root
   addons [--binary FILE]  run the four add-ons from images of their real programs; needs root and micromamba
   fix              format the code and apply the suggestions of lints
   bench            measure the time, memory and CPU that a cluster takes; [--release]; needs root

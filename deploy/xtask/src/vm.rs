@@ -1,11 +1,14 @@
 //! `cargo xtask vm`: tests the Debian package on stock Debian machines under QEMU, as a user with sudo.
 //!
 //! The machines have Debian's kernel, systemd, cgroup v2, AppArmor, DHCP and systemd-resolved. They share a network
-//! namespace that has no route to the outside. Each scenario starts with new disks.
+//! namespace that has no route to the outside. Each scenario starts with new disks. With `--containers`, the same
+//! image boots as system containers on the host's kernel.
 
+mod container;
 mod faults;
 mod image;
 mod inventory;
+mod kind;
 mod machine;
 mod network;
 mod pages;
@@ -16,6 +19,7 @@ mod workload;
 use crate::platform::Platform;
 use crate::{package, setup};
 use anyhow::{Context as _, bail};
+use kind::Kind;
 use report::Report;
 use scenarios::{Inputs, SCENARIOS};
 use std::path::{Path, PathBuf};
@@ -27,10 +31,11 @@ struct Options<'a> {
     binary: Option<PathBuf>,
     /// The program of the release from which the scenario `upgrade` starts.
     previous: Option<PathBuf>,
+    kind: Kind,
     scenarios: Vec<&'a str>,
 }
 
-/// Runs the named scenarios, or all of them.
+/// Runs the named scenarios, or all that the kind of machine can run.
 ///
 /// # Errors
 /// On an invalid option, when a machine can't be created, or when a step fails.
@@ -46,6 +51,7 @@ pub fn run(root: &Path, arguments: &[&str]) -> anyhow::Result<()> {
         root: root.to_owned(),
         package: package::pack(root, binary, platform)?,
         previous: options.previous,
+        kind: options.kind,
         image: image::Image::cached()?,
     };
     let mut report = Report::default();
@@ -71,15 +77,20 @@ fn parse<'a>(arguments: &[&'a str]) -> anyhow::Result<Options<'a>> {
         match argument {
             "--binary" => options.binary = Some(file()?),
             "--previous" => options.previous = Some(file()?),
+            "--containers" => options.kind = Kind::Container,
             name if known.contains(&name) => options.scenarios.push(name),
             other => bail!(
-                "unknown option or scenario `{other}`; options: --binary FILE, --previous FILE; scenarios: {}",
+                "unknown option or scenario `{other}`; options: --binary FILE, --previous FILE, --containers; scenarios: {}",
                 known.join(" ")
             ),
         }
     }
+    let kind = options.kind;
+    if let Some(name) = options.scenarios.iter().find(|name| !kind.can_run(name)) {
+        bail!("the scenario `{name}` needs a kernel and a clock of its own; run it without `--containers`");
+    }
     if options.scenarios.is_empty() {
-        options.scenarios = known;
+        options.scenarios = known.into_iter().filter(|name| kind.can_run(name)).collect();
     }
     if options.scenarios.contains(&"upgrade") && options.previous.is_none() {
         bail!("the scenario `upgrade` needs `--previous FILE`, the program of an earlier release");
@@ -98,10 +109,21 @@ mod tests {
             (&["readme", "--binary"], "needs a file"),
             (&["readme", "--binary", "/no/such/file"], "/no/such/file"),
             (&["reedme"], "`reedme`"),
+            (&["faults", "--containers"], "`faults` needs a kernel"),
+            (
+                &["--containers", "readme", "settings"],
+                "`settings` needs a kernel",
+            ),
         ] {
             let error = parse(arguments).expect_err("invalid").to_string();
             assert!(error.contains(reason), "{error}");
         }
         assert_eq!(parse(&["readme"]).expect("valid").scenarios, ["readme"]);
+    }
+
+    #[test]
+    fn containers_run_by_default_what_they_can() {
+        let options = parse(&["--containers", "--previous", "/"]).expect("valid");
+        assert_eq!(options.scenarios, ["readme", "operations", "store", "upgrade"]);
     }
 }

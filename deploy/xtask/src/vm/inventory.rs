@@ -19,7 +19,8 @@ nft list tables | grep -vE 'ip6? (filter|nat|mangle|raw)$' | kind nftables
 { iptables-save; ip6tables-save; } | grep -E '^-A|^:.* - ' | grep -v ufw | kind iptables
 findmnt --list --noheadings --output TARGET | grep -vE '^/run/(user|credentials)|binfmt_misc' | kind mount
 ps --ppid 2 --deselect --format comm= | grep -E 'trireme|containerd|pause|hello|runc|crun' | sort | uniq -c | kind processes
-find /sys/fs/cgroup -mindepth 1 -maxdepth 1 -type d ! -name '*.mount' | kind cgroup
+find $(findmnt --list --noheadings --types cgroup,cgroup2 --output TARGET) -mindepth 1 -maxdepth 1 -type d \
+    ! -name '*.mount' ! -name system.slice ! -name user.slice ! -name init.scope | kind cgroup
 systemctl list-units --all --plain --no-legend 'trireme*' | awk '$3 != "inactive" { print $1 }' | kind unit
 find /etc /opt /root /run /tmp /usr/bin /usr/local /var -maxdepth 4 \( \
     -path /etc/ufw -o -path /run/systemd -o -path /run/udev -o -path /run/user -o -path /run/credentials -o \

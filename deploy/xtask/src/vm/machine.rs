@@ -1,10 +1,12 @@
-//! One virtual machine: its power, and a shell on it over SSH.
+//! One machine: its power, and a shell on it over SSH.
 
+use super::container::Container;
 use super::image::{Image, USER};
+use super::kind::Kind;
 use super::network::{self, BRIDGE, Daemon, Network};
 use super::report::wait;
 use crate::shell;
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 use std::fs;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::Ipv4Addr;
@@ -25,7 +27,15 @@ pub struct Machine<'a> {
     mac: String,
     cores: usize,
     image: Image,
-    qemu: Option<Daemon>,
+    kind: Kind,
+    /// `None` while the machine is off.
+    power: Option<Power>,
+}
+
+/// What runs a machine. Dropping it cuts the power.
+enum Power {
+    Qemu(Daemon),
+    Container { _running: Container },
 }
 
 impl<'a> Machine<'a> {
@@ -35,6 +45,7 @@ impl<'a> Machine<'a> {
     /// When the disk or the network device can't be created.
     pub fn create(
         network: &'a Network,
+        kind: Kind,
         image: &Image,
         name: &'static str,
         host: u8,
@@ -47,27 +58,37 @@ impl<'a> Machine<'a> {
             mac: format!("02:00:00:00:01:{host:02x}"),
             cores,
             image: image.clone(),
-            qemu: None,
+            kind,
+            power: None,
         };
         network.assign(name, &machine.mac, machine.address)?;
-        network.ip(&format!("tuntap add {name} mode tap"))?;
-        network.ip(&format!("link set {name} master {BRIDGE} up"))?;
-        shell::output(
-            network
-                .command("qemu-img")
-                .args(["create", "-f", "qcow2", "-F", "raw", "-b"])
-                .arg(image.disk())
-                .arg(machine.disk()),
-        )?;
-        machine.power_on(CORRECT_CLOCK)?;
+        let disk = machine.disk();
+        match kind {
+            Kind::Virtual => {
+                network.ip(&format!("tuntap add {name} mode tap"))?;
+                network.ip(&format!("link set {name} master {BRIDGE} up"))?;
+                let mut create = network.command("qemu-img");
+                create.args(["create", "-f", "qcow2", "-F", "raw", "-b"]);
+                shell::output(create.arg(image.disk()).arg(&disk))?;
+                machine.power_on(CORRECT_CLOCK)?;
+            }
+            Kind::Container => {
+                let mut copy = network.command("cp");
+                shell::output(copy.arg("--sparse=always").arg(image.disk()).arg(&disk))?;
+                machine.power = Some(Power::Container {
+                    _running: Container::boot(network, name, &machine.mac, &disk)?,
+                });
+            }
+        }
         Ok(machine)
     }
 
     /// Turns the machine on with its hardware clock at `clock`, a time such as `2020-01-01T00:00:00`.
     ///
     /// # Errors
-    /// When QEMU can't be started.
+    /// When QEMU can't be started, or the machine is a container.
     pub fn power_on(&mut self, clock: &str) -> anyhow::Result<()> {
+        ensure!(self.kind == Kind::Virtual, "a container has no clock of its own");
         let (name, mac) = (self.name, &self.mac);
         let mut qemu = self.network.command("qemu-system-x86_64");
         // The first accelerator that works is used, unless the variable names one.
@@ -92,13 +113,14 @@ impl<'a> Machine<'a> {
         qemu.arg("-append").arg(format!(
             "root=/dev/vda console=ttyS0 quiet {FOR_EMULATION} systemd.hostname={name}"
         ));
-        self.qemu = Some(self.network.spawn(&mut qemu, &format!("{name}.console"))?);
+        let qemu = self.network.spawn(&mut qemu, &format!("{name}.console"))?;
+        self.power = Some(Power::Qemu(qemu));
         Ok(())
     }
 
     /// Cuts the power. The machine loses its page cache.
     pub fn cut_power(&mut self) {
-        self.qemu = None;
+        self.power = None;
         self.disconnect();
     }
 
@@ -108,7 +130,9 @@ impl<'a> Machine<'a> {
     /// When it stays on.
     pub fn shut_down(&mut self) -> anyhow::Result<()> {
         self.run_detached("systemctl poweroff")?;
-        let qemu = self.qemu.as_mut().context("the machine is off")?;
+        let Some(Power::Qemu(qemu)) = &mut self.power else {
+            bail!("{} isn't running under QEMU", self.name);
+        };
         wait("the machine is off", || {
             qemu.0.try_wait()?.context("QEMU is running")
         })?;
@@ -193,7 +217,7 @@ impl<'a> Machine<'a> {
     }
 
     fn disk(&self) -> String {
-        format!("{}.qcow2", self.name)
+        format!("{}.disk", self.name)
     }
 
     /// All commands share one connection, because a handshake takes seconds on an emulated processor.

@@ -3,6 +3,7 @@
 use super::faults;
 use super::image::Image;
 use super::inventory::Inventory;
+use super::kind::Kind;
 use super::machine::Machine;
 use super::network::{self, BRIDGE, Daemon, Network};
 use super::pages::{self, Reader, Typed};
@@ -49,6 +50,7 @@ pub struct Inputs {
     pub package: PathBuf,
     /// The program of an earlier release.
     pub previous: Option<PathBuf>,
+    pub kind: Kind,
     pub image: Image,
 }
 
@@ -62,7 +64,14 @@ impl Inputs {
         // An emulated machine that gets much less than a core gives up waiting for its disk.
         for group in hosts.chunks(cores) {
             for &(name, host) in group {
-                machines.push(Machine::create(network, &self.image, name, host, cores_each)?);
+                machines.push(Machine::create(
+                    network,
+                    self.kind,
+                    &self.image,
+                    name,
+                    host,
+                    cores_each,
+                )?);
             }
             machines.iter().try_for_each(Machine::wait_for_boot)?;
         }
