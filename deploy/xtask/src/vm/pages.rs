@@ -112,7 +112,7 @@ impl Reader {
 
     fn fill_in(&self, command: &str) -> anyhow::Result<String> {
         if let Some(start) = command.strip_suffix(" ID") {
-            // The last row of `token list` is the newest token.
+            // `token list` has run just before, and any of its tokens will do.
             let row = self.last_output.lines().last();
             let id = row.and_then(|row| row.split_whitespace().next());
             return Ok(format!("{start} {}", id.context("no token was listed")?));

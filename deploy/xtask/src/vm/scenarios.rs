@@ -299,6 +299,8 @@ fn external_store(inputs: &Inputs, report: &mut Report) -> anyhow::Result<()> {
         reader.follow(&on_own, &machines)?;
         let has_moved = format!("sudo grep -F {}:2379 /etc/trireme/server.yaml", member.address);
         wait("the server has given up its member", || server.query(&has_moved))?;
+        let is_named = format!("sudo trireme status | grep -E '^ +m1 +{}:6443'", server.address);
+        wait("the status names the server", || server.run(&is_named))?;
         workload.check()?;
         wait_for_health(server)
     });
