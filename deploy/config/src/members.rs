@@ -156,11 +156,19 @@ impl Members {
     /// # Errors
     /// Fails if the store doesn't accept the change within a minute.
     pub async fn remove(&self, id: u64) -> anyhow::Result<()> {
-        self.change(|| async {
-            if !self.list().await?.iter().any(|member| member.id == id) {
+        const FAILURE: &str = "failed to remove a member from the store";
+        // A removed member may stop before it responds, and it may be the only one that this client knows.
+        let members = self.change(|| self.list()).await.context(FAILURE)?;
+        let all = Self {
+            env: self.env.clone(),
+            tls: self.tls.clone(),
+            endpoints: with_members(self.endpoints.clone(), &members),
+        };
+        all.change(|| async {
+            if !all.list().await?.iter().any(|member| member.id == id) {
                 return Ok(());
             }
-            let response = self.ask(|channel| async move {
+            let response = all.ask(|channel| async move {
                 ClusterClient::new(channel)
                     .member_remove(MemberRemoveRequest { id })
                     .await
@@ -168,7 +176,7 @@ impl Members {
             response.await.map(drop)
         })
         .await
-        .context("failed to remove a member from the store")
+        .context(FAILURE)
     }
 
     /// Retries a membership change until the store accepts it. The store rejects changes while they are unsafe.
@@ -211,6 +219,19 @@ impl Members {
     fn channel(&self, endpoint: &str) -> Channel {
         support::grpc_channel(&self.env, endpoint, Some(self.tls.clone()))
     }
+}
+
+/// Appends the client addresses of `members` that `endpoints` lacks.
+fn with_members(mut endpoints: Vec<String>, members: &[Member]) -> Vec<String> {
+    for endpoint in members
+        .iter()
+        .filter_map(|member| KnownMember::from(member).endpoint())
+    {
+        if !endpoints.contains(&endpoint) {
+            endpoints.push(endpoint);
+        }
+    }
+    endpoints
 }
 
 /// Identifies this machine's store member. Neither its address nor its name is reliable: the address may have changed,
@@ -302,7 +323,22 @@ fn file(pki: &Path) -> PathBuf {
 
 #[cfg(test)]
 mod tests {
-    use super::{Member, OwnMember};
+    use super::{Member, OwnMember, with_members};
+
+    #[test]
+    fn a_removal_also_asks_the_members_that_the_client_did_not_know() {
+        let member = |url: &str| Member {
+            client_ur_ls: vec![url.to_owned()],
+            ..Member::default()
+        };
+        let members = [
+            member("https://t1:2379"),
+            member("https://m1:2379"),
+            Member::default(),
+        ];
+        let endpoints = with_members(vec!["m1:2379".to_owned()], &members);
+        assert_eq!(endpoints, ["m1:2379", "t1:2379"]);
+    }
 
     #[test]
     fn a_member_is_recognised_by_its_id_and_not_by_its_name() {
