@@ -26,7 +26,11 @@ fn three_servers_survive_a_loss_an_upgrade_and_a_restore() {
         writers.make_progress();
     });
     timed("it is back", || {
-        world.trireme(&["fault", "heal"]);
+        let said = world.trireme(&["fault", "heal"]);
+        assert!(
+            said.contains(&format!("waiting for server {leader} to be ready")),
+            "{said}"
+        );
         wait_until_well(&world);
     });
     let cut = self::leader(&world);

@@ -47,6 +47,9 @@ impl Cluster {
             .machines()
             .filter(|machine| machine.role != Role::Simulator);
         let (there, new): (Vec<&Machine>, Vec<&Machine>) = real.partition(|machine| self.is_made(machine));
+        let was_down =
+            |machine: &&Machine| machine.role == Role::Server && self.processes.find(&machine.name).is_none();
+        let restarted: Vec<&Machine> = there.iter().copied().filter(was_down).collect();
         for machine in &there {
             self.start_machine(machine, None)?;
         }
@@ -83,6 +86,7 @@ impl Cluster {
                 self.wait_for_api(&client),
             )
             .await?;
+        self.wait_for_restarted(steps, &restarted).await?;
         let founder = there.is_empty().then_some(first);
         let joining = |role: Role| -> Vec<&Machine> {
             let new = new.iter().copied();
@@ -127,6 +131,16 @@ impl Cluster {
             steps
                 .step("reserving the servers for the control plane", tainting)
                 .await?;
+        }
+        Ok(())
+    }
+
+    /// Waits for servers that were down. The balancer hides that they are still starting, and so do their Nodes, which
+    /// stay ready for a while after a crash.
+    async fn wait_for_restarted(&self, steps: &Steps, servers: &[&Machine]) -> anyhow::Result<()> {
+        for server in servers {
+            let what = format!("waiting for server {} to be ready", server.name);
+            steps.step(&what, self.wait_for_server(server)).await?;
         }
         Ok(())
     }
