@@ -47,13 +47,17 @@ pub async fn end_pods(directories: &Directories, agent: Option<&Agent>) -> anyho
     if let Some(group) = &group {
         process::end(&leftovers::members_of_cgroup(group), CONTAINERS).await?;
     }
-    // Now only the containerd shims are left. Find them by the socket path in their arguments.
+    // Find the containerd shims by the socket path in their arguments.
     process::end(
         &with_argument(&directories.agent_run.join("containerd.sock")),
         STOP,
     )
     .await?;
-    group.inspect(|group| leftovers::remove_cgroups(group));
+    if let Some(group) = &group {
+        // A shim that was starting a container may have added its process since the first pass.
+        process::kill(&leftovers::members_of_cgroup(group)).await?;
+        leftovers::remove_cgroups(group);
+    }
     Ok(())
 }
 
