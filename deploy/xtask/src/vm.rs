@@ -10,6 +10,7 @@ mod image;
 mod inventory;
 mod kind;
 mod machine;
+mod maintenance;
 mod network;
 mod pages;
 mod report;
@@ -124,6 +125,9 @@ mod tests {
     #[test]
     fn containers_run_by_default_what_they_can() {
         let options = parse(&["--containers", "--previous", "/"]).expect("valid");
-        assert_eq!(options.scenarios, ["readme", "operations", "store", "upgrade"]);
+        assert_eq!(
+            options.scenarios,
+            ["readme", "operations", "maintenance", "store", "upgrade"]
+        );
     }
 }

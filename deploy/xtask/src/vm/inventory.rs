@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 /// themselves are left out, and so are the empty directories that all container runtimes share.
 const SCRIPT: &str = r#"
 kind() { sed "s|^|$1 |"; }
-ip -oneline link | cut -d' ' -f2 | kind link
+ip -oneline link | cut -d' ' -f2 | cut -d@ -f1 | kind link
 ip -oneline -4 address | awk '$2 !~ /^en/ || !/brd/ { print $2, $4 }' | kind address
 ip -4 route | grep -vE 'proto (dhcp|kernel)' | kind route
 ip rule | kind rule

@@ -75,9 +75,7 @@ impl<'a> Machine<'a> {
             Kind::Container => {
                 let mut copy = network.command("cp");
                 shell::output(copy.arg("--sparse=always").arg(image.disk()).arg(&disk))?;
-                machine.power = Some(Power::Container {
-                    _running: Container::boot(network, name, &machine.mac, &disk)?,
-                });
+                machine.boot_container()?;
             }
         }
         Ok(machine)
@@ -118,7 +116,26 @@ impl<'a> Machine<'a> {
         Ok(())
     }
 
-    /// Cuts the power. The machine loses its page cache.
+    /// Turns a machine of either kind on after a power cut, and waits until it has booted.
+    ///
+    /// # Errors
+    /// When it doesn't boot.
+    pub fn power_on_again(&mut self) -> anyhow::Result<()> {
+        match self.kind {
+            Kind::Virtual => self.power_on(CORRECT_CLOCK)?,
+            Kind::Container => self.boot_container()?,
+        }
+        self.wait_for_boot()
+    }
+
+    fn boot_container(&mut self) -> anyhow::Result<()> {
+        self.power = Some(Power::Container {
+            _running: Container::boot(self.network, self.name, &self.mac, &self.disk())?,
+        });
+        Ok(())
+    }
+
+    /// Cuts the power. A virtual machine loses its page cache; a container doesn't.
     pub fn cut_power(&mut self) {
         self.power = None;
         self.disconnect();

@@ -1,4 +1,4 @@
-//! Types the commands of the documentation word for word. Only the placeholders `TOKEN` and `ID` are filled in.
+//! Types the commands of the documentation word for word. Only placeholders are filled in.
 
 use super::machine::Machine;
 use super::report::wait;
@@ -60,6 +60,61 @@ fn commands(section: &str) -> Vec<Typed> {
         });
     }
     commands
+}
+
+/// A page whose tables and text have commands.
+pub struct Page(String);
+
+impl Page {
+    /// # Errors
+    /// When the page can't be read.
+    pub fn read(root: &Path, page: &str) -> anyhow::Result<Self> {
+        let text = std::fs::read_to_string(root.join(page));
+        Ok(Self(text.with_context(|| format!("failed to read {page}"))?))
+    }
+
+    /// Joins `spans`, and puts `value` in the place of `FILE`, `NAME` or `DIRECTORY`.
+    ///
+    /// # Errors
+    /// When a span is neither a code span of the page nor a whole command in one of its blocks.
+    pub fn quote(&self, spans: &[&str], value: &str) -> anyhow::Result<String> {
+        for span in spans {
+            let forms = [format!("`{span}`"), format!("$ sudo {span}\n")];
+            ensure!(
+                forms.iter().any(|form| self.0.contains(form)),
+                "the page lacks `{span}`"
+            );
+        }
+        let words = spans.iter().flat_map(|span| span.split(' '));
+        let words = words.map(|word| match word {
+            "FILE" | "NAME" | "DIRECTORY" => value,
+            word => word,
+        });
+        Ok(words.collect::<Vec<_>>().join(" "))
+    }
+
+    /// Types a [quoted](Self::quote) command with sudo, and returns its output.
+    ///
+    /// # Errors
+    /// When the page lacks the command, or the command fails.
+    pub fn type_on(&self, machine: &Machine, spans: &[&str], value: &str) -> anyhow::Result<String> {
+        machine.run(&format!("sudo {}", self.quote(spans, value)?))
+    }
+
+    /// Like [`Self::type_on`], for a command that must fail. `status` is a comparison of `test`, such as `= 4`.
+    ///
+    /// # Errors
+    /// When the page lacks the command, or the command has another exit status.
+    pub fn fail_on(
+        &self,
+        machine: &Machine,
+        spans: &[&str],
+        value: &str,
+        status: &str,
+    ) -> anyhow::Result<String> {
+        let command = self.quote(spans, value)?;
+        machine.run(&format!("set +e; sudo {command}; test $? {status}"))
+    }
 }
 
 /// Types commands, and takes the values of placeholders from the output of earlier ones.
@@ -145,7 +200,15 @@ fn wait_for_old_pods(machine: &Machine) -> anyhow::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Typed, commands};
+    use super::{Page, Typed, commands};
+
+    #[test]
+    fn only_what_the_page_prints_can_be_quoted() {
+        let page = Page("m1$ sudo trireme init\n`--config FILE` or `trireme keys list`".to_owned());
+        let command = page.quote(&["trireme init", "--config FILE"], "a.yaml");
+        assert_eq!(command.expect("printed"), "trireme init --config a.yaml");
+        assert!(page.quote(&["trireme keys"], "").is_err());
+    }
 
     #[test]
     fn prompts_name_the_machine_and_the_account() {

@@ -5,6 +5,7 @@ use super::image::Image;
 use super::inventory::Inventory;
 use super::kind::Kind;
 use super::machine::Machine;
+use super::maintenance::maintenance;
 use super::network::{self, BRIDGE, Daemon, Network};
 use super::pages::{self, Reader, Typed};
 use super::report::{Report, wait};
@@ -18,6 +19,7 @@ type Scenario = fn(&Inputs, &mut Report) -> anyhow::Result<()>;
 pub const SCENARIOS: &[(&str, Scenario)] = &[
     ("readme", readme),
     ("operations", operations),
+    ("maintenance", maintenance),
     ("faults", faults),
     ("settings", settings),
     ("store", external_store),
@@ -42,7 +44,7 @@ const LEFT_BY_DELETE: [&str; 16] = [
     "/var/log/containers",
     "/var/log/pods",
 ];
-const OPERATIONS: &str = "docs/operations.md";
+pub const OPERATIONS: &str = "docs/operations.md";
 
 pub struct Inputs {
     pub root: PathBuf,
@@ -56,7 +58,7 @@ pub struct Inputs {
 
 impl Inputs {
     /// Boots stock machines.
-    fn boot<'a>(&self, network: &'a Network, names: &[&'static str]) -> anyhow::Result<Vec<Machine<'a>>> {
+    pub fn boot<'a>(&self, network: &'a Network, names: &[&'static str]) -> anyhow::Result<Vec<Machine<'a>>> {
         let mut machines = Vec::new();
         let hosts: Vec<(&'static str, u8)> = names.iter().copied().zip(11..).collect();
         let cores = std::thread::available_parallelism()?.get();
@@ -79,7 +81,7 @@ impl Inputs {
     }
 
     /// Installs the package, and returns what each machine has then.
-    fn install(&self, machines: &[Machine]) -> anyhow::Result<Vec<Inventory>> {
+    pub fn install(&self, machines: &[Machine]) -> anyhow::Result<Vec<Inventory>> {
         let name = self.package.file_name().context("the package has no name")?;
         let name = name.to_string_lossy();
         let install = |machine: &Machine| {
@@ -381,7 +383,7 @@ fn upgrade(inputs: &Inputs, report: &mut Report) -> anyhow::Result<()> {
 }
 
 /// Waits until `trireme status` calls the cluster healthy. After a restart, the leaders have yet to be elected.
-fn wait_for_health(server: &Machine) -> anyhow::Result<()> {
+pub fn wait_for_health(server: &Machine) -> anyhow::Result<()> {
     wait("the cluster is healthy", || server.run("sudo trireme status")).map(drop)
 }
 

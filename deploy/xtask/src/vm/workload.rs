@@ -95,21 +95,21 @@ impl<'a> Workload<'a> {
             }
             Ok((web, strangers))
         })?;
-        for pod in &strangers {
-            let targets = targets("web", &web);
-            // A failed `exec` or name lookup says nothing about the policy. A single response disproves it.
-            let output = wait("the forbidden connections have been tried", || {
-                let output = self.get(pod, &targets)?;
-                let timeouts = output.matches("connection timed out").count();
-                ensure!(timeouts == targets.len() || output.contains(GREETING), "{output}");
-                Ok(output)
-            })?;
-            ensure!(
-                !output.contains(GREETING),
-                "the policy doesn't stop {}: {output}",
-                pod.name
-            );
-        }
+        // Each attempt lasts until its timeout, so all run at once.
+        std::thread::scope(|scope| {
+            let mut attempts = Vec::new();
+            for pod in &strangers {
+                for target in targets("web", &web) {
+                    let get = self.get(pod, &[target]);
+                    attempts.push(scope.spawn(move || expect_no_connection(pod, get)));
+                }
+            }
+            attempts.into_iter().try_for_each(|attempt| {
+                attempt
+                    .join()
+                    .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+            })
+        })?;
         println!("pods respond through their Services, and the policy holds");
         Ok(())
     }
@@ -150,24 +150,46 @@ impl<'a> Workload<'a> {
     }
 
     fn connect(&self, pod: &Pod, targets: &[&str]) -> anyhow::Result<()> {
-        let output = self.get(pod, targets)?;
+        let output = responses(&mut self.get(pod, targets))?;
         let responses = output.matches(GREETING).count();
         ensure!(responses == targets.len(), "from {}: {output}", pod.name);
         Ok(())
     }
 
-    /// Requests a page from each target in one `exec`. Returns the responses and errors.
-    fn get(&self, pod: &Pod, targets: &[&str]) -> anyhow::Result<String> {
+    /// Returns a command that requests a page from each target in one `exec`.
+    fn get(&self, pod: &Pod, targets: &[&str]) -> Command {
         let script: String = targets
             .iter()
             .map(|host| format!("get http://{host}/; "))
             .collect();
-        let output = self
-            .command()
-            .args(["exec", &pod.name, "--", "sh", "-c", &script])
-            .output()?;
-        Ok(String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
+        let mut exec = self.command();
+        exec.args(["exec", &pod.name, "--", "sh", "-c", &script]);
+        exec
     }
+}
+
+/// Runs a command of [`Workload::get`]. Returns the responses and errors.
+fn responses(get: &mut Command) -> anyhow::Result<String> {
+    let output = get.output()?;
+    Ok(String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
+}
+
+fn expect_no_connection(pod: &Pod, mut get: Command) -> anyhow::Result<()> {
+    // A failed `exec` or name lookup says nothing about the policy. A single response disproves it.
+    let output = wait("the forbidden connection has been tried", || {
+        let output = responses(&mut get)?;
+        ensure!(
+            output.contains("connection timed out") || output.contains(GREETING),
+            "{output}"
+        );
+        Ok(output)
+    })?;
+    ensure!(
+        !output.contains(GREETING),
+        "the policy doesn't stop {}: {output}",
+        pod.name
+    );
+    Ok(())
 }
 
 /// Returns the name of a Service and the addresses of its pods.
