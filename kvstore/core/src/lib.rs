@@ -25,6 +25,7 @@ mod lease;
 mod meta;
 mod mutation;
 mod overlay;
+mod page_counts;
 mod quota;
 mod range;
 mod read;
@@ -63,8 +64,9 @@ pub use meta::{
     skip_to_revision, write_recovered_at,
 };
 pub use overlay::Overlay;
+pub use page_counts::PageCounts;
 pub use quota::{LEASE_COST, put_cost, txn_cost};
-pub use range::{EncodedRange, encoded_range, range};
+pub use range::{EncodedRange, encoded_range, range, range_page};
 pub use read::{Batch, Cursor, Read, ReadError, Space, Write};
 pub use rejection::{Code, Error, Rejection};
 pub use removed_member::{is_removed_member, remove_member};

@@ -4,6 +4,7 @@ use crate::count;
 use crate::encoding::{self, Kind, Position};
 use crate::key_range::KeyRange;
 use crate::meta::Meta;
+use crate::page_counts::PageCounts;
 use crate::read::{Read, ReadError, Space};
 use crate::rejection::{Error, Rejection};
 use crate::revision::Revision;
@@ -31,8 +32,20 @@ const CHUNK_BYTES: usize = 64 << 10;
 /// # Errors
 /// [`Rejection::Compacted`] and [`Rejection::FutureRevision`]; or when the store can't be read.
 pub fn range(view: &dyn Read, request: &RangeRequest) -> Result<RangeResponse, Error> {
+    range_page(view, request, &PageCounts::default())
+}
+
+/// Like [`range`], for a request that may be one page of a list. `counts` spares the next page from counting its keys.
+///
+/// # Errors
+/// The same as for [`range`].
+pub fn range_page(
+    view: &dyn Read,
+    request: &RangeRequest,
+    counts: &PageCounts,
+) -> Result<RangeResponse, Error> {
     let meta = Meta::read(view)?;
-    range_at(view, request, meta, meta.revision)
+    decoded_range(view, request, meta, meta.revision, counts)
 }
 
 /// The response to a range, with its key-value pairs already encoded as protobuf.
@@ -46,12 +59,16 @@ pub struct EncodedRange {
     pub count: i64,
 }
 
-/// Like [`range`], but copies the stored records unchanged, because they are already encoded as the response needs
+/// Like [`range_page`], but copies the stored records unchanged, because they are already encoded as the response needs
 /// them. Returns `None` if the records would have to be sorted, filtered or trimmed.
 ///
 /// # Errors
 /// The same as for [`range`].
-pub fn encoded_range(view: &dyn Read, request: &RangeRequest) -> Result<Option<EncodedRange>, Error> {
+pub fn encoded_range(
+    view: &dyn Read,
+    request: &RangeRequest,
+    counts: &PageCounts,
+) -> Result<Option<EncodedRange>, Error> {
     let selection = Selection::new(request);
     if !selection.is_plain() || selection.order != SortOrder::None || request.keys_only || request.count_only
     {
@@ -71,11 +88,14 @@ pub fn encoded_range(view: &dyn Read, request: &RangeRequest) -> Result<Option<E
         return Ok(Some(response));
     }
     let mut taken = 0;
-    let mut chunks = Chunks::default();
+    let (mut chunks, mut last) = (Chunks::default(), Bytes::new());
     let collect = |record: &[u8]| {
         taken += 1;
         if taken <= selection.limit {
             chunks.push(record);
+        }
+        if taken == selection.limit && !range.is_single() {
+            last = encoding::parse_kv(Space::Live, Bytes::copy_from_slice(record))?.key;
         }
         Ok(())
     };
@@ -87,11 +107,17 @@ pub fn encoded_range(view: &dyn Read, request: &RangeRequest) -> Result<Option<E
     }
     response.kvs = chunks.finish();
     response.more = taken > selection.limit;
-    response.count = if response.more {
-        count_at(view, &range, revision, current)?
-    } else {
-        i64::try_from(taken).unwrap_or(i64::MAX)
-    };
+    let mut count = taken as u64;
+    if response.more {
+        count = count_at(view, &range, revision, current, counts)?;
+        counts.record(
+            &range,
+            revision,
+            &last,
+            count.saturating_sub(selection.limit as u64),
+        );
+    }
+    response.count = i64::try_from(count).unwrap_or(i64::MAX);
     Ok(Some(response))
 }
 
@@ -145,13 +171,13 @@ fn count_at(
     range: &KeyRange,
     revision: Revision,
     current: Revision,
-) -> Result<i64, ReadError> {
-    let count = if revision == current {
-        count::count(view, range)?
-    } else {
-        count_past(view, range, revision, current)?
-    };
-    Ok(i64::try_from(count).unwrap_or(i64::MAX))
+    counts: &PageCounts,
+) -> Result<u64, ReadError> {
+    match counts.get(range, revision) {
+        Some(count) => Ok(count),
+        None if revision == current => count::count(view, range),
+        None => count_past(view, range, revision, current),
+    }
 }
 
 /// Like [`range`], but runs within a command whose writes have advanced the revision to `current`.
@@ -160,6 +186,17 @@ pub fn range_at(
     request: &RangeRequest,
     meta: Meta,
     current: Revision,
+) -> Result<RangeResponse, Error> {
+    // The command may write more at this revision, so its counts must not be remembered.
+    decoded_range(view, request, meta, current, &PageCounts::default())
+}
+
+fn decoded_range(
+    view: &dyn Read,
+    request: &RangeRequest,
+    meta: Meta,
+    current: Revision,
+    counts: &PageCounts,
 ) -> Result<RangeResponse, Error> {
     let revision = readable(request, meta, current)?;
     let range = KeyRange::new(request.key.clone(), request.range_end.clone());
@@ -192,11 +229,19 @@ pub fn range_at(
         }
     }
     let complete = !request.count_only && (!selection.is_plain() || kvs.len() <= selection.limit);
-    response.count = if complete {
-        i64::try_from(kvs.len()).unwrap_or(i64::MAX)
-    } else {
-        count_at(view, &range, revision, current)?
-    };
+    let mut count = kvs.len() as u64;
+    if !complete {
+        count = count_at(view, &range, revision, current, counts)?;
+        if let Some(last) = kvs.get(selection.limit - 1) {
+            counts.record(
+                &range,
+                revision,
+                &last.key,
+                count.saturating_sub(selection.limit as u64),
+            );
+        }
+    }
+    response.count = i64::try_from(count).unwrap_or(i64::MAX);
     selection.filter(&mut kvs);
     selection.sort(&mut kvs);
     response.more = kvs.len() > selection.limit;

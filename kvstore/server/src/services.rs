@@ -43,7 +43,7 @@ use crate::read_barrier::ReadBarrier;
 use crate::reclaimer::Reclaimer;
 use crate::status;
 use crate::store::Store;
-use kvstore_core::Rejection;
+use kvstore_core::{PageCounts, Rejection};
 use proto::etcdserverpb::ResponseHeader;
 use snapshot_stream::Snapshots;
 use std::sync::Arc;
@@ -86,6 +86,7 @@ pub struct Shared {
     /// Notified to make the leader start a consistency check soon.
     pub check_soon: Arc<Notify>,
     pub snapshots: Snapshots,
+    pub page_counts: Arc<PageCounts>,
     /// Ends the streams when the member stops.
     pub cancel: CancellationToken,
 }
@@ -104,6 +105,7 @@ impl Shared {
             quota: Quota::new(config.quota_bytes, Arc::clone(&store), consensus.clone()),
             reclaimer: Reclaimer::new(Arc::clone(store.engine()), cancel.clone()),
             check_soon: Arc::default(),
+            page_counts: Arc::default(),
             snapshots: Snapshots::new(Arc::clone(&store), &config.data_dir, cancel.clone()),
             access: Access::new(auth, Arc::clone(&store), barrier.clone()),
             store,

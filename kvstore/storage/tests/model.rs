@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use kvstore_core::{
-    Command, Crc, EncodedRange, LeaseId, Meta, Overlay, PageLimits, Read, Rejection, Response, Revision,
-    Space, StoredBytes, apply, check_txn, compaction_step, encoded_range, event_bytes, hash_kv, history_page,
-    lease_keys, leases, range, state_hash, write_added,
+    BoundedRead, Command, Crc, EncodedRange, LeaseId, Meta, Overlay, PageCounts, PageLimits, Read, Rejection,
+    Response, Revision, Space, StoredBytes, apply, check_txn, compaction_step, encoded_range, event_bytes,
+    hash_kv, history_page, lease_keys, leases, range, range_page, state_hash, write_added,
 };
 use kvstore_storage::{Engine, MemoryDisk};
 use proptest::prelude::*;
@@ -219,11 +219,13 @@ struct World {
     events: Vec<Vec<Event>>,
     leases: BTreeSet<i64>,
     compacted: i64,
+    counts: PageCounts,
 }
 
 impl World {
     fn new() -> Self {
         Self {
+            counts: PageCounts::default(),
             engine: Box::new(MemoryDisk::new().open(Duration::ZERO)),
             uncleaned: Box::new(MemoryDisk::new().open(Duration::ZERO)),
             history: vec![State::new()],
@@ -499,6 +501,7 @@ impl World {
             assert_eq!(hashes[0], hashes[1], "what is still on disk must not matter");
             if revision >= self.compacted {
                 self.check_events(revision);
+                self.check_pages(revision);
             }
         }
         let granted: Vec<i64> = self.leases.iter().copied().collect();
@@ -531,7 +534,10 @@ impl World {
             let answer = range(&*view, &request);
             if revision < self.compacted {
                 assert_eq!(answer, Err(Rejection::Compacted.into()));
-                assert_eq!(encoded_range(&*view, &request), Err(Rejection::Compacted.into()));
+                assert_eq!(
+                    encoded_range(&*view, &request, &self.counts),
+                    Err(Rejection::Compacted.into())
+                );
                 continue;
             }
             let answer = answer.expect("not compacted");
@@ -557,7 +563,7 @@ impl World {
                 kvs,
                 more,
                 count,
-            } = encoded_range(&*view, &request)
+            } = encoded_range(&*view, &request, &self.counts)
                 .expect("not compacted")
                 .expect("a plain range");
             let decoded = RangeResponse::decode(kvs.concat().as_slice()).expect("fields of an answer");
@@ -573,6 +579,25 @@ impl World {
                 },
             );
             assert_eq!(counted.expect("not compacted").count as usize, found.len());
+        }
+    }
+
+    /// Lists all keys at `revision` in pages of two, decoded and encoded in turn.
+    fn check_pages(&self, revision: i64) {
+        let (view, state) = (self.engine.view(), &self.history[revision as usize - 1]);
+        let mut start = vec![0];
+        for (number, keys) in Vec::from_iter(state.keys()).chunks(2).enumerate() {
+            let request = page_request(&start, 2, revision);
+            let count = if number % 2 == 0 {
+                range_page(&*view, &request, &self.counts)
+                    .expect("not compacted")
+                    .count
+            } else {
+                let page = encoded_range(&*view, &request, &self.counts);
+                page.expect("not compacted").expect("a plain range").count
+            };
+            assert_eq!(count as usize, state.len() - 2 * number, "count of {request:?}");
+            start = [&keys[keys.len() - 1][..], &[0]].concat();
         }
     }
 
@@ -677,4 +702,50 @@ fn counts_stay_exact_across_many_stretches() {
         stretches.advance().expect("readable");
     }
     assert!(seen > 2, "the table has {seen} stretches");
+}
+
+/// Requests `limit` keys from `start` on.
+fn page_request(start: &[u8], limit: i64, revision: i64) -> RangeRequest {
+    RangeRequest {
+        key: Bytes::copy_from_slice(start),
+        range_end: Bytes::from_static(&[0]),
+        limit,
+        revision,
+        ..RangeRequest::default()
+    }
+}
+
+#[test]
+fn a_page_at_an_old_revision_does_not_visit_the_keys_after_it() {
+    let world = World::new();
+    let put = |number: u32| {
+        let view = world.engine.view();
+        let mut state = Overlay::new(&*view);
+        let put = Some(PutRequest {
+            key: format!("{number:05}").into(),
+            ..PutRequest::default()
+        });
+        let applied = apply(
+            &mut state,
+            &Command {
+                put,
+                ..Command::default()
+            },
+        );
+        applied.expect("readable").reply.expect("applies");
+        world.engine.write(&state.into_batch()).expect("the disk works");
+    };
+    (0..3000).for_each(put);
+    let first = range_page(&*world.engine.view(), &page_request(&[0], 10, 0), &world.counts).expect("a page");
+    let revision = first.header.expect("a header").revision;
+    (3000..5500).for_each(put);
+
+    let view = world.engine.view();
+    let bounded = || BoundedRead::new(&*view, 100_000);
+    let second = page_request(b"00009\0", 10, revision);
+    assert!(range(&bounded(), &second).is_err(), "counting exceeds the budget");
+    let page = encoded_range(&bounded(), &second, &world.counts).expect("within the budget");
+    assert_eq!(page.expect("a plain range").count, 2990);
+    let third = range_page(&bounded(), &page_request(b"00019\0", 10, revision), &world.counts);
+    assert_eq!(third.expect("within the budget").count, 2980);
 }

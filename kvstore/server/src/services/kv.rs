@@ -6,13 +6,14 @@ use crate::reply::expect_response;
 use crate::status;
 use crate::store::read;
 use kvstore_core::{
-    Command, Error, Read, Revision, check_delete, check_put, check_range, check_txn, is_read_only, put_cost,
-    range, read_only_txn, txn_cost,
+    Command, Error, PageCounts, Read, Revision, check_delete, check_put, check_range, check_txn,
+    is_read_only, put_cost, range_page, read_only_txn, txn_cost,
 };
 use proto::etcdserverpb::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse,
     RangeRequest, RangeResponse, RequestOp, TxnRequest, TxnResponse, kv_server, request_op,
 };
+use std::sync::Arc;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
@@ -86,12 +87,16 @@ pub(super) async fn handle_range<A: Send + 'static>(
     shared: &Shared,
     caller: Option<&Caller>,
     request: &RangeRequest,
-    handler: fn(&dyn Read, &RangeRequest) -> Result<A, Error>,
+    handler: fn(&dyn Read, &RangeRequest, &PageCounts) -> Result<A, Error>,
 ) -> Result<A, Status> {
     let view = shared.store.view();
     shared.access.check_range(&*view, caller, request)?;
     let begun = Instant::now();
-    let found = read(&shared.store, view, request, handler).await;
+    let counts = Arc::clone(&shared.page_counts);
+    let found = read(&shared.store, view, request, move |view, request| {
+        handler(view, request, &counts)
+    })
+    .await;
     shared.store.metrics.state.range(found.is_ok(), begun.elapsed());
     found.map_err(status::failed)
 }
@@ -124,7 +129,7 @@ async fn handle_txn(shared: &Shared, request: &Request<TxnRequest>) -> Result<Tx
 impl kv_server::Kv for KvService {
     async fn range(&self, request: Request<RangeRequest>) -> Result<Response<RangeResponse>, Status> {
         let caller = admit_range(&self.shared, &request).await?;
-        let mut response = handle_range(&self.shared, caller.as_ref(), request.get_ref(), range).await?;
+        let mut response = handle_range(&self.shared, caller.as_ref(), request.get_ref(), range_page).await?;
         self.shared.consensus.complete_header(&mut response.header);
         Ok(Response::new(response))
     }

@@ -7,7 +7,7 @@ use crate::unary::Reply;
 use bytes::Bytes;
 use futures::FutureExt as _;
 use http::Request as HttpRequest;
-use kvstore_core::{EncodedRange, Error, Read, encoded_range};
+use kvstore_core::{EncodedRange, Error, PageCounts, Read, encoded_range, range_page};
 use prost::Message as _;
 use proto::etcdserverpb::{RangeRequest, RangeResponse};
 use tonic::body::Body;
@@ -102,9 +102,9 @@ enum Range {
     Decoded(RangeResponse),
 }
 
-fn encoded_or_decoded(view: &dyn Read, request: &RangeRequest) -> Result<Range, Error> {
-    match encoded_range(view, request)? {
+fn encoded_or_decoded(view: &dyn Read, request: &RangeRequest, counts: &PageCounts) -> Result<Range, Error> {
+    match encoded_range(view, request, counts)? {
         Some(range) => Ok(Range::Encoded(range)),
-        None => kvstore_core::range(view, request).map(Range::Decoded),
+        None => range_page(view, request, counts).map(Range::Decoded),
     }
 }

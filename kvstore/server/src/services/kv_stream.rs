@@ -3,7 +3,7 @@
 use super::{Shared, kv};
 use crate::access::Caller;
 use crate::status;
-use kvstore_core::{Revision, check_range, range};
+use kvstore_core::{Revision, check_range, range_page};
 use prost::Message as _;
 use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use proto::etcdserverpb::{RangeRequest, RangeResponse, RangeStreamResponse};
@@ -59,7 +59,7 @@ pub async fn start(
     // Chunks are read in key order. The sort target only applies within each chunk.
     page.sort_target = SortTarget::Key as i32;
     page.limit = chunk_limit(limit, FIRST_CHUNK);
-    let first = kv::handle_range(&shared, caller.as_ref(), &page, range).await?;
+    let first = kv::handle_range(&shared, caller.as_ref(), &page, range_page).await?;
     let (sender, receiver) = mpsc::channel(QUEUE);
     tokio::spawn(async move {
         let mut chunk = first;
@@ -102,7 +102,7 @@ pub async fn start(
             };
             page.key = [&last_key[..], &[0]].concat().into();
             page.limit = chunk_limit(if limit > 0 { limit - sent } else { 0 }, keys);
-            chunk = match kv::handle_range(&shared, caller.as_ref(), &page, range).await {
+            chunk = match kv::handle_range(&shared, caller.as_ref(), &page, range_page).await {
                 Ok(chunk) => chunk,
                 Err(status) => {
                     // The client may have disconnected.

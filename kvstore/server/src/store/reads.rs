@@ -26,7 +26,7 @@ pub async fn read<Q: Clone + Send + 'static, A: Send + 'static>(
     store: &Store,
     view: Arc<StateView>,
     request: &Q,
-    handler: fn(&dyn Read, &Q) -> Result<A, Error>,
+    handler: impl Fn(&dyn Read, &Q) -> Result<A, Error> + Send + 'static,
 ) -> Result<A, Error> {
     if let SyncStyle::Simulated(_) = store.engine().sync_style() {
         return handler(&*view, request);
