@@ -64,6 +64,11 @@ impl fmt::Debug for Resource {
 }
 
 impl Resource {
+    /// Whether this is one of the two built-in resources for Events.
+    pub fn is_events(&self) -> bool {
+        !self.custom && self.gvr.resource == "events"
+    }
+
     pub fn group_resource(&self) -> GroupResource {
         self.gvr.group_resource()
     }

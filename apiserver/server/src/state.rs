@@ -161,11 +161,18 @@ impl State {
 
     /// Returns the watch cache of a resource. Resources that share their stored objects share one cache.
     pub(crate) fn cache_of(&self, resource: &Resource) -> Arc<WatchCache> {
+        self.cache_since(resource, 0)
+    }
+
+    /// Like [`Self::cache_of`], but a cache that isn't running yet starts at an earlier revision. It is outdated until it
+    /// has caught up, so this isn't for resources that authorization or admission read.
+    pub(crate) fn cache_since(&self, resource: &Resource, revision: i64) -> Arc<WatchCache> {
         let crd = self.current_crd(resource);
         let decoding_id = crd.as_ref().map_or_else(String::new, |crd| crd.spec_id());
-        self.caches.cache(&resource.key_prefix(""), &decoding_id, || {
-            self.decoding_of(resource)
-        })
+        self.caches
+            .cache(&resource.key_prefix(""), &decoding_id, revision, || {
+                self.decoding_of(resource)
+            })
     }
 
     /// Returns the current CRD of a custom resource, which may have changed since the request looked the resource up.

@@ -7,6 +7,7 @@ use super::{Decoding, Entry, WatchCache};
 use crate::store::{Defect, StoreClient, StoreError, StoreEvent, StoreWatch, Stored, WatchMessage};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 use support::{Backoff, Env, panics};
 use tokio::time::Instant;
@@ -24,16 +25,18 @@ const PROGRESS_RETRY: Duration = Duration::from_secs(1);
 /// If a store member doesn't respond to a progress request within this time, the watch moves to another member.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Keeps `cache` up to date until cancelled. Calls `staleness` when the cache becomes stale and when it recovers.
+/// Keeps `cache` up to date until cancelled. Calls `staleness` when the cache becomes stale and when it recovers. The
+/// first attempt lists at the revision `since`, where 0 is the current one.
 pub(super) async fn reflect(
     cache: Arc<WatchCache>,
     store: Arc<StoreClient>,
     decoding: Decoding,
+    since: i64,
     env: Env,
     cancel: CancellationToken,
     staleness: impl Fn(bool),
 ) {
-    let source = Source::new();
+    let (source, since) = (Source::new(), AtomicI64::new(since));
     let work = || async {
         let mut backoff = Backoff::new(
             Duration::from_millis(50),
@@ -41,7 +44,8 @@ pub(super) async fn reflect(
             env.random.clone(),
         );
         loop {
-            let error = match fill(&cache, &store, &decoding, &source).await {
+            let revision = since.swap(0, Ordering::Relaxed);
+            let error = match fill(&cache, &store, &decoding, &source, revision).await {
                 Ok(()) => {
                     backoff.reset();
                     watch_store(&cache, &store, &decoding, &env, &source).await
@@ -77,10 +81,11 @@ async fn fill(
     store: &StoreClient,
     decoding: &Decoding,
     source: &Source,
+    revision: i64,
 ) -> Result<(), StoreError> {
     let end = prefix_end(&cache.prefix);
     let mut start = cache.prefix.as_bytes().to_vec();
-    let (mut pinned, mut limit) = (0, PAGE);
+    let (mut pinned, mut limit) = (revision, PAGE);
     let (mut objects, mut unreadable) = (Objects::default(), BTreeMap::new());
     let (mut items, mut more): (Vec<Stored>, _) = (Vec::new(), true);
     while more || !items.is_empty() {

@@ -49,11 +49,13 @@ impl Caches {
     }
 
     /// Returns the cache for the keys below `prefix`, which may not be filled yet. If `decoding_id` differs from that
-    /// of the running cache, the cache is restarted and its watches end.
+    /// of the running cache, the cache is restarted and its watches end. A new cache starts at the revision `since` if
+    /// the store has it, and at the current one if `since` is 0.
     pub(crate) fn cache(
         &self,
         prefix: &str,
         decoding_id: &str,
+        since: i64,
         decoding: impl FnOnce() -> Decoding,
     ) -> Arc<WatchCache> {
         let mut caches = self.by_prefix.lock();
@@ -75,6 +77,7 @@ impl Caches {
             Arc::clone(&cache),
             Arc::clone(&self.store),
             decoding,
+            since,
             self.env.clone(),
             cancel.clone(),
             count,

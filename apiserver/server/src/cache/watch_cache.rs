@@ -48,7 +48,7 @@ impl From<CacheError> for ApiError {
             CacheError::Unreadable(value) => value.into(),
             // Upstream also returns 429. After a 429, client-go resumes its watch; after other errors, it lists again.
             CacheError::Stale => Self::too_many_requests(error.to_string(), 1),
-            CacheError::NotReady => Self::service_unavailable("storage is (re)initializing"),
+            CacheError::NotReady => Self::too_many_requests("storage is (re)initializing", 1),
         }
     }
 }

@@ -132,7 +132,7 @@ async fn cached(
     namespace: &str,
     name: &str,
 ) -> Result<Option<Existing>, ApiError> {
-    if resource.custom || resource.gvr.resource == "events" {
+    if resource.custom || resource.is_events() {
         return Ok(None);
     }
     let Some(cache) = state.caches.running(&resource.key_prefix("")) else {

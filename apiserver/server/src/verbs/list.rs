@@ -1,5 +1,5 @@
 //! Lists objects. Lists are served from the watch cache, or from the store for revisions older than the cache's
-//! history.
+//! history. Events are listed from the store unless a watch has filled their cache.
 
 use super::selection::{after_conversion, filter};
 use crate::cache::{Entry, Filter, Page, WatchCache};
@@ -96,24 +96,48 @@ async fn select_entries(
         )
         .await;
     }
-    let cache = state.cache_of(resource);
-    match for_list(options)? {
-        ReadAt::Exact(revision) => {
+    match (for_list(options)?, cache_for_lists(state, resource)) {
+        (ReadAt::Exact(revision), _) => {
             let revision = i64::try_from(revision).unwrap_or(i64::MAX);
-            return at_revision(state, resource, &filter, &prefix, "", revision, limit).await;
+            at_revision(state, resource, &filter, &prefix, "", revision, limit).await
         }
-        ReadAt::MostRecent => state.caches.fresh(&cache).await?,
-        ReadAt::Any => {
+        (ReadAt::MostRecent, Some(cache)) => {
+            state.caches.fresh(&cache).await?;
+            from_cache(&cache, &filter, &prefix, limit)
+        }
+        (ReadAt::Any, Some(cache)) => {
             state.caches.serving(&cache).await?;
             // With `resourceVersion=0`, the whole list is served from the cache and the limit is ignored.
-            return from_cache(&cache, &filter, &prefix, 0);
+            from_cache(&cache, &filter, &prefix, 0)
         }
-        ReadAt::NotOlderThan(revision) => {
+        (ReadAt::NotOlderThan(revision), Some(cache)) => {
             let revision = i64::try_from(revision).unwrap_or(i64::MAX);
             state.caches.reached(&cache, revision).await?;
+            from_cache(&cache, &filter, &prefix, limit)
+        }
+        (at, None) => {
+            let listed = from_store(state, resource, &filter, &prefix, "", 0, limit).await?;
+            let current = u64::try_from(listed.revision).unwrap_or(0);
+            match at {
+                ReadAt::NotOlderThan(wanted) if wanted > current => {
+                    Err(ApiError::resource_version_too_large(wanted, current))
+                }
+                _ => Ok(listed),
+            }
         }
     }
-    from_cache(&cache, &filter, &prefix, limit)
+}
+
+/// Returns the cache that serves the lists of `resource`, or `None` if they read the store.
+///
+/// A cluster has several times as many Events as pods, and upstream caches none. So `kubectl describe` or the deletion
+/// of a namespace must not load all of them into memory.
+fn cache_for_lists(state: &State, resource: &Resource) -> Option<Arc<WatchCache>> {
+    if !resource.is_events() {
+        return Some(state.cache_of(resource));
+    }
+    let cache = state.caches.running(&resource.key_prefix(""));
+    cache.filter(|cache| cache.revision() > 0)
 }
 
 fn from_cache(cache: &WatchCache, filter: &Filter, prefix: &str, limit: usize) -> Result<Listed, ApiError> {
@@ -151,8 +175,10 @@ async fn at_revision(
     revision: i64,
     limit: usize,
 ) -> Result<Listed, ApiError> {
-    if revision > 0 && revision >= state.store.compacted() {
-        let cache = state.cache_of(resource);
+    if revision > 0
+        && revision >= state.store.compacted()
+        && let Some(cache) = cache_for_lists(state, resource)
+    {
         // The previous page may have come from a replica whose cache was ahead of ours.
         let there = state.caches.ready(&cache).await.is_ok()
             && cache

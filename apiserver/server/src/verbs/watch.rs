@@ -54,8 +54,14 @@ pub(crate) async fn watch(
     let form = form(&call, resource);
     let mut filter = filter(resource, &call.info.namespace, &call.info.name, &options)?;
     filter.is_reduced = form.is_reduced;
-    let cache = state.cache_of(resource);
     let from = for_watch(&options.resource_version)?;
+    let cache = match from {
+        // The client's list of Events didn't start their cache, so the cache must reach back to that list.
+        WatchFrom::After(revision) if resource.is_events() => {
+            state.cache_since(resource, i64::try_from(revision).unwrap_or(0))
+        }
+        _ => state.cache_of(resource),
+    };
     let bookmark_now = call.header(BOOKMARK_HEADER) == "now";
     let opened = open(state, &cache, from, &options, filter.clone(), bookmark_now).await;
     let encoding = call.accepted.encoding;

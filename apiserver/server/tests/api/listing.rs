@@ -160,3 +160,34 @@ async fn a_compaction_ends_lists_of_the_past() {
     );
     assert_eq!(second["metadata"]["remainingItemCount"], 2);
 }
+
+/// Upstream has no watch cache for Events, so a list at `resourceVersion=0` obeys its limit.
+#[tokio::test(flavor = "multi_thread")]
+async fn events_are_listed_from_the_store_and_watched_from_that_list() {
+    const EVENTS: &str = "/api/v1/namespaces/default/events";
+    let cluster = Cluster::start().await;
+    let client = cluster.client();
+    let event = |name: &str| json!({"metadata": {"name": name}, "involvedObject": {"namespace": "default"}});
+    for name in ["e1", "e2"] {
+        client.create(EVENTS, event(name)).await;
+    }
+    let (_, first) = client.get(&format!("{EVENTS}?resourceVersion=0&limit=1")).await;
+    assert_eq!(names(&first), ["e1"]);
+    client.create(EVENTS, event("e3")).await;
+    let token = first["metadata"]["continue"].as_str().expect("a token");
+    let (_, second) = client.get(&format!("{EVENTS}?continue={token}")).await;
+    assert_eq!(names(&second), ["e2"]);
+    let (code, _) = client.get(&format!("{EVENTS}?resourceVersion=999999999")).await;
+    assert_eq!(code, 504);
+
+    let version = first["metadata"]["resourceVersion"].as_str().expect("a version");
+    let mut watch = client
+        .watch(&format!("{EVENTS}?watch=true&resourceVersion={version}"))
+        .await;
+    let added = watch.next().await.expect("an event");
+    assert_eq!(
+        (&added["type"], &added["object"]["metadata"]["name"]),
+        (&json!("ADDED"), &json!("e3"))
+    );
+    assert_eq!(names(&client.get(EVENTS).await.1), ["e1", "e2", "e3"]);
+}
