@@ -31,6 +31,8 @@ const RETRY: Duration = Duration::from_secs(10);
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// How often the CSINode is checked. It is missing after the Node has been deleted and registered again.
 const COMPARE: Duration = Duration::from_secs(60);
+/// The same for a node without CSI drivers. Its CSINode can only be wrong after a restore.
+const COMPARE_UNUSED: Duration = Duration::from_secs(1800);
 
 #[derive(Debug, thiserror::Error)]
 enum RegistrationError {
@@ -145,7 +147,9 @@ pub(crate) async fn watch_plugins(context: Arc<Context>) {
         }
         let is_registered = |driver: &str| context.device_claims.has(driver);
         cleanup.remove_due(&context, is_registered).await;
-        if reported_at.is_none_or(|at| at.elapsed() >= COMPARE) {
+        let is_unused = context.csi_drivers.list().is_empty();
+        let period = if is_unused { COMPARE_UNUSED } else { COMPARE };
+        if reported_at.is_none_or(|at| at.elapsed() >= period) {
             match update_csi_node(&context).await {
                 Ok(()) => reported_at = Some(Instant::now()),
                 Err(error) => tracing::warn!(
