@@ -179,6 +179,9 @@ impl Cluster {
     /// # Errors
     /// When a component fails; the error includes its last log lines.
     pub async fn launch(&self) -> anyhow::Result<()> {
+        // A node under disk pressure is Ready, so nothing else would say why its pods stay pending.
+        let nodes = self.profile.with_runtime();
+        trireme_machines::doctor::warn_of_low_space(nodes.map(|node| self.profile.directory_of(node)));
         let steps = Steps::begin(&format!("cluster `{}`:", self.profile.name));
         self.launch_in(&steps).await
     }

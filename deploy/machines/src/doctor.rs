@@ -228,6 +228,17 @@ pub fn require_for_local_clusters() -> anyhow::Result<()> {
     enforce(&[programs::of_local_clusters(), programs::kubectl()])
 }
 
+/// Prints a warning for the first of `directories` that is low on disk space.
+pub fn warn_of_low_space(directories: impl IntoIterator<Item = PathBuf>) {
+    let low = directories
+        .into_iter()
+        .map(|directory| disks::examine_space(&directory))
+        .find(|finding| matches!(finding.verdict, Verdict::Warning | Verdict::Error));
+    if let Some(finding) = low {
+        println!("{finding}");
+    }
+}
+
 fn enforce(findings: &[Finding]) -> anyhow::Result<()> {
     let with = |verdict| findings.iter().filter(move |finding| finding.verdict == verdict);
     with(Verdict::Warning).for_each(|finding| println!("{finding}"));

@@ -37,7 +37,11 @@ fn a_full_disk_heals_by_itself() {
     mount.args(["-o", "loop"]).arg(&disk).arg(&directory);
     succeed(mount);
     // Deleting the cluster unmounts it.
-    println!("{}", world.trireme(&["up", "--nodes", "1"]));
+    let printed = world.trireme(&["up", "--nodes", "1"]);
+    assert!(
+        printed.contains(&format!("MiB are free for {directory}")),
+        "{printed}"
+    );
     let archive = world.file("busybox.tar", "");
     Image::new().pack("docker.io/test/busybox:1", &archive);
     world.trireme(&["image", "load", &archive.to_string_lossy()]);

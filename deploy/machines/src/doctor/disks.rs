@@ -37,9 +37,7 @@ pub fn examine(subject: &Subject) -> Vec<Finding> {
         .member
         .iter()
         .chain(subject.node.iter().map(|node| &node.data));
-    let mut findings: Vec<_> = directories
-        .map(|directory| space(directory, measure_space(existing(directory))))
-        .collect();
+    let mut findings: Vec<_> = directories.map(|directory| examine_space(directory)).collect();
     if let Some(directory) = &subject.member {
         let is_memory = rustix::fs::statfs(existing(directory)).is_ok_and(|found| found.f_type == TMPFS);
         findings.push(if is_memory {
@@ -55,6 +53,10 @@ pub fn examine(subject: &Subject) -> Vec<Finding> {
         });
     }
     findings
+}
+
+pub fn examine_space(directory: &Path) -> Finding {
+    space(directory, measure_space(existing(directory)))
 }
 
 /// Returns `directory` or its nearest existing ancestor.
@@ -100,7 +102,12 @@ fn space(directory: &Path, measured: io::Result<Space>) -> Finding {
     let is_low = |free: u64, all: u64| free < all / 100 * EVICTION_PERCENT;
     if space.free_bytes < NEEDED_BYTES {
         SPACE.error(message, repair)
-    } else if space.free_bytes < GOOD_BYTES || is_low(space.free_bytes, space.bytes) {
+    } else if is_low(space.free_bytes, space.bytes) {
+        SPACE.warning(
+            format!("only {message}; a node runs no pods on a disk with less than {EVICTION_PERCENT}% free"),
+            repair,
+        )
+    } else if space.free_bytes < GOOD_BYTES {
         SPACE.warning(format!("only {message}"), repair)
     } else if is_low(space.free_inodes, space.inodes) {
         SPACE.warning(
