@@ -140,7 +140,7 @@ fn one_of_many_clients_moves_its_calls_but_keeps_its_open_watches() {
 
 #[test]
 fn a_watch_of_a_silent_server_fails_after_a_ping_however_rare() {
-    for (is_one_of_many, seconds) in [(false, 3..5), (true, 15..21)] {
+    for (is_one_of_many, seconds) in [(false, 3..5), (true, 25..32)] {
         simulate_as(1, is_one_of_many, async move |client, _| {
             called(&client).await;
             sleep(SETTLE).await;
