@@ -25,11 +25,14 @@ fn three_servers_survive_a_loss_an_upgrade_and_a_restore() {
         world.trireme(&["fault", "kill", &leader]);
         writers.make_progress();
     });
+    let url = "jsonpath=https://{.status.addresses[?(@.type==\"InternalIP\")].address}:6443";
+    let url = world.kubectl(&["get", "node", &leader, "-o", url]);
     timed("it is back", || {
-        let said = world.trireme(&["fault", "heal"]);
-        assert!(
-            said.contains(&format!("waiting for server {leader} to be ready")),
-            "{said}"
+        // The command returns only when the server itself is ready, and not just the others.
+        world.trireme(&["fault", "heal"]);
+        assert_eq!(
+            world.kubectl(&["--server", &url, "get", "--raw", "/readyz"]),
+            "ok"
         );
         wait_until_well(&world);
     });
