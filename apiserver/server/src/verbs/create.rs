@@ -88,9 +88,10 @@ pub(crate) async fn create_object(
                 (None, _) => Ok(Written::Tree(new)),
             };
         }
-        let lease = match resource.gvr.resource.as_str() {
-            "events" if !resource.custom => state.event_leases.lease(&state.store).await?,
-            _ => 0,
+        let lease = if resource.is_events() {
+            state.event_leases.lease(&state.store).await?
+        } else {
+            0
         };
         let bytes = to_storage(state, &new, resource).await?;
         let pending = Pending::new(resource, new, bytes);
