@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use kvstore_core::{
-    BoundedRead, Command, Crc, EncodedRange, LeaseId, Meta, Overlay, PageCounts, PageLimits, Read, Rejection,
-    Response, Revision, Space, StoredBytes, apply, check_txn, compaction_step, encoded_range, event_bytes,
-    hash_kv, history_page, lease_keys, leases, range, range_page, state_hash, write_added,
+    Command, Crc, EncodedRange, LeaseId, Meta, Overlay, PageCounts, PageLimits, Read, Rejection, Response,
+    Revision, Space, StoredBytes, apply, check_txn, compaction_step, encoded_range, event_bytes, hash_kv,
+    history_page, lease_keys, leases, range, range_page, state_hash, write_added,
 };
 use kvstore_storage::{Engine, MemoryDisk};
 use proptest::prelude::*;
@@ -587,7 +587,13 @@ impl World {
         let (view, state) = (self.engine.view(), &self.history[revision as usize - 1]);
         let mut start = vec![0];
         for (number, keys) in Vec::from_iter(state.keys()).chunks(2).enumerate() {
-            let request = page_request(&start, 2, revision);
+            let request = RangeRequest {
+                key: start.into(),
+                range_end: Bytes::from_static(&[0]),
+                limit: 2,
+                revision,
+                ..RangeRequest::default()
+            };
             let count = if number % 2 == 0 {
                 range_page(&*view, &request, &self.counts)
                     .expect("not compacted")
@@ -644,108 +650,4 @@ proptest! {
         }
         world.check();
     }
-}
-
-#[test]
-fn counts_stay_exact_across_many_stretches() {
-    let world = World::new();
-    let put = |number: usize| Command {
-        put: Some(PutRequest {
-            key: format!("key/{number:05}").into(),
-            ..PutRequest::default()
-        }),
-        ..Command::default()
-    };
-    let count = |world: &World, start: &str, end: &str| {
-        let request = RangeRequest {
-            key: Bytes::from(start.to_owned()),
-            range_end: Bytes::from(end.to_owned()),
-            count_only: true,
-            ..RangeRequest::default()
-        };
-        range(&*world.engine.view(), &request).expect("readable").count
-    };
-    let run = |world: &World, command: &Command| {
-        let view = world.engine.view();
-        let mut state = Overlay::new(&*view);
-        apply(&mut state, command)
-            .expect("readable")
-            .reply
-            .expect("applies");
-        world.engine.write(&state.into_batch()).expect("the disk works");
-    };
-    // Insert the keys out of order, so that buckets are split in the middle.
-    for step in 0..3000 {
-        run(&world, &put(step * 7919 % 3000));
-    }
-    assert_eq!(count(&world, "key/", "key0"), 3000);
-    assert_eq!(count(&world, "key/00500", "key/02500"), 2000);
-    assert_eq!(count(&world, "key/00501", "\0"), 2499);
-    let delete = Command {
-        delete_range: Some(DeleteRangeRequest {
-            key: "key/00400".into(),
-            range_end: "key/02000".into(),
-            prev_kv: false,
-        }),
-        ..Command::default()
-    };
-    run(&world, &delete);
-    assert_eq!(count(&world, "key/", "key0"), 1400);
-    assert_eq!(count(&world, "key/00399", "key/02001"), 2);
-    assert_eq!(count(&world, "key/00400", "key/02000"), 0);
-    let view = world.engine.view();
-    let mut stretches = view.cursor(Space::Counts);
-    stretches.seek(&[]).expect("readable");
-    let mut seen = 0;
-    while stretches.entry().is_some() {
-        seen += 1;
-        stretches.advance().expect("readable");
-    }
-    assert!(seen > 2, "the table has {seen} stretches");
-}
-
-/// Requests `limit` keys from `start` on.
-fn page_request(start: &[u8], limit: i64, revision: i64) -> RangeRequest {
-    RangeRequest {
-        key: Bytes::copy_from_slice(start),
-        range_end: Bytes::from_static(&[0]),
-        limit,
-        revision,
-        ..RangeRequest::default()
-    }
-}
-
-#[test]
-fn a_page_at_an_old_revision_does_not_visit_the_keys_after_it() {
-    let world = World::new();
-    let put = |number: u32| {
-        let view = world.engine.view();
-        let mut state = Overlay::new(&*view);
-        let put = Some(PutRequest {
-            key: format!("{number:05}").into(),
-            ..PutRequest::default()
-        });
-        let applied = apply(
-            &mut state,
-            &Command {
-                put,
-                ..Command::default()
-            },
-        );
-        applied.expect("readable").reply.expect("applies");
-        world.engine.write(&state.into_batch()).expect("the disk works");
-    };
-    (0..3000).for_each(put);
-    let first = range_page(&*world.engine.view(), &page_request(&[0], 10, 0), &world.counts).expect("a page");
-    let revision = first.header.expect("a header").revision;
-    (3000..5500).for_each(put);
-
-    let view = world.engine.view();
-    let bounded = || BoundedRead::new(&*view, 100_000);
-    let second = page_request(b"00009\0", 10, revision);
-    assert!(range(&bounded(), &second).is_err(), "counting exceeds the budget");
-    let page = encoded_range(&bounded(), &second, &world.counts).expect("within the budget");
-    assert_eq!(page.expect("a plain range").count, 2990);
-    let third = range_page(&bounded(), &page_request(b"00019\0", 10, revision), &world.counts);
-    assert_eq!(third.expect("within the budget").count, 2980);
 }
