@@ -3,6 +3,7 @@
 mod cluster;
 mod forwarded;
 mod reading;
+mod role_changes;
 
 pub use cluster::{ClusterStatus, Progress};
 
@@ -24,6 +25,7 @@ use openraft::{RaftMetrics, ServerState};
 use prost::Message as _;
 use proto::etcdserverpb::ResponseHeader;
 use proto::raftpb;
+use role_changes::RoleChanges;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -128,6 +130,11 @@ impl Consensus {
             last_index: metrics.last_log_index.unwrap_or(0),
             committed_index: metrics.local_committed.map_or(0, |id| id.index),
         })
+    }
+
+    /// Subscribes to changes of the role, the leader and the membership. To miss none, subscribe before reading them.
+    pub fn role_changes(&self) -> RoleChanges {
+        RoleChanges::new(self.raft.server_metrics(), self.raft.metrics())
     }
 
     /// The leader, if this member is in contact with it. If this member is the leader, it must hear from a quorum. Raft

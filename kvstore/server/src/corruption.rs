@@ -13,7 +13,6 @@ use crate::quota::propose_alarm;
 use crate::store::Store;
 use bytes::Bytes;
 use kvstore_core::{ALARM_CORRUPT, Command, MemberId, STATE_HASH_DEFINITION, Verdict, compare_hashes};
-use openraft::async_runtime::WatchReceiver as _;
 use prost::Message as _;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{AlarmMember, CheckpointRequest};
@@ -265,7 +264,7 @@ pub async fn ask_for_check(
 /// until `cancel` is cancelled.
 pub async fn avoid_leading_if_corrupt(consensus: Consensus, store: Arc<Store>, cancel: CancellationToken) {
     let mut alarms = store.alarms.changes();
-    let mut metrics = consensus.raft().server_metrics();
+    let mut role = consensus.role_changes();
     let mut barred = false;
     loop {
         let corrupt: BTreeSet<MemberId> = alarms
@@ -301,7 +300,7 @@ pub async fn avoid_leading_if_corrupt(consensus: Consensus, store: Arc<Store>, c
             biased;
             () = cancel.cancelled() => return,
             changed = alarms.changed() => if changed.is_err() { return },
-            changed = metrics.changed(), if barred => if changed.is_err() { return },
+            changed = role.changed(), if barred => if changed.is_err() { return },
         }
     }
 }

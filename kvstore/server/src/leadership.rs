@@ -5,7 +5,6 @@ use crate::status;
 use crate::store::Store;
 use bytes::Bytes;
 use kvstore_core::{Command, LeaseId, ReadError, leases};
-use openraft::async_runtime::WatchReceiver as _;
 use prost::Message as _;
 use proto::etcdserverpb::{LeaseRevokeRequest, RequestHeader};
 use std::sync::Arc;
@@ -23,7 +22,7 @@ pub async fn run_lease_clock(
     extra: Duration,
     cancel: CancellationToken,
 ) {
-    let mut metrics = consensus.raft().server_metrics();
+    let mut role = consensus.role_changes();
     let mut leading_term = None;
     loop {
         let view = consensus.view();
@@ -50,7 +49,7 @@ pub async fn run_lease_clock(
         tokio::select! {
             biased;
             () = cancel.cancelled() => return,
-            changed = metrics.changed() => if changed.is_err() { return },
+            changed = role.changed() => if changed.is_err() { return },
         }
     }
 }

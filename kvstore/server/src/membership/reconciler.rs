@@ -1,7 +1,6 @@
 //! Maintenance of the membership by the leader: it completes unfinished changes and promotes members that are ready.
 
 use super::changes::Changes;
-use openraft::async_runtime::WatchReceiver as _;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
@@ -13,7 +12,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Reconciles the membership until `cancel` is cancelled. Every member updates its addresses of the others, and the
 /// leader completes unfinished membership changes.
 pub async fn reconcile(changes: Changes, cancel: CancellationToken) {
-    let mut metrics = changes.consensus().raft().server_metrics();
+    let mut role = changes.consensus().role_changes();
     loop {
         changes.consensus().learn_addresses();
         changes.observe();
@@ -29,7 +28,7 @@ pub async fn reconcile(changes: Changes, cancel: CancellationToken) {
         tokio::select! {
             biased;
             () = cancel.cancelled() => return,
-            changed = metrics.changed() => if changed.is_err() { return },
+            changed = role.changed() => if changed.is_err() { return },
             () = tokio::time::sleep(TICK), if more => {}
             () = tokio::time::sleep(CHECK_INTERVAL), if changes.observes() => {}
         }
