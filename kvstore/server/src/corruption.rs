@@ -289,7 +289,8 @@ pub async fn avoid_leading_if_corrupt(consensus: Consensus, store: Arc<Store>, c
             consensus.contact().set_may_lead(!now);
             barred = now;
         }
-        if barred && consensus.view().is_leader {
+        let must_transfer = barred && consensus.view().is_leader;
+        if must_transfer {
             for next in healthy {
                 if consensus.transfer_leader(next, RPC_TIMEOUT).await.is_ok() {
                     break;
@@ -300,7 +301,9 @@ pub async fn avoid_leading_if_corrupt(consensus: Consensus, store: Arc<Store>, c
             biased;
             () = cancel.cancelled() => return,
             changed = alarms.changed() => if changed.is_err() { return },
-            changed = role.changed(), if barred => if changed.is_err() { return },
+            changed = role.changed() => if changed.is_err() { return },
+            // The transfer fails while all healthy members lag.
+            () = tokio::time::sleep(RPC_TIMEOUT), if must_transfer => {}
         }
     }
 }

@@ -6,8 +6,10 @@ mod seats;
 use super::harness::{get_prefix, kv, put, put_soon, until};
 use kvstore_server::{ClusterPeer, DataDir, InitialState, Member, MemberConfig};
 use kvstore_storage::MemoryDisk;
+use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{
-    MemberListRequest, MemberUpdateRequest, MoveLeaderRequest, RangeRequest, StatusRequest,
+    AlarmRequest, AlarmType, MemberListRequest, MemberUpdateRequest, MoveLeaderRequest, RangeRequest,
+    StatusRequest,
 };
 use seats::{Seat, Writer, assert_kept, assert_level, founders, joiner, leader, precondition, refusal, run};
 use std::process::Command;
@@ -632,5 +634,32 @@ fn etcdctl_changes_the_members() {
         assert!(seats[3].error().await.contains("permanently removed"));
         let refused = etcdctl(&seats[0], &["member", "remove", &id]).unwrap_err();
         assert!(refused.contains("etcdserver: member not found"), "{refused}");
+    });
+}
+
+#[test]
+fn a_corrupt_leader_steps_down_once_removals_leave_a_healthy_majority() {
+    run(async {
+        let seats = founders(&["one", "two", "three", "four", "five"]);
+        put_soon(seats[0].address(), "k", "v").await;
+        let first = leader(&seats).await;
+        let seat = |offset: usize| &seats[(first + offset) % seats.len()];
+        let (healthy, removed) = ([seat(1).id().await, seat(2).id().await], [seat(3), seat(4)]);
+        for corrupt in removed.into_iter().chain([seat(0)]) {
+            let raise = AlarmRequest {
+                action: AlarmAction::Activate.into(),
+                member_id: corrupt.id().await,
+                alarm: AlarmType::Corrupt.into(),
+            };
+            seat(1).maintenance().alarm(raise).await.unwrap();
+        }
+        for corrupt in removed {
+            seat(1).remove(corrupt.id().await).await.unwrap();
+        }
+        until("a healthy member leads", async || {
+            let status = seat(1).maintenance().status(StatusRequest {}).await.ok()?;
+            healthy.contains(&status.into_inner().leader).then_some(())
+        })
+        .await;
     });
 }
