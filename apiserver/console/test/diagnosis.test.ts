@@ -88,6 +88,29 @@ describe("a pod", () => {
     expect(of(both)).toMatchObject([{ evidence: [reasons, `Its nodeSelector is disk=ssd. ${affinity}`] }]);
   });
 
+  const refused = (reasons: string, spec: Partial<Pod["spec"]>) => {
+    const conditions = [{ type: "PodScheduled", status: "False", message: `0/3 nodes are available: ${reasons}.` }];
+    return of(pod({ spec: { ...spec, nodeName: undefined }, status: { phase: "Pending", conditions } }))[0]!;
+  };
+
+  test("that selects nodes is told about a toleration only if some nodes are tainted", () => {
+    const [unmatched, spec] = ["1 node(s) didn't match Pod's node affinity/selector", { nodeSelector: { gpu: "true" } }];
+    expect(refused(`${unmatched}, 2 node(s) had untolerated taint(s)`, spec).advice).toContain("add a toleration");
+    expect(refused(`1 node(s) had untolerated taint {gpu: true}, ${unmatched}`, spec).advice).toContain("add a toleration");
+    expect(refused(unmatched, spec).advice).not.toContain("toleration");
+  });
+
+  test("that needs or avoids other pods has that rule", () => {
+    const rule = { requiredDuringSchedulingIgnoredDuringExecution: [{ topologyKey: "zone", labelSelector: { matchLabels: { app: "db" } } }] };
+    const spec = { affinity: { podAffinity: rule, podAntiAffinity: rule } };
+    const near = refused("3 node(s) didn't match pod affinity rules", spec);
+    expect(near.evidence[1]).toBe("Its podAffinity requires a pod with app=db in the same zone");
+    expect(near.advice).toContain("Start the pods");
+    const apart = refused("3 node(s) didn't match pod anti-affinity rules", spec);
+    expect(apart.evidence[1]).toBe("Its podAntiAffinity forbids a pod with app=db in the same zone");
+    expect(refused("3 node(s) didn't satisfy existing pods anti-affinity rules", spec).advice).toContain("Other pods");
+  });
+
   test("that is being created is given time, unless a mount has failed", () => {
     const creating = pod({ metadata: { creationTimestamp: before(3) }, status: { phase: "Pending" }, container: { ready: false, state: { waiting: {} } } });
     expect(of(creating)).toEqual([]);

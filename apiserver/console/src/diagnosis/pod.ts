@@ -1,11 +1,11 @@
 // Why a pod doesn't run or isn't ready. The reasons are those of the kubelet (`pkg/kubelet/container/sync_result.go`,
-// `pkg/kubelet/images/types.go`) and of the scheduler's plugins.
+// `pkg/kubelet/images/types.go`).
 
 import { controllerOf, referenceTo } from "../api/objects";
 import type { Container, ContainerStatus, KubeEvent, Pod, Reference } from "../api/objects";
-import { labelsText } from "../api/selectors";
 import { ago, count } from "../words";
 import { facts, lastMessage, type Fact, type Finding } from "./finding";
+import { explainRefusal } from "./scheduling";
 
 /** A container that has run this long counts as recovered. The kubelet resets its back-off after the same time. */
 const RECOVERED_MS = 600_000;
@@ -146,38 +146,6 @@ function crash(pod: Pod, container: Container, status: ContainerStatus, events: 
   };
 }
 
-/** What the scheduler's reasons mean for the user, with the part of the pod that they are about. */
-const REFUSALS: [RegExp, string, (pod: Pod) => string | undefined][] = [
-  [/persistentvolumeclaim|persistent volumes|volume node affinity/i, "It waits for its volume: see its claim.", () => undefined],
-  [/Insufficient/, "Lower its requests, free room on a node, or add a node.", requests],
-  [/affinity\/selector/, "Label a node to match, or correct nodeSelector and nodeAffinity.", nodeRules],
-  [/free ports/, "Remove its hostPort, or add a node.", () => undefined],
-  [/affinity|topology spread/, "Relax its affinity or spread rules, or add nodes.", () => undefined],
-  [/Too many pods|no nodes available/, "Add a node.", () => undefined],
-  [/were unschedulable/, "Uncordon a node.", () => undefined],
-  [/taint/, "Add a toleration, or remove the nodes' taint.", () => undefined],
-];
-
-function requests({ spec }: Pod): string | undefined {
-  const all = spec.containers.flatMap(({ name, resources }) => {
-    const asked = Object.entries(resources?.requests ?? {}).map(([resource, amount]) => `${resource} ${amount}`);
-    return asked.length > 0 ? [`Container ${name} requests ${asked.join(", ")}`] : [];
-  });
-  return all.join("; ") || undefined;
-}
-
-/** A node must match the nodeSelector, and all requirements of one term of the required affinity. */
-function nodeRules({ spec }: Pod): string | undefined {
-  const required = spec.affinity?.nodeAffinity?.requiredDuringSchedulingIgnoredDuringExecution?.nodeSelectorTerms ?? [];
-  const terms = required.map(({ matchExpressions = [], matchFields = [] }) => {
-    const all = [...matchExpressions, ...matchFields].map(({ key, operator, values = [] }) => `${key} ${operator}${values.length > 0 ? ` (${values.join(", ")})` : ""}`);
-    return all.join(" and ") || "an empty term, which matches no node";
-  });
-  const selector = labelsText(spec.nodeSelector);
-  const rules = facts(selector && `Its nodeSelector is ${selector}`, terms.length > 0 && `Its nodeAffinity requires ${terms.join(", or ")}`);
-  return rules.join(". ") || undefined;
-}
-
 function firstClaim({ metadata, spec }: Pod): Reference | undefined {
   const claim = spec.volumes?.find((volume) => volume.persistentVolumeClaim)?.persistentVolumeClaim;
   return claim && { apiVersion: "v1", kind: "PersistentVolumeClaim", namespace: metadata.namespace ?? "", name: claim.claimName };
@@ -202,9 +170,9 @@ function unscheduled(pod: Pod, now: number): Unaddressed[] {
   }
   // What follows is the same list again, for the case that other pods were preempted.
   const [reasons = ""] = (condition.message ?? "").split(/ (?:no new claims to deallocate, )?preemption: /);
-  const [, advice = "Compare the scheduler's reasons with the pod's spec.", detail] = REFUSALS.find(([pattern]) => pattern.test(reasons)) ?? [];
-  const see = advice === REFUSALS[0]![1] && firstClaim(pod);
-  return [{ problem: "unschedulable", severity: "failing", cause: "No node can run it.", evidence: facts(reasons, detail?.(pod)), advice, ...(see && { see }) }];
+  const { advice, evidence, isAboutClaim } = explainRefusal(pod, reasons);
+  const see = isAboutClaim && firstClaim(pod);
+  return [{ problem: "unschedulable", severity: "failing", cause: "No node can run it.", evidence, advice, ...(see && { see }) }];
 }
 
 function failed({ status }: Pod): Unaddressed {
