@@ -41,6 +41,7 @@ use trireme_host::process::{self, Identity, Processes};
 use trireme_host::steps::Steps;
 use trireme_host::{command, files, leftovers, sudo};
 use trireme_machines::access::Access;
+use trireme_machines::setup::wait_for_serving_certificate;
 
 /// The name of the process that runs the whole control plane in a cluster created without `--topology`.
 pub const CONTROL_PLANE: &str = "control-plane";
@@ -312,7 +313,9 @@ impl Cluster {
                 node.name,
                 self.processes.last_words(&node.name)
             )
-        })
+        })?;
+        wait_for_serving_certificate(&self.profile.agent_data(node)).await;
+        Ok(())
     }
 
     fn must_run(&self, name: &str) -> anyhow::Result<()> {

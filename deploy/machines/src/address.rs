@@ -115,7 +115,7 @@ async fn source(agent: &Agent) -> Option<IpAddr> {
 
 /// Deletes the agent's serving certificate, so that it requests one for its new address at the next start.
 pub fn forget_serving_certificate(agent: &Agent) -> anyhow::Result<()> {
-    files::remove(&agent.directories.data.join("pki/kubelet-server.pem"))
+    files::remove(&crate::setup::serving_certificate(&agent.directories.data))
 }
 
 /// Issues a server's certificates for its new address and endpoints. The `former` address is dropped from them, because

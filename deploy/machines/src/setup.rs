@@ -10,7 +10,7 @@ use kube::ResourceExt as _;
 use kube::api::{Api, Patch, PatchParams};
 use kubeclient::Credentials;
 use serde_json::json;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 use support::Env;
 use support::tls::Identity;
@@ -32,6 +32,8 @@ pub const NOT_ADMITTED: &str = "the cluster hasn't admitted this node: its token
 pub const PENDING: &str = "trireme.io/taint-when-workers-join";
 /// Readiness timeout. It allows for a first start on a slow, busy machine.
 const PATIENCE: Duration = Duration::from_secs(180);
+/// The controllers sign a node's serving certificate within a second.
+const CERTIFICATE_PATIENCE: Duration = Duration::from_secs(10);
 /// The label for control plane nodes, as in kubeadm.
 pub const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
 
@@ -163,7 +165,32 @@ pub async fn wait_for_member(env: &Env, steps: &Steps, server: &Server) -> anyho
 /// Waits until the machine's node is ready, and prints that as a step. `since` is when its agent was started.
 pub async fn wait_for_node(env: &Env, steps: &Steps, agent: &Agent, since: Timestamp) -> anyhow::Result<()> {
     let what = format!("waiting for node {} to be ready", agent.name);
-    steps.step(&what, node_is_ready(env, agent, since)).await
+    let ready = async {
+        node_is_ready(env, agent, since).await?;
+        wait_for_serving_certificate(&agent.directories.data).await;
+        Ok(())
+    };
+    steps.step(&what, ready).await
+}
+
+/// Returns the file of the serving certificate of the agent with the data directory `data`.
+pub fn serving_certificate(data: &Path) -> PathBuf {
+    data.join("pki/kubelet-server.pem")
+}
+
+/// Waits briefly until an agent has its serving certificate. A node can be ready before that, but logs, exec and
+/// `image load` fail until then. A timeout is no error, because the CSR may need an administrator's approval.
+pub async fn wait_for_serving_certificate(data: &Path) {
+    let file = serving_certificate(data);
+    let stored = api::wait_for(CERTIFICATE_PATIENCE, || async {
+        Ok(file
+            .exists()
+            .then_some(())
+            .ok_or_else(|| "see `kubectl get csr`".to_owned()))
+    });
+    if let Err(error) = stored.await {
+        tracing::warn!(%error, "failed to wait for the node's serving certificate");
+    }
 }
 
 /// Waits until the agent's node is ready and its systemd unit has started. Uses the node's own credentials.
@@ -251,4 +278,22 @@ pub async fn mark_server(client: &kube::Client, node: &str) -> anyhow::Result<()
     })
     .await
     .map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{CERTIFICATE_PATIENCE, serving_certificate, wait_for_serving_certificate};
+    use tokio::time::timeout;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_wait_for_a_serving_certificate_ends_with_its_file_or_with_the_timeout() {
+        let data = tempfile::tempdir().unwrap();
+        let within = |limit| timeout(limit, wait_for_serving_certificate(data.path()));
+        assert!(within(CERTIFICATE_PATIENCE / 2).await.is_err());
+        assert!(within(CERTIFICATE_PATIENCE * 2).await.is_ok());
+        let file = serving_certificate(data.path());
+        std::fs::create_dir_all(file.parent().unwrap()).unwrap();
+        std::fs::write(file, "").unwrap();
+        assert!(within(CERTIFICATE_PATIENCE / 2).await.is_ok());
+    }
 }

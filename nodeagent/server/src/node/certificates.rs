@@ -133,11 +133,12 @@ impl Certificates {
         }
     }
 
-    /// Requests a new certificate with a CSR, and stores it.
+    /// Requests a new certificate with a CSR, passes it to `use_it`, and then stores it. Commands take the file as the
+    /// sign that the certificate is in use.
     ///
     /// # Errors
     /// When the CSR is denied or times out, or the certificate can't be stored.
-    pub async fn request(&self, client: &Client) -> anyhow::Result<Identity> {
+    pub async fn request(&self, client: &Client, use_it: impl FnOnce(&Identity)) -> anyhow::Result<Identity> {
         let key = KeyPair::generate()?;
         let request = self.request_text(&key)?;
         let requests: Api<CertificateSigningRequest> = Api::all(client.clone());
@@ -164,6 +165,7 @@ impl Certificates {
             cert_pem,
             key_pem: key.serialize_pem(),
         };
+        use_it(&identity);
         self.keep(&identity)?;
         Ok(identity)
     }
@@ -217,10 +219,9 @@ impl Certificates {
             self.until_due(&current).await;
         }
         loop {
-            match self.request(client).await {
+            match self.request(client, &mut use_it).await {
                 Ok(identity) => {
                     tracing::info!(purpose = ?self.purpose, "received a new certificate");
-                    use_it(&identity);
                     let started = Instant::now();
                     if self.is_from_current_ca(&identity) {
                         self.until_due(&identity).await;
@@ -287,7 +288,7 @@ pub(crate) async fn client_identity(config: &NodeAgentConfig, env: &Env) -> anyh
     let client = kubeclient::client(env, &config.api_client(Credentials::Token(token.clone())))?;
     let mut backoff = Backoff::new(RETRY_INITIAL, RETRY_MAX, env.random.fork());
     loop {
-        match certificates.request(&client).await {
+        match certificates.request(&client, |_| ()).await {
             Ok(identity) => return Ok(identity),
             Err(error) => {
                 let why = certificates.missing_reason();
