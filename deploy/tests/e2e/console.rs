@@ -89,6 +89,8 @@ fn follows_a_rollout_and_goes_back(world: &World, browser: &Browser) {
     ));
     assert_eq!(browser.run("return said.has('In progress')"), true);
 
+    // A handle that is within two steps of the timeline's end returns to the present.
+    browser.until("Number(document.getElementById('timeline')?.max) > before + 4000");
     let go_back = "const line = document.getElementById('timeline'); line.value = String(before + 1000);\
                    line.dispatchEvent(new Event('input', {bubbles: true}))";
     browser.run(go_back);
