@@ -5,6 +5,8 @@
 // These tests use real processes and packets, and so the real clock.
 #![allow(clippy::disallowed_methods)]
 
+#[path = "network/churn.rs"]
+mod churn;
 #[path = "network/odd_objects.rs"]
 mod odd_objects;
 #[path = "network/packets.rs"]
@@ -133,21 +135,26 @@ impl World {
         );
     }
 
+    /// Runs `work` in one of the namespaces.
+    fn inside<T: Send>(&self, index: usize, work: impl FnOnce() -> T + Send) -> T {
+        let namespace =
+            std::fs::File::open(format!("/run/netns/{}", self.names[index])).expect("a namespace");
+        let entered = || {
+            move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network)).expect("entered");
+            work()
+        };
+        std::thread::scope(|scope| scope.spawn(entered).join().expect("no panic"))
+    }
+
     /// Makes a change as the agent does.
     fn change(&self, change: RulesetChange) {
-        let namespace = format!("/run/netns/{}", self.names[0]);
-        let changed = std::thread::spawn(move || {
-            let namespace = std::fs::File::open(namespace).expect("a namespace");
-            move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network)).expect("entered");
+        let changed = self.inside(0, || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             runtime
                 .expect("a runtime")
                 .block_on(Nft::default().change(change))
         });
-        changed
-            .join()
-            .expect("no panic")
-            .expect("the kernel takes the change");
+        changed.expect("the kernel takes the change");
     }
 
     /// All that the kernel has of one family, in the order of the words.

@@ -10,6 +10,10 @@ use super::structure::MASQUERADE_MARK;
 /// The one table of each family that the proxy owns; nothing else is touched.
 pub const TABLE: &str = "trireme-proxy";
 
+/// The priorities `dstnat` and `srcnat`.
+const DNAT_PRIORITY: i32 = -100;
+const SNAT_PRIORITY: i32 = 100;
+
 /// Returns the `nft` statements that recreate the table with only its fixed hooks, maps and sets.
 pub(super) fn frame(settings: &ProxySettings) -> String {
     let (ip, address) = (settings.family.header(), settings.family.address_type());
@@ -35,6 +39,12 @@ pub(super) fn frame(settings: &ProxySettings) -> String {
         )
     });
     let (allowed, not_allowed) = (allowed.concat(), not_allowed.concat());
+    let nat_hooks = [
+        nat_hook("prerouting", DNAT_PRIORITY, "dispatch"),
+        nat_hook("output", DNAT_PRIORITY, "dispatch"),
+        nat_hook("postrouting", SNAT_PRIORITY, "hide_source"),
+    ]
+    .concat();
     format!(
         "add table {ip} {TABLE}\ndelete table {ip} {TABLE}\n\
          table {ip} {TABLE} {{\n\
@@ -61,12 +71,11 @@ pub(super) fn frame(settings: &ProxySettings) -> String {
          }}\n\
          chain sources {{\ntype filter hook prerouting priority -110; policy accept;\n\
          {not_allowed}}}\n\
-         chain prerouting {{\ntype nat hook prerouting priority dstnat; policy accept;\njump dispatch\n}}\n\
-         chain output {{\ntype nat hook output priority -100; policy accept;\njump dispatch\n}}\n\
-         chain postrouting {{\ntype nat hook postrouting priority srcnat; policy accept;\n\
+         chain hide_source {{\n\
          ct mark {MASQUERADE_MARK:#x} masquerade fully-random\n\
          ct status dnat {ip} saddr . {ip} daddr @{HAIRPIN} masquerade fully-random\n\
          {masquerade_outside}\n}}\n\
+         {nat_hooks}\
          chain refuse {{\n\
          {frontend} @{DROPPED} drop\n\
          {frontend} @{REJECTED} reject\n\
@@ -79,4 +88,19 @@ pub(super) fn frame(settings: &ProxySettings) -> String {
          chain local_output {{\ntype filter hook output priority 0; policy accept;\nct state new jump refuse\n}}\n\
          }}\n"
     )
+}
+
+/// Returns two base chains that send the first packet of a connection to `chain`. The kernel runs the second one only if
+/// the first didn't translate the packet.
+///
+/// A transaction is atomic, but a packet's lookups are not. A packet can get its chain before a commit and look for its
+/// endpoint after it, in a map that the Service has left. The connection would be refused. The second attempt sees only
+/// the new rules. It needs its own base chain, because the kernel picks the generation of rules when it enters one.
+fn nat_hook(hook: &str, priority: i32, chain: &str) -> String {
+    let base_chain = |name: &str, priority: i32| {
+        format!(
+            "chain {name} {{\ntype nat hook {hook} priority {priority}; policy accept;\njump {chain}\n}}\n"
+        )
+    };
+    base_chain(hook, priority) + &base_chain(&format!("{hook}_retry"), priority + 1)
 }

@@ -3,10 +3,8 @@
 use super::{World, run};
 use nodeagent_core::{BridgePort, Family, LocalPod, PolicyInput, exemption_rules, plan_policies};
 use nodeagent_server::{Nft, RulesetSink as _};
-use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use serde_json::{Value, json};
 use std::net::{IpAddr, SocketAddr, UdpSocket};
-use std::os::fd::AsFd as _;
 use std::time::Duration;
 
 /// A namespace of the [`World`] and an address in it.
@@ -70,16 +68,6 @@ fn send(from: &UdpSocket, to: &UdpSocket, arrives: bool) {
 impl World {
     pub(crate) fn enforce(&self, input: &PolicyInput) {
         self.apply(&plan_policies(input).text);
-    }
-
-    fn inside<T: Send>(&self, index: usize, work: impl FnOnce() -> T + Send) -> T {
-        let namespace =
-            std::fs::File::open(format!("/run/netns/{}", self.names[index])).expect("a namespace");
-        let entered = || {
-            move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network)).expect("entered");
-            work()
-        };
-        std::thread::scope(|scope| scope.spawn(entered).join().expect("no panic"))
     }
 
     fn socket(&self, end: End, port: u16) -> UdpSocket {
