@@ -9,6 +9,7 @@ use crate::restart::Restart;
 use crate::setup::write_kubeconfig;
 use anyhow::Context as _;
 use jiff::Timestamp;
+use nodeagent_server::CertificatePurpose;
 use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
@@ -115,7 +116,7 @@ async fn source(agent: &Agent) -> Option<IpAddr> {
 
 /// Deletes the agent's serving certificate, so that it requests one for its new address at the next start.
 pub fn forget_serving_certificate(agent: &Agent) -> anyhow::Result<()> {
-    files::remove(&crate::setup::serving_certificate(&agent.directories.data))
+    files::remove(&CertificatePurpose::Serving.file(&agent.directories.data))
 }
 
 /// Issues a server's certificates for its new address and endpoints. The `former` address is dropped from them, because

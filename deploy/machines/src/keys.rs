@@ -44,7 +44,9 @@ pub fn run(keys: &Keys, local: LocalKeys) -> anyhow::Result<()> {
 }
 
 fn list(directory: &Path, output: Output) -> anyhow::Result<()> {
-    let (now, mut ends) = (Timestamp::now(), Pki::new(directory).ends());
+    let (now, pki) = (Timestamp::now(), Pki::new(directory));
+    let authorities = pki.authorities();
+    let mut ends = [pki.ends(), authorities.clone()].concat();
     if ends.is_empty() {
         bail!("{} contains no certificates", directory.display());
     }
@@ -62,6 +64,9 @@ fn list(directory: &Path, output: Output) -> anyhow::Result<()> {
         let days = days_left(end.until);
         let hint = match days {
             ..0 => "  has ended",
+            0..SOON_DAYS if authorities.iter().any(|ca| ca.name == end.name) => {
+                "  `trireme keys rotate` replaces it"
+            }
             0..SOON_DAYS => "  `trireme keys renew` renews it",
             _ => "",
         };

@@ -9,8 +9,9 @@ use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt as _;
 use kube::api::{Api, Patch, PatchParams};
 use kubeclient::Credentials;
+use nodeagent_server::CertificatePurpose;
 use serde_json::json;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 use support::Env;
 use support::tls::Identity;
@@ -80,10 +81,10 @@ fn start(machine: &Machine) -> anyhow::Result<Option<Children>> {
 /// Writes the configuration of a server's agent, and issues its client certificate if it has none.
 pub fn prepare_node_of_server(machine: &Machine, server: &Server, agent: &Agent) -> anyhow::Result<()> {
     let directories = &machine.directories;
-    let file = directories.agent_data.join("pki/kubelet-client.pem");
+    let file = CertificatePurpose::Client.file(&directories.agent_data);
     if !file.exists() {
         let identity = Pki::new(&server.keys.pki).node_identity(&agent.name, Timestamp::now())?;
-        files::private_directory(&directories.agent_data.join("pki"))?;
+        file.parent().map_or(Ok(()), files::private_directory)?;
         let text = format!("{}{}", identity.cert_pem, identity.key_pem);
         files::write(&file, text.as_bytes(), files::SECRET)?;
     }
@@ -173,15 +174,10 @@ pub async fn wait_for_node(env: &Env, steps: &Steps, agent: &Agent, since: Times
     steps.step(&what, ready).await
 }
 
-/// Returns the file of the serving certificate of the agent with the data directory `data`.
-pub fn serving_certificate(data: &Path) -> PathBuf {
-    data.join("pki/kubelet-server.pem")
-}
-
 /// Waits briefly until an agent has its serving certificate. A node can be ready before that, but logs, exec and
 /// `image load` fail until then. A timeout is no error, because the CSR may need an administrator's approval.
 pub async fn wait_for_serving_certificate(data: &Path) {
-    let file = serving_certificate(data);
+    let file = CertificatePurpose::Serving.file(data);
     let stored = api::wait_for(CERTIFICATE_PATIENCE, || async {
         Ok(file
             .exists()
@@ -243,7 +239,7 @@ pub async fn node_reports(env: &Env, agent: &Agent, since: Timestamp) -> anyhow:
 
 /// Returns a client with this node's credentials, or `None` while the node has no certificate.
 pub fn as_node(env: &Env, agent: &Agent) -> anyhow::Result<Option<kube::Client>> {
-    let file = agent.directories.data.join("pki/kubelet-client.pem");
+    let file = CertificatePurpose::Client.file(&agent.directories.data);
     if !file.exists() {
         return Ok(None);
     }
@@ -282,7 +278,7 @@ pub async fn mark_server(client: &kube::Client, node: &str) -> anyhow::Result<()
 
 #[cfg(test)]
 mod tests {
-    use super::{CERTIFICATE_PATIENCE, serving_certificate, wait_for_serving_certificate};
+    use super::{CERTIFICATE_PATIENCE, CertificatePurpose, wait_for_serving_certificate};
     use tokio::time::timeout;
 
     #[tokio::test(start_paused = true)]
@@ -291,7 +287,7 @@ mod tests {
         let within = |limit| timeout(limit, wait_for_serving_certificate(data.path()));
         assert!(within(CERTIFICATE_PATIENCE / 2).await.is_err());
         assert!(within(CERTIFICATE_PATIENCE * 2).await.is_ok());
-        let file = serving_certificate(data.path());
+        let file = CertificatePurpose::Serving.file(data.path());
         std::fs::create_dir_all(file.parent().unwrap()).unwrap();
         std::fs::write(file, "").unwrap();
         assert!(within(CERTIFICATE_PATIENCE / 2).await.is_ok());

@@ -153,5 +153,7 @@ fn certificates_are_renewed_on_demand_while_the_server_runs() {
     );
     assert!(names.contains("api.example.com"), "{names}");
     let listed = server.trireme("keys list");
-    assert!(listed.contains("store-member"), "{listed}");
+    for name in ["store-member", "ca", "store-ca"] {
+        assert!(listed.contains(&format!("\n{name} ")), "{listed}");
+    }
 }

@@ -237,10 +237,6 @@ impl NodeAgentConfig {
         four.chain(self.cluster_cidr_v6.map(IpNet::V6)).collect()
     }
 
-    pub fn pki_dir(&self) -> PathBuf {
-        self.data_dir.join("pki")
-    }
-
     pub fn pods_dir(&self) -> PathBuf {
         self.data_dir.join("pods")
     }

@@ -60,6 +60,7 @@ pub use host::{
 pub use host::{RouteTable, RoutesSet, remove_network};
 pub use linux_node::run_on_linux;
 pub use nftables::{Interference, Nft, RulesetSink};
+pub use node::Purpose as CertificatePurpose;
 pub use nodeagent_core::{
     CgroupDriver, NodeResources, RegistryAuth, SettingError, Thresholds, node_labels, node_taints,
 };

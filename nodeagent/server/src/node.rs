@@ -11,7 +11,8 @@ mod registration;
 mod routes;
 mod status;
 
-pub(crate) use certificates::{Certificates, Purpose, client_identity};
+pub use certificates::Purpose;
+pub(crate) use certificates::{Certificates, client_identity};
 pub(crate) use host_ports::report_host_ports;
 pub(crate) use housekeeping::run_housekeeping;
 pub(crate) use lease::renew_lease;

@@ -1,6 +1,7 @@
 //! Authentication and authorization: certificates, tokens, bootstrap tokens, roles, impersonation.
 
 use crate::cluster::{Cluster, DEADLINE};
+use crate::custom::until;
 use apiserver_server::{AuditLog, OidcConfig};
 use bytes::Bytes;
 use http::{Method, Request, StatusCode};
@@ -49,11 +50,10 @@ async fn strangers_see_what_rbac_gives_them_and_nothing_else() {
             federation,
         )
         .await;
-    let deadline = Instant::now() + DEADLINE;
-    while stranger.get("/openid/v1/jwks").await.0 != 200 {
-        assert!(Instant::now() < deadline, "the binding takes no effect");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    until("the binding takes effect", async || {
+        stranger.get("/openid/v1/jwks").await.0 == 200
+    })
+    .await;
     let mut wrong = cluster.client_to(0, None);
     wrong.token = Some("nonsense".to_owned());
     assert_eq!(wrong.get("/version").await.0, 401);
@@ -88,11 +88,10 @@ async fn a_service_account_token_does_what_its_roles_say_until_the_account_is_go
             binding,
         )
         .await;
-    let deadline = Instant::now() + DEADLINE;
-    while robot.get(pods).await.0 != 200 {
-        assert!(Instant::now() < deadline, "the binding takes no effect");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    until("the binding takes effect", async || {
+        robot.get(pods).await.0 == 200
+    })
+    .await;
     // Users can't grant permissions that they don't have.
     let grab = json!({"metadata": {"name": "grab"},
         "roleRef": {"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": "cluster-admin"},
@@ -192,16 +191,13 @@ async fn a_token_in_a_secret_is_good_until_the_secret_goes() {
     assert_eq!(robot.post(reviews, json!({})).await.0, 401);
     // A Secret is deleted with its account.
     admin.create(secrets, secret).await;
-    while admin.get(&path).await.1["data"]["token"].is_null() {
-        assert!(Instant::now() < deadline, "no token for the second Secret");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    until("the second Secret gets a token", async || {
+        !admin.get(&path).await.1["data"]["token"].is_null()
+    })
+    .await;
     let account = format!("{accounts}/robot");
     assert_eq!(admin.json(Method::DELETE, &account, &Value::Null).await.0, 200);
-    while admin.get(&path).await.0 != 404 {
-        assert!(Instant::now() < deadline, "the Secret outlives its account");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    until("the Secret is deleted", async || admin.get(&path).await.0 == 404).await;
 }
 
 /// Joining nodes get their permissions from the API server itself, not only from `trireme up`.
@@ -301,11 +297,10 @@ async fn a_node_reads_only_what_its_pods_refer_to() {
     let pod = json!({"metadata": {"name": "p"}, "spec": {"nodeName": "n1", "containers": [{"name": "c", "image": "i"}],
         "volumes": [{"name": "v", "secret": {"secretName": "mine"}}]}});
     admin.create("/api/v1/namespaces/default/pods", pod).await;
-    let deadline = Instant::now() + DEADLINE;
-    while node.get("/api/v1/namespaces/default/secrets/mine").await.0 != 200 {
-        assert!(Instant::now() < deadline, "the node can't read its pod's secret");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    until("the node may read its pod's Secret", async || {
+        node.get("/api/v1/namespaces/default/secrets/mine").await.0 == 200
+    })
+    .await;
     assert_eq!(node.get("/api/v1/namespaces/default/secrets/other").await.0, 403);
     assert_eq!(
         node.get("/api/v1/pods?fieldSelector=spec.nodeName%3Dn1").await.0,

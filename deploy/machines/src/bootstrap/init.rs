@@ -61,7 +61,7 @@ pub async fn init(options: &Init, cancel: CancellationToken) -> anyhow::Result<(
             "this machine is a store member; `trireme join ADDRESS --store` starts it"
         );
         let store_files = changed_files(&options.external, &server)?;
-        steps = Steps::begin("this machine is already a server; starting it:");
+        steps = Steps::begin("this machine is already a server:");
         reconfigure::apply(&env, machine, &machine.given).await?;
         for (path, text, mode) in store_files {
             files::write(&path, text.as_bytes(), mode)?;

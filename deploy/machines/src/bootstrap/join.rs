@@ -59,7 +59,7 @@ pub async fn join(options: &Join, cancel: CancellationToken) -> anyhow::Result<(
             result = joining.prepare(&steps) => result?,
         }
     } else {
-        steps = Steps::begin("this machine has already joined; starting it:");
+        steps = Steps::begin("this machine has already joined:");
         repeat(&env, options).await?;
     }
     let ready = get_ready(&env, &steps, machine, env.clock.now());

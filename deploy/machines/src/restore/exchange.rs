@@ -11,6 +11,7 @@ use crate::images;
 use crate::unfinished::RESTORE_MARKER;
 use anyhow::Context as _;
 use jiff::Timestamp;
+use nodeagent_server::CertificatePurpose;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use trireme_config::machine::{Directories, Part, moving};
@@ -25,8 +26,8 @@ const INCOMPLETE: &str = ".restoring";
 /// Files in the PKI directory, other than keys, that belong to the former cluster. Earlier releases left
 /// `store.snapshot` behind.
 const OF_CLUSTER: [&str; 4] = ["admin.conf", "store-members.json", "next", "store.snapshot"];
-/// Files in the agent's data directory that belong to the former cluster: certificates and the list of API servers.
-const OF_NODE: [&str; 3] = ["pki/kubelet-client.pem", "pki/kubelet-server.pem", "servers"];
+/// The agent's list of API servers. Like the node's certificates, it belongs to the former cluster.
+const SERVER_LIST: &str = "servers";
 
 /// Whether the directory contains a complete store.
 pub fn has_store(data: &Path) -> bool {
@@ -103,9 +104,10 @@ impl Exchange {
                 entries(&stage).and_then(|new| new.iter().try_for_each(|path| move_into(path, directory)));
             moved.with_context(|| format!("failed to write {}", directory.display()))?;
         }
-        OF_NODE
-            .iter()
-            .try_for_each(|name| files::remove(&agent_data.join(name)))?;
+        for purpose in CertificatePurpose::ALL {
+            files::remove(&purpose.file(agent_data))?;
+        }
+        files::remove(&agent_data.join(SERVER_LIST))?;
         let remark = |(what, directory): (&str, Option<PathBuf>)| {
             Some(format!(
                 "the former {what} in {}; delete that when it isn't needed",

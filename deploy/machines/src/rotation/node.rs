@@ -9,6 +9,7 @@ use crate::setup::as_node;
 use anyhow::Context as _;
 use k8s_openapi::api::core::v1::{ConfigMap, Node};
 use kube::api::{Api, Patch, PatchParams};
+use nodeagent_server::CertificatePurpose;
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 use std::path::Path;
@@ -119,8 +120,8 @@ fn is_of_server(ca: &Path) -> bool {
 
 /// Whether the first CA in `authorities` issued both of the node's certificates.
 fn has_certificates_of(data: &Path, authorities: &str) -> anyhow::Result<bool> {
-    for name in ["kubelet-client.pem", "kubelet-server.pem"] {
-        let file = data.join("pki").join(name);
+    for purpose in CertificatePurpose::ALL {
+        let file = purpose.file(data);
         if !file.exists() || !is_issued_by(&files::read(&file)?, authorities)? {
             return Ok(false);
         }

@@ -18,7 +18,7 @@ use kubeclient::Credentials;
 use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair};
 use std::net::IpAddr;
 use std::os::unix::fs::PermissionsExt as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 use support::tls::Identity;
 use support::{Backoff, Env};
@@ -36,18 +36,22 @@ const REISSUE: Duration = Duration::from_secs(2);
 /// How often the wall clock is checked while waiting for the renewal time.
 const CLOCK_CHECK: Duration = Duration::from_secs(60);
 
+/// The two certificates of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Purpose {
+pub enum Purpose {
     Client,
     Serving,
 }
 
 impl Purpose {
-    fn file(self) -> &'static str {
-        match self {
-            Self::Client => "kubelet-client.pem",
-            Self::Serving => "kubelet-server.pem",
-        }
+    pub const ALL: [Self; 2] = [Self::Client, Self::Serving];
+
+    /// Returns the file with the certificate and its key, below an agent's data directory.
+    pub fn file(self, data: &Path) -> PathBuf {
+        data.join(match self {
+            Self::Client => "pki/kubelet-client.pem",
+            Self::Serving => "pki/kubelet-server.pem",
+        })
     }
 
     fn signer(self) -> &'static str {
@@ -87,7 +91,7 @@ impl Certificates {
     pub fn new(config: &NodeAgentConfig, env: &Env, purpose: Purpose) -> Self {
         Self {
             purpose,
-            path: config.pki_dir().join(purpose.file()),
+            path: purpose.file(&config.data_dir),
             node_name: config.node_name.clone(),
             node_ip: config.node_ip,
             ca_subject: config

@@ -89,3 +89,45 @@ fn a_serving_certificate_for_another_address_is_not_used() {
             .is_none()
     );
 }
+
+/// A client whose API server signs every CSR at once.
+fn signing_client() -> kube::Client {
+    let signed = serde_json::json!({"metadata": {"name": "csr-1"}, "spec": {"request": "", "signerName": ""},
+        "status": {"certificate": k8s_openapi::ByteString(b"issued\n".to_vec())}});
+    let respond = move |_| {
+        let body = kube::client::Body::from(signed.to_string().into_bytes());
+        std::future::ready(Ok::<_, std::convert::Infallible>(http::Response::new(body)))
+    };
+    kube::Client::new(tower::service_fn(respond), "default")
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_certificate_that_cannot_be_stored_is_used_and_requested_again() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (config, env, _) = node(&dir, Purpose::Client);
+    let file = Purpose::Serving.file(dir.path());
+    // No file can replace a directory.
+    std::fs::create_dir(&file).expect("a directory");
+    let (certificates, client) = (
+        Certificates::new(&config, &env, Purpose::Serving),
+        signing_client(),
+    );
+    let (used, mut in_use) = tokio::sync::mpsc::unbounded_channel();
+    let rotation = certificates.rotate(&client, None, |identity| {
+        used.send(identity.key_pem.clone()).expect("a receiver");
+    });
+    let repair = async {
+        in_use.recv().await.expect("the first certificate");
+        std::fs::remove_dir(&file).expect("removed");
+        in_use.recv().await.expect("the second certificate")
+    };
+    let key = tokio::select! {
+        biased;
+        key = tokio::time::timeout(Duration::from_secs(60), repair) => key.expect("two certificates"),
+        () = rotation => panic!("the rotation has ended"),
+    };
+    assert_eq!(
+        std::fs::read_to_string(&file).expect("a file"),
+        format!("issued\n{key}")
+    );
+}
