@@ -105,8 +105,8 @@ pub use probe::{
     resolve_port,
 };
 pub use proxy::{
-    HealthCheck, ProxySettings, Ruleset, RulesetChange, ServiceLimitError, StaleFlow, TABLE as PROXY_TABLE,
-    netlink_outcome,
+    ClientMap, HealthCheck, ProxySettings, Ruleset, RulesetChange, ServiceLimitError, StaleFlow,
+    TABLE as PROXY_TABLE, UdpEndpoints, netlink_outcome,
 };
 pub use registries::{Registries, RegistriesError, RegistriesFile, toml_string};
 pub use runtime_spec::{

@@ -9,6 +9,7 @@
 //! Follows `pkg/proxy` (nftables mode) of Kubernetes 1.36.
 
 mod backends;
+mod clients;
 mod flows;
 mod frame;
 mod frontends;
@@ -22,7 +23,8 @@ mod structure;
 #[cfg(test)]
 mod tests;
 
-pub use flows::StaleFlow;
+pub use clients::ClientMap;
+pub use flows::{StaleFlow, UdpEndpoints};
 pub use frame::TABLE;
 pub(crate) use frontends::PROXY_LABELS;
 pub use health::HealthCheck;

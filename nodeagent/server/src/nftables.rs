@@ -8,7 +8,7 @@ pub use interference::Interference;
 pub use nft::Nft;
 
 use async_trait::async_trait;
-use nodeagent_core::{BridgePort, Family, Ruleset, RulesetChange, Watched};
+use nodeagent_core::{BridgePort, ClientMap, Family, RulesetChange, StaleFlow, Watched};
 use std::io;
 use std::net::IpAddr;
 use std::time::Duration;
@@ -33,8 +33,18 @@ pub trait RulesetSink: Send + Sync + 'static {
         std::future::pending().await
     }
 
-    /// Deletes the conntrack entries of UDP flows to endpoints that the ruleset no longer has.
-    async fn end_stale_flows(&self, _ruleset: &Ruleset) -> io::Result<()> {
+    /// Lists a map of session affinity. Fails if the kernel doesn't have it.
+    async fn clients(&self, _map: &ClientMap) -> io::Result<String> {
+        Ok(String::new())
+    }
+
+    /// Lists the conntrack entries of UDP flows.
+    async fn udp_flows(&self, _family: Family) -> io::Result<String> {
+        Ok(String::new())
+    }
+
+    /// Deletes the conntrack entries of UDP flows to an endpoint that is gone.
+    async fn end_stale_flow(&self, _flow: StaleFlow) -> io::Result<()> {
         Ok(())
     }
 

@@ -5,16 +5,20 @@
 //! - A failed transaction changes nothing. The next attempt writes the whole table again.
 //! - A single change is applied at once; those that follow it closely are batched.
 //! - A table that another program has changed is written again at once.
-//! - When the proxy stops, its rules stay, so traffic continues while an agent restarts.
+//! - When the proxy stops, its rules stay, so traffic continues while an agent restarts. Clients keep their
+//!   session affinity.
 
+mod flows;
 mod health;
+mod table;
 
 use crate::context::Context;
 use crate::metrics::{METRICS, observe_since};
 use crate::network_rules::RejectionEvents;
-use crate::nftables::{RECHECK, RulesetSink, TableState};
+use crate::nftables::{RECHECK, RulesetSink};
 use crate::rule_states::Rules;
 use crate::tasks;
+use futures::future::join_all;
 use health::HealthServers;
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Service;
@@ -22,13 +26,13 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::runtime::watcher;
 use kube::{Api, Client};
 use kubeclient::{Change, Delivery, Informer, Store};
-use nodeagent_core::{Family, HealthCheck, ProxySettings, Ruleset, Watched, trim_slice};
+use nodeagent_core::{Family, HealthCheck, ProxySettings, Watched, trim_slice};
 use std::collections::BTreeMap;
-use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use support::{Backoff, Env};
+use table::Table;
 use tokio::time::Instant;
 
 /// The minimum time between two transactions. Changes in between are applied together.
@@ -97,8 +101,15 @@ impl ServiceProxy {
         }
     }
 
+    async fn run(self) {
+        let sink = Arc::clone(&self.sink);
+        let cleaners = Vec::from_iter(self.tables.iter().map(|table| Arc::clone(&table.flows)));
+        let cleanup = join_all(cleaners.iter().map(|cleaner| cleaner.run(sink.as_ref())));
+        tokio::join!(self.sync_rules(), cleanup);
+    }
+
     /// Keeps the rules in sync with Services and EndpointSlices, until dropped.
-    async fn run(mut self) {
+    async fn sync_rules(mut self) {
         let context = Arc::clone(&self.context);
         let mut service_changes = context.services.subscribe();
         let mut slice_changes = self.slices.subscribe();
@@ -172,56 +183,5 @@ impl ServiceProxy {
             let (old, new) = (change.old.as_deref(), change.new.clone());
             table.rules.set_slice(&change.key, old, new);
         }
-    }
-}
-
-/// The rules of one family.
-struct Table {
-    rules: Ruleset,
-    table_state: TableState,
-    /// The family's name in metrics.
-    ip_family: &'static str,
-}
-
-impl Table {
-    fn new(settings: ProxySettings) -> Self {
-        Self {
-            ip_family: match settings.family {
-                Family::V4 => "IPv4",
-                Family::V6 => "IPv6",
-            },
-            rules: Ruleset::new(settings),
-            table_state: TableState::Lost,
-        }
-    }
-
-    async fn sync(&mut self, sink: &dyn RulesetSink) -> io::Result<()> {
-        let mut changes_udp_endpoints = false;
-        self.table_state.check(sink, &self.rules.probe()).await;
-        if self.table_state != TableState::Lost
-            && let Some(change) = self.rules.change()
-        {
-            changes_udp_endpoints = change.changes_udp_endpoints;
-            // The transaction may be empty, because a UDP Service's endpoints can change without affecting the rules.
-            if !change.text.is_empty()
-                && let Err(error) = sink.change(change).await
-            {
-                tracing::warn!(%error,
-                    "failed to update the rules for Services incrementally; rewriting the whole table"
-                );
-                self.table_state = TableState::Lost;
-            }
-        }
-        if self.table_state == TableState::Lost {
-            sink.apply(&self.rules.full()).await?;
-            self.table_state = TableState::Present(Instant::now());
-            changes_udp_endpoints = true;
-        }
-        if changes_udp_endpoints && let Err(error) = sink.end_stale_flows(&self.rules).await {
-            tracing::warn!(%error,
-                "failed to delete the conntrack entries of removed UDP endpoints"
-            );
-        }
-        Ok(())
     }
 }

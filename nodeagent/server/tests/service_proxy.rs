@@ -148,13 +148,16 @@ impl World {
 
     /// Makes a change as the agent does.
     fn change(&self, change: RulesetChange) {
-        let changed = self.inside(0, || {
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-            runtime
-                .expect("a runtime")
-                .block_on(Nft::default().change(change))
-        });
+        let changed = self.on_node(async || Nft::default().change(change).await);
         changed.expect("the kernel takes the change");
+    }
+
+    /// Runs `work` in the node's namespace.
+    fn on_node<T: Send>(&self, work: impl AsyncFnOnce() -> T + Send) -> T {
+        self.inside(0, || {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+            runtime.expect("a runtime").block_on(work())
+        })
     }
 
     /// All that the kernel has of one family, in the order of the words.
@@ -323,6 +326,10 @@ fn a_client_with_affinity_stays_while_other_endpoints_come_and_go() {
     let mut world = World::new();
     world.serve(2, "one");
     world.serve(3, "two");
+    // Other programs act on packet marks, so session affinity must leave none.
+    world.apply(
+        "table inet other { chain marks { type filter hook forward priority 0; meta mark != 0 drop; }; }\n",
+    );
     for (family, kind, address, target, [one, two]) in [
         (
             Family::V4,
@@ -370,6 +377,16 @@ fn a_client_with_affinity_stays_while_other_endpoints_come_and_go() {
             for _ in 0..12 {
                 assert_eq!(response().as_deref(), Some(wanted), "{endpoints:?}");
             }
+        }
+        // It also stays when the table is rewritten, as after a restart of the agent.
+        for _ in 0..12 {
+            let mut table = rules.full();
+            for map in rules.client_maps() {
+                let listing = world.on_node(async || Nft::default().clients(&map).await);
+                table.extend(map.restoration(&listing.expect("a map")));
+            }
+            world.apply(&table);
+            assert_eq!(response().as_deref(), Some("one"));
         }
     }
 }

@@ -4,8 +4,6 @@
 //! once. Follows `pkg/proxy/conntrack/cleanup.go` of Kubernetes 1.36, but entries are also deleted when the Service has
 //! no endpoints or is gone, so that clients get an error instead of silence.
 
-use super::ruleset::Ruleset;
-use crate::family::Family;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::str::FromStr;
@@ -24,7 +22,7 @@ type Frontend = (Option<IpAddr>, u16);
 /// All serving endpoints of each UDP Service address. Traffic policies and topology hints are ignored here, because an
 /// existing flow stays valid as long as its endpoint is serving.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct UdpEndpoints(BTreeMap<Frontend, BTreeSet<(IpAddr, u16)>>);
+pub struct UdpEndpoints(BTreeMap<Frontend, BTreeSet<(IpAddr, u16)>>);
 
 impl UdpEndpoints {
     pub(super) fn insert(&mut self, frontend: Frontend, endpoints: BTreeSet<(IpAddr, u16)>) {
@@ -43,6 +41,14 @@ impl UdpEndpoints {
         Self(frontends.map(|frontend| (frontend, BTreeSet::new())).collect())
     }
 
+    /// Returns the endpoints of `newer`. Frontends that it no longer has stay without endpoints, so that their flows end.
+    #[must_use]
+    pub fn followed_by(self, newer: Self) -> Self {
+        let mut all = self.without_endpoints();
+        all.extend(newer);
+        all
+    }
+
     /// Whether the conntrack entry of a flow from `frontend` to `backend` should be deleted.
     fn is_stale(&self, frontend: (IpAddr, u16), backend: (IpAddr, u16)) -> bool {
         let (address, port) = frontend;
@@ -56,26 +62,14 @@ impl UdpEndpoints {
         }
         !endpoints.contains(&backend)
     }
-}
 
-impl Ruleset {
-    /// Returns the family's name as `conntrack -f` expects it.
-    pub fn flow_family(&self) -> &'static str {
-        match self.family() {
-            Family::V4 => "ipv4",
-            Family::V6 => "ipv6",
-        }
-    }
-
-    /// Returns the UDP flows to endpoints that are gone. `listing` is the output of `conntrack -L -p udp` for this
-    /// family.
+    /// Returns the UDP flows to endpoints that are gone. `listing` is the output of `conntrack -L -p udp`.
     pub fn stale_flows(&self, listing: &str) -> BTreeSet<StaleFlow> {
-        let endpoints = self.udp_endpoints();
         let flows = listing.lines().filter_map(|line| {
             // Each field appears twice: first for the original direction, then for the reply.
             let destination = (nth(line, "dst=", 0)?, nth(line, "dport=", 0)?);
             let backend = (nth(line, "src=", 1)?, nth(line, "sport=", 1)?);
-            endpoints.is_stale(destination, backend).then_some(StaleFlow {
+            self.is_stale(destination, backend).then_some(StaleFlow {
                 destination: destination.0,
                 port: destination.1,
                 backend: backend.0,
@@ -125,7 +119,7 @@ udp      17 29 src=10.0.0.7 dst=10.0.0.1 sport=5 dport=30514 src=10.0.0.1 dst=10
 
     fn stale(rules: &mut Ruleset) -> Vec<String> {
         assert!(rules.change().is_some_and(|change| change.changes_udp_endpoints));
-        let stale = rules.stale_flows(LISTING);
+        let stale = rules.udp_endpoints().stale_flows(LISTING);
         let text = |flow: &StaleFlow| format!("{}:{} {}", flow.destination, flow.port, flow.backend);
         stale.iter().map(text).collect()
     }

@@ -16,7 +16,11 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-const MARKS: u32 = 0x3fff;
+/// The number of endpoint IDs for session affinity.
+const IDS: u32 = 0x3fff;
+/// The fixed bits of an endpoint ID. The ID stays in the packet as its priority, so it names an unusual `tc` class, and
+/// its lowest four bits are those of best effort.
+const ID_BASE: u32 = 0x7000_0000;
 const OTHER_PROXY: &str = "service.kubernetes.io/service-proxy-name";
 pub(super) const SERVICE_NAME: &str = "kubernetes.io/service-name";
 const HEADLESS: &str = "service.kubernetes.io/headless";
@@ -208,33 +212,31 @@ fn add_endpoints(part: &mut Part, dispatch: &str, frontend: &str, structure: Str
     );
     let map = structure.endpoint_map();
     let destination = without_protocol(frontend, structure.protocol);
-    let mut marks = BTreeSet::new();
+    let mut ids = BTreeSet::new();
     for (index, backend) in chosen.iter().enumerate() {
         let endpoint = format!("{} . {}", backend.address, backend.port);
         let Some(choices) = structure.choice_map() else {
             part.insert(&map, format!("{destination} . {index}"), endpoint);
             continue;
         };
-        // Marks must be unique, because session affinity identifies an endpoint by its mark.
-        let mark = (0..MARKS)
-            .map(|n| mark(*backend, n))
-            .find(|mark| marks.insert(*mark));
-        let mark = format!("{:#x}", mark.unwrap_or_default());
-        part.insert(&choices, format!("{destination} . {index}"), mark.clone());
-        part.insert(&map, format!("{destination} . {mark}"), endpoint);
+        let id = (0..IDS)
+            .map(|n| endpoint_id(*backend, n))
+            .find(|id| ids.insert(*id));
+        let id = format!("{:#x}", id.unwrap_or_default());
+        part.insert(&choices, format!("{destination} . {index}"), id.clone());
+        part.insert(&map, format!("{destination} . {id}"), endpoint);
     }
 }
 
-/// Hashes an endpoint to a mark, so that the mark doesn't depend on other endpoints. Marks range from 1 to 0x3fff,
-/// because 0 means "no mark" and other software often uses the higher bits.
-fn mark(backend: Backend, attempt: u32) -> u32 {
+/// Hashes an endpoint to an ID, which so depends on other endpoints only after a collision.
+fn endpoint_id(backend: Backend, attempt: u32) -> u32 {
     let mut bytes = match backend.address {
         IpAddr::V4(address) => address.octets().to_vec(),
         IpAddr::V6(address) => address.octets().to_vec(),
     };
     bytes.extend(backend.port.to_be_bytes());
     let hash = kuberules::hash::fnv1a(&bytes);
-    ((hash ^ (hash >> 14)) % MARKS + attempt) % MARKS + 1
+    ID_BASE | ((((hash ^ (hash >> 14)) % IDS + attempt) % IDS) << 4)
 }
 
 /// `loadBalancerSourceRanges`: the clients that may use the address of a load balancer.

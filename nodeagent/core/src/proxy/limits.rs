@@ -12,7 +12,7 @@ const SERVICE_ENTRIES: usize = 250_000;
 const SMALL_ENTRIES: usize = 1_000;
 const NAMESPACE_ENTRIES: usize = 500_000;
 const CLUSTER_ENTRIES: usize = 1_000_000;
-/// The maximum number of endpoints of a port with session affinity. Each needs one of the 16,383 packet marks.
+/// The maximum number of endpoints of a port with session affinity. Each needs one of the 16,383 endpoint IDs.
 const AFFINITY_ENDPOINTS: usize = 10_000;
 /// One source range counts as this many entries, because the kernel takes that much longer to add it than an endpoint.
 const SOURCE_RANGE_ENTRIES: usize = 20;

@@ -4,7 +4,7 @@
 //! after the change has taken effect. Maps, chains, rules and ranges are still left to `nft`.
 //!
 //! A key consists of parts of four or sixteen bytes, each padded with zeros. Addresses and ports are in network byte
-//! order; indexes and marks are in host byte order.
+//! order; indexes and endpoint IDs are in host byte order.
 //!
 //! Source: `include/uapi/linux/netfilter/nf_tables.h` and `nfnetlink.h` of Linux.
 
@@ -186,7 +186,7 @@ fn text(bytes: &mut Vec<u8>, text: &str) {
     bytes.push(0);
 }
 
-/// Encodes an element's value: `goto CHAIN`, an address and a port, or a mark.
+/// Encodes an element's value: `goto CHAIN`, an address and a port, or an endpoint ID.
 fn data(bytes: &mut Vec<u8>, value: &str) -> Option<()> {
     let Some(chain) = value.strip_prefix("goto ") else {
         return attribute(bytes, 1, |bytes| parts(bytes, value, false));
@@ -208,8 +208,8 @@ fn parts(bytes: &mut Vec<u8>, key: &str, counts: bool) -> Option<()> {
                 IpAddr::V4(address) => bytes.extend(address.octets()),
                 IpAddr::V6(address) => bytes.extend(address.octets()),
             }
-        } else if let Some(mark) = word.strip_prefix("0x") {
-            bytes.extend(u32::from_str_radix(mark, 16).ok()?.to_ne_bytes());
+        } else if let Some(id) = word.strip_prefix("0x") {
+            bytes.extend(u32::from_str_radix(id, 16).ok()?.to_ne_bytes());
         } else if counts && words.peek().is_none() {
             bytes.extend(word.parse::<u32>().ok()?.to_ne_bytes());
         } else if let Ok(port) = word.parse::<u16>() {

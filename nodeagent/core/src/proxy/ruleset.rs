@@ -4,6 +4,7 @@
 //! - A ruleset depends on the known objects, not on the order in which they were added.
 //! - The cost of a change depends on the affected Services only, however many others there are.
 
+use super::clients::ClientMap;
 use super::flows::UdpEndpoints;
 use super::frame::{TABLE, frame};
 use super::frontends::{part, proxied_service, udp_endpoints};
@@ -75,7 +76,7 @@ pub struct RulesetChange {
     pub text: String,
     /// The same transaction as netlink messages. `None` if only `nft` can apply it.
     pub messages: Option<Vec<u8>>,
-    /// Whether conntrack entries may have become stale; see [`Ruleset::stale_flows`].
+    /// Whether conntrack entries may have become stale; see [`Ruleset::udp_endpoints`].
     pub changes_udp_endpoints: bool,
 }
 
@@ -182,6 +183,21 @@ impl Ruleset {
         format!("add chain {} {TABLE} dispatch\n", self.settings.family.header())
     }
 
+    /// The maps in which the kernel remembers clients for session affinity. [`Self::full`] leaves them empty.
+    pub fn client_maps(&self) -> BTreeSet<ClientMap> {
+        let names = self
+            .structures
+            .keys()
+            .filter_map(|structure| structure.client_map());
+        let family = self.settings.family;
+        names
+            .map(|name| ClientMap {
+                ip: family.header(),
+                name,
+            })
+            .collect()
+    }
+
     /// The Services that the last transaction left without rules, by `namespace/name`.
     pub fn rejected(&self) -> impl Iterator<Item = (&str, ServiceLimitError)> {
         self.rejected.iter().map(|(key, error)| (key.as_ref(), *error))
@@ -198,7 +214,7 @@ impl Ruleset {
     }
 
     /// The endpoints of all UDP frontends, and of those that were just removed.
-    pub(super) fn udp_endpoints(&self) -> UdpEndpoints {
+    pub fn udp_endpoints(&self) -> UdpEndpoints {
         let mut all = self.left.clone();
         for tracked in self.services.values() {
             all.extend(tracked.merged.udp_endpoints(&self.settings));
@@ -211,10 +227,6 @@ impl Ruleset {
     pub(super) fn elements_of(&self, map: &str) -> impl Iterator<Item = (&str, &str)> {
         let elements = self.elements.get(map).into_iter().flatten();
         elements.map(|(key, claims)| (key.as_str(), value(claims)))
-    }
-
-    pub(super) fn family(&self) -> crate::Family {
-        self.settings.family
     }
 
     fn tracked(&mut self, key: &str) -> &mut TrackedService {

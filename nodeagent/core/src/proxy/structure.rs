@@ -8,6 +8,10 @@ pub(crate) const MASQUERADE_MARK: u32 = 0x4000;
 /// The capacity of a session affinity map. Entries leave it when they time out.
 const AFFINITY_CLIENTS: usize = 65_535;
 
+/// The field in which a connection's first packet carries an endpoint ID from one rule to the next. The packet mark
+/// can't be used: other programs route by it, and CNI's `portmap` masquerades packets that have one of its bits.
+const SCRATCH: &str = "meta priority";
+
 /// The seed for hashing IPv6 clients. It is fixed, so that hashes are the same on all nodes and after rules are
 /// rewritten.
 const CLIENT_SEED: u32 = 0x7472_6972;
@@ -65,12 +69,12 @@ impl Structure {
         };
         match self.choice {
             Balancing::Random => format!("{protocol}_{by}{endpoints}"),
-            // This map is keyed by the endpoint's mark, which doesn't depend on the number of endpoints.
-            Balancing::ClientAffinity(_) => format!("{protocol}_{by}mark"),
+            // This map is keyed by the endpoint's ID, which doesn't depend on the number of endpoints.
+            Balancing::ClientAffinity(_) => format!("{protocol}_{by}id"),
         }
     }
 
-    /// With session affinity, the map from a frontend and an index to the mark of an endpoint.
+    /// With session affinity, the map from a frontend and an index to the ID of an endpoint.
     pub(super) fn choice_map(self) -> Option<String> {
         let by = match self.by {
             Match::Address => "choose",
@@ -78,6 +82,17 @@ impl Structure {
         };
         let remembers = matches!(self.choice, Balancing::ClientAffinity(_));
         remembers.then(|| format!("{}_{by}{}", self.protocol, self.endpoints))
+    }
+
+    /// With session affinity, the map from a client and a frontend to the ID of an endpoint. Packets fill it. One map
+    /// serves all timeouts, because the kernel allocates memory for each map's capacity.
+    pub(super) fn client_map(self) -> Option<String> {
+        let by = match self.by {
+            Match::Address => "addr",
+            Match::NodePort => "port",
+        };
+        let remembers = matches!(self.choice, Balancing::ClientAffinity(_));
+        remembers.then(|| format!("{}_clients_{by}", self.protocol))
     }
 
     fn destination(self, ip: &str) -> String {
@@ -105,7 +120,7 @@ impl Structure {
         // The expression that, together with the frontend, forms the key of an endpoint.
         let index = match self.choice {
             Balancing::Random => format!("numgen random mod {count}"),
-            Balancing::ClientAffinity(_) => "meta mark".to_owned(),
+            Balancing::ClientAffinity(_) => SCRATCH.to_owned(),
         };
         let _ = writeln!(
             out,
@@ -114,7 +129,7 @@ impl Structure {
         if let Some(choices) = &choices {
             let _ = writeln!(
                 out,
-                "add map {ip} {table} {choices} {{ typeof {destination} . numgen random mod {count} : meta mark; }}"
+                "add map {ip} {table} {choices} {{ typeof {destination} . numgen random mod {count} : {SCRATCH}; }}"
             );
         }
         let _ = writeln!(out, "add chain {ip} {table} {chain}");
@@ -124,19 +139,12 @@ impl Structure {
         if self.masquerade {
             rule(format!("ct mark set {MASQUERADE_MARK:#x}"));
         }
-        let (Balancing::ClientAffinity(seconds), Some(choices)) = (self.choice, choices) else {
+        let (Balancing::ClientAffinity(seconds), Some(choices), Some(clients)) =
+            (self.choice, choices, self.client_map())
+        else {
             rule(format!("{to} {destination} . {index} map @{map}"));
             return out;
         };
-        // Use one client map for all affinity timeouts, because the kernel allocates memory for each map's capacity.
-        let clients = format!(
-            "{}_clients_{}",
-            self.protocol,
-            match self.by {
-                Match::Address => "addr",
-                Match::NodePort => "port",
-            }
-        );
         let client = match self.by {
             Match::Address => format!("{ip} saddr . {ip} daddr . {protocol} dport"),
             Match::NodePort => format!("{ip} saddr . {protocol} dport"),
@@ -147,26 +155,26 @@ impl Structure {
             Family::V4 => (client.clone(), client),
             Family::V6 => (
                 format!("jhash {client} mod {} seed {CLIENT_SEED:#x}", u32::MAX),
-                "meta mark".to_owned(),
+                SCRATCH.to_owned(),
             ),
         };
         if family == Family::V6 {
-            rule(format!("meta mark set {client}"));
+            rule(format!("{SCRATCH} set {client}"));
         }
-        let remember = format!("update @{clients} {{ {client} timeout {seconds}s : meta mark }}");
+        let remember = format!("update @{clients} {{ {client} timeout {seconds}s : {SCRATCH} }}");
         // Each new connection refreshes the client's affinity timeout.
-        rule(format!("meta mark set {kind} map @{clients} {remember}"));
-        rule(format!("{to} {destination} . meta mark map @{map}"));
+        rule(format!("{SCRATCH} set {kind} map @{clients} {remember}"));
+        rule(format!("{to} {destination} . {SCRATCH} map @{map}"));
         // The remaining rules apply if the client is new or its endpoint is gone.
         rule(format!(
-            "meta mark set {destination} . numgen random mod {count} map @{choices}"
+            "{SCRATCH} set {destination} . numgen random mod {count} map @{choices}"
         ));
         // `update` alone would keep the client mapped to the old endpoint.
-        rule(format!("delete @{clients} {{ {client} : meta mark }}"));
+        rule(format!("delete @{clients} {{ {client} : {SCRATCH} }}"));
         rule(remember);
-        rule(format!("{to} {destination} . meta mark map @{map}"));
+        rule(format!("{to} {destination} . {SCRATCH} map @{map}"));
         format!(
-            "add map {ip} {table} {clients} {{ typeof {kind} : meta mark; flags dynamic,timeout; \
+            "add map {ip} {table} {clients} {{ typeof {kind} : {SCRATCH}; flags dynamic,timeout; \
              size {AFFINITY_CLIENTS}; }}\n{out}"
         )
     }

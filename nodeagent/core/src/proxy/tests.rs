@@ -362,10 +362,10 @@ fn a_client_with_affinity_keeps_its_endpoint_while_others_come_and_go() {
         ("10.244.1.9", "n1", true),
     ];
     let many = ruleset(&service(spec), &slice(&more));
-    for (remembered, endpoint) in few.elements_of("tcp_epmark") {
-        assert_eq!(element(&many, "tcp_epmark", remembered), Some(endpoint));
+    for (remembered, endpoint) in few.elements_of("tcp_epid") {
+        assert_eq!(element(&many, "tcp_epid", remembered), Some(endpoint));
     }
-    assert_eq!(many.elements_of("tcp_epmark").count(), 3);
+    assert_eq!(many.elements_of("tcp_epid").count(), 3);
 }
 
 #[test]
@@ -378,9 +378,9 @@ fn a_client_with_affinity_is_remembered_by_its_endpoint() {
         element(&rules, "services", "10.96.0.5 . tcp . 80"),
         Some("goto tcp_addr1_a60")
     );
-    let mark = element(&rules, "tcp_choose1", "10.96.0.5 . 80 . 0").expect("a mark");
+    let id = element(&rules, "tcp_choose1", "10.96.0.5 . 80 . 0").expect("an ID");
     assert_eq!(
-        element(&rules, "tcp_epmark", &format!("10.96.0.5 . 80 . {mark}")),
+        element(&rules, "tcp_epid", &format!("10.96.0.5 . 80 . {id}")),
         Some("10.244.1.2 . 8080")
     );
     assert!(rules.full().contains("timeout 60s"));

@@ -6,7 +6,7 @@ use super::interference::{Interference, Observer};
 use super::netlink::Netlink;
 use crate::host::network::{cni_cache, sysctls, tools};
 use async_trait::async_trait;
-use nodeagent_core::{BridgePort, Family, Ruleset, RulesetChange, Watched};
+use nodeagent_core::{BridgePort, ClientMap, Family, RulesetChange, StaleFlow, Watched};
 use std::io;
 use std::net::IpAddr;
 use std::process::Stdio;
@@ -110,18 +110,22 @@ impl RulesetSink for Nft {
         opened.and(accepted)
     }
 
-    async fn end_stale_flows(&self, ruleset: &Ruleset) -> io::Result<()> {
-        let family = ruleset.flow_family();
-        let listing = tools::read(&format!("conntrack -L -f {family} -p udp")).await?;
-        for flow in ruleset.stale_flows(&listing) {
-            let (destination, port, backend) = (flow.destination, flow.port, flow.backend);
-            let delete =
-                format!("conntrack -D -f {family} -p udp -d {destination} --dport {port} -r {backend}");
-            // The deletion can fail harmlessly if the flow has just expired.
-            if let Err(error) = tools::read(&delete).await {
-                tracing::debug!(%error, "failed to delete a stale conntrack entry");
-            }
-        }
-        Ok(())
+    async fn clients(&self, map: &ClientMap) -> io::Result<String> {
+        tools::read(&format!("nft {}", map.query())).await
+    }
+
+    async fn udp_flows(&self, family: Family) -> io::Result<String> {
+        let family = match family {
+            Family::V4 => "ipv4",
+            Family::V6 => "ipv6",
+        };
+        tools::read(&format!("conntrack -L -f {family} -p udp")).await
+    }
+
+    async fn end_stale_flow(&self, flow: StaleFlow) -> io::Result<()> {
+        let (destination, port, backend) = (flow.destination, flow.port, flow.backend);
+        let family = if destination.is_ipv4() { "ipv4" } else { "ipv6" };
+        let delete = format!("conntrack -D -f {family} -p udp -d {destination} --dport {port} -r {backend}");
+        tools::read(&delete).await.map(drop)
     }
 }

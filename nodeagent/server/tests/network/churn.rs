@@ -89,14 +89,7 @@ fn no_connection_is_refused_while_endpoints_change() {
             }
         };
         std::thread::scope(|scope| {
-            let changes = scope.spawn(|| {
-                world.inside(NODE, || {
-                    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-                    runtime
-                        .expect("a runtime")
-                        .block_on(roll(&mut rules, next_attempt));
-                });
-            });
+            let changes = scope.spawn(|| world.on_node(async || roll(&mut rules, next_attempt).await));
             let address = target.parse().expect("an address");
             world.inside(from, || {
                 while !changes.is_finished() {

@@ -220,12 +220,7 @@ fn a_reused_address_inherits_no_connections() {
         check(true);
         // The second call finds nothing, which is no error.
         for _ in 0..2 {
-            let ended = world.inside(NODE.0, || {
-                let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-                runtime
-                    .expect("a runtime")
-                    .block_on(Nft::default().end_flows_of(address(p2)))
-            });
+            let ended = world.on_node(async || Nft::default().end_flows_of(address(p2)).await);
             ended.expect("the flows are deleted");
         }
         check(false);

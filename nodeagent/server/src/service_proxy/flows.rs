@@ -1,0 +1,70 @@
+//! Ends the UDP flows to removed endpoints. Each call of `conntrack` reads the kernel's whole table, which can take
+//! seconds in total. So this runs beside the updates of the rules, and never delays them.
+
+use crate::nftables::RulesetSink;
+use nodeagent_core::{Family, UdpEndpoints};
+use std::convert::Infallible;
+use tokio::sync::{Mutex, MutexGuard, Notify};
+
+/// Ends the stale flows of one address family.
+pub(super) struct FlowCleaner {
+    family: Family,
+    /// The endpoints in the kernel's rules, if they have changed since the last round began.
+    pending: Mutex<Option<UdpEndpoints>>,
+    changed: Notify,
+}
+
+/// A change of the rules that is in progress. No flow is judged meanwhile, because it may go to a new endpoint.
+pub(super) struct Update<'a> {
+    pending: MutexGuard<'a, Option<UdpEndpoints>>,
+    changed: &'a Notify,
+}
+
+impl FlowCleaner {
+    pub fn new(family: Family) -> Self {
+        Self {
+            family,
+            pending: Mutex::default(),
+            changed: Notify::new(),
+        }
+    }
+
+    pub async fn begin_update(&self) -> Update<'_> {
+        Update {
+            pending: self.pending.lock().await,
+            changed: &self.changed,
+        }
+    }
+
+    /// Runs one round after each change. Changes during a round share the next one.
+    pub async fn run(&self, sink: &dyn RulesetSink) -> Infallible {
+        loop {
+            self.changed.notified().await;
+            let Some(mut endpoints) = self.pending.lock().await.take() else {
+                continue;
+            };
+            let listing = sink.udp_flows(self.family).await.unwrap_or_else(|error| {
+                tracing::warn!(%error, "failed to list the conntrack entries of UDP flows");
+                String::new()
+            });
+            if let Some(newer) = self.pending.lock().await.clone() {
+                endpoints = endpoints.followed_by(newer);
+            }
+            for flow in endpoints.stale_flows(&listing) {
+                // The deletion can fail harmlessly if the flow has just expired.
+                if let Err(error) = sink.end_stale_flow(flow).await {
+                    tracing::debug!(%error, "failed to delete a stale conntrack entry");
+                }
+            }
+        }
+    }
+}
+
+impl Update<'_> {
+    /// Ends an update that has changed the UDP endpoints.
+    pub fn finish(mut self, endpoints: UdpEndpoints) {
+        let earlier = self.pending.take().unwrap_or_default();
+        *self.pending = Some(earlier.followed_by(endpoints));
+        self.changed.notify_one();
+    }
+}

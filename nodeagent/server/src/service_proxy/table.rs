@@ -1,0 +1,82 @@
+//! Writes the rules of one address family to the kernel.
+
+use super::flows::FlowCleaner;
+use crate::nftables::{RulesetSink, TableState};
+use nodeagent_core::{Family, ProxySettings, Ruleset};
+use std::io;
+use std::sync::Arc;
+use tokio::time::Instant;
+
+pub(super) struct Table {
+    pub rules: Ruleset,
+    pub table_state: TableState,
+    /// The family's name in metrics.
+    pub ip_family: &'static str,
+    pub flows: Arc<FlowCleaner>,
+}
+
+impl Table {
+    pub fn new(settings: ProxySettings) -> Self {
+        Self {
+            ip_family: match settings.family {
+                Family::V4 => "IPv4",
+                Family::V6 => "IPv6",
+            },
+            flows: Arc::new(FlowCleaner::new(settings.family)),
+            rules: Ruleset::new(settings),
+            table_state: TableState::Lost,
+        }
+    }
+
+    pub async fn sync(&mut self, sink: &dyn RulesetSink) -> io::Result<()> {
+        let mut changes_udp_endpoints = false;
+        self.table_state.check(sink, &self.rules.probe()).await;
+        let update = self.flows.begin_update().await;
+        if self.table_state != TableState::Lost
+            && let Some(change) = self.rules.change()
+        {
+            changes_udp_endpoints = change.changes_udp_endpoints;
+            // The transaction may be empty, because a UDP Service's endpoints can change without affecting the rules.
+            if !change.text.is_empty()
+                && let Err(error) = sink.change(change).await
+            {
+                tracing::warn!(%error,
+                    "failed to update the rules for Services incrementally; rewriting the whole table"
+                );
+                self.table_state = TableState::Lost;
+            }
+        }
+        if self.table_state == TableState::Lost {
+            rewrite(&mut self.rules, sink).await?;
+            self.table_state = TableState::Present(Instant::now());
+            changes_udp_endpoints = true;
+        }
+        if changes_udp_endpoints {
+            update.finish(self.rules.udp_endpoints());
+        }
+        Ok(())
+    }
+}
+
+/// Replaces the whole table. Clients keep their session affinity if possible, but the rules never fail because of them.
+async fn rewrite(rules: &mut Ruleset, sink: &dyn RulesetSink) -> io::Result<()> {
+    let table = rules.full();
+    let mut clients = String::new();
+    for map in rules.client_maps() {
+        match sink.clients(&map).await {
+            Ok(listing) => clients.extend(map.restoration(&listing)),
+            // The map doesn't exist after a boot or a flush.
+            Err(error) => tracing::debug!(%error, "failed to list the clients with session affinity"),
+        }
+    }
+    if !clients.is_empty() {
+        match sink.apply(&format!("{table}{clients}")).await {
+            Ok(()) => return Ok(()),
+            Err(error) => tracing::warn!(%error, "failed to keep the session affinity of clients"),
+        }
+    }
+    sink.apply(&table).await
+}
+
+#[cfg(test)]
+mod tests;

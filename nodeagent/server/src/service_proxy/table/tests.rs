@@ -1,0 +1,137 @@
+use super::Table;
+use crate::nftables::RulesetSink;
+use futures::FutureExt as _;
+use nodeagent_core::{ClientMap, Family, ProxySettings, StaleFlow};
+use parking_lot::Mutex;
+use serde_json::json;
+use std::io;
+use std::pin::pin;
+use std::sync::Arc;
+use tokio::sync::Semaphore;
+
+/// Flows to the Service at 10.96.0.5, one for each of three pods.
+const FLOWS: &str = "\
+udp 17 29 src=10.244.1.2 dst=10.96.0.5 sport=1 dport=514 src=10.244.1.7 dst=10.244.1.2 sport=514 dport=1
+udp 17 29 src=10.244.1.2 dst=10.96.0.5 sport=2 dport=514 src=10.244.1.8 dst=10.244.1.2 sport=514 dport=2
+udp 17 29 src=10.244.1.2 dst=10.96.0.5 sport=3 dport=514 src=10.244.1.9 dst=10.244.1.2 sport=514 dport=3
+";
+const CLIENT: &str = "10.244.1.2 . 10.96.0.5 . 514 timeout 3h expires 2h : 7000:1230";
+
+struct Kernel {
+    rejects_clients: bool,
+    transactions: Mutex<Vec<String>>,
+    /// Each listing of flows waits for one permit.
+    listings: Semaphore,
+    ended: Mutex<Vec<String>>,
+}
+
+impl Kernel {
+    fn new() -> Self {
+        Self {
+            rejects_clients: false,
+            transactions: Mutex::default(),
+            listings: Semaphore::new(0),
+            ended: Mutex::default(),
+        }
+    }
+}
+
+#[async_trait::async_trait]
+impl RulesetSink for Kernel {
+    async fn apply(&self, transaction: &str) -> io::Result<()> {
+        if self.rejects_clients && transaction.contains(CLIENT) {
+            return Err(io::Error::other("syntax error"));
+        }
+        self.transactions.lock().push(transaction.to_owned());
+        Ok(())
+    }
+
+    async fn clients(&self, _: &ClientMap) -> io::Result<String> {
+        Ok(format!(
+            "table ip t {{\nmap m {{\nelements = {{ {CLIENT} }}\n}}\n}}\n"
+        ))
+    }
+
+    async fn udp_flows(&self, _: Family) -> io::Result<String> {
+        self.listings.acquire().await.expect("open").forget();
+        Ok(FLOWS.to_owned())
+    }
+
+    async fn end_stale_flow(&self, flow: StaleFlow) -> io::Result<()> {
+        self.ended.lock().push(flow.backend.to_string());
+        Ok(())
+    }
+}
+
+/// A table with one Service, which has UDP and session affinity.
+fn table() -> Table {
+    let service = json!({"metadata": {"name": "syslog", "namespace": "ns"}, "spec": {"clusterIP": "10.96.0.5",
+        "sessionAffinity": "ClientIP", "ports": [{"port": 514, "protocol": "UDP"}]}});
+    let mut table = Table::new(ProxySettings::default());
+    table
+        .rules
+        .set_service("ns/syslog", serde_json::from_value(service).ok());
+    table
+}
+
+fn sync(table: &mut Table, kernel: &Kernel) {
+    let synced = table.sync(kernel).now_or_never();
+    synced.expect("the rules wait for nothing").expect("written");
+}
+
+fn move_to(table: &mut Table, kernel: &Kernel, pod: &str) {
+    let slice = json!({"metadata": {"namespace": "ns", "labels": {"kubernetes.io/service-name": "syslog"}},
+        "addressType": "IPv4", "ports": [{"name": "", "port": 514}], "endpoints": [{"addresses": [pod]}]});
+    table
+        .rules
+        .set_slice("ns/syslog-1", None, serde_json::from_value(slice).ok());
+    sync(table, kernel);
+    assert!(
+        kernel
+            .transactions
+            .lock()
+            .last()
+            .is_some_and(|last| last.contains(pod))
+    );
+}
+
+#[tokio::test]
+async fn a_slow_cleanup_delays_no_rule_and_spares_the_flows_to_newer_endpoints() {
+    let (mut table, kernel) = (table(), Kernel::new());
+    let flows = Arc::clone(&table.flows);
+    let mut cleanup = pin!(flows.run(&kernel));
+    let mut ended_after = |listings| {
+        kernel.listings.add_permits(listings);
+        assert!(cleanup.as_mut().now_or_never().is_none());
+        std::mem::take(&mut *kernel.ended.lock())
+    };
+    move_to(&mut table, &kernel, "10.244.1.7");
+    assert!(ended_after(0).is_empty());
+    move_to(&mut table, &kernel, "10.244.1.8");
+    move_to(&mut table, &kernel, "10.244.1.9");
+    assert_eq!(ended_after(1), ["10.244.1.7", "10.244.1.8"]);
+    assert_eq!(ended_after(1).len(), 2, "both changes share one more round");
+
+    // The flows of a deleted Service end, even if the table changes again before the next round.
+    table.rules.set_service("ns/syslog", None);
+    sync(&mut table, &kernel);
+    table.table_state = crate::nftables::TableState::Lost;
+    sync(&mut table, &kernel);
+    assert_eq!(ended_after(1).len(), 3);
+    assert!(ended_after(1).is_empty());
+}
+
+#[tokio::test]
+async fn a_rewrite_keeps_the_clients_with_affinity_unless_the_kernel_rejects_them() {
+    for rejects_clients in [false, true] {
+        let kernel = Kernel {
+            rejects_clients,
+            ..Kernel::new()
+        };
+        move_to(&mut table(), &kernel, "10.244.1.7");
+        let transactions = kernel.transactions.lock();
+        assert_eq!(transactions.len(), 1);
+        let restored = format!("add element ip trireme-proxy udp_clients_addr {{ {CLIENT} }}\n");
+        assert_eq!(transactions[0].ends_with(&restored), !rejects_clients);
+    }
+}
