@@ -228,7 +228,7 @@ fn add_endpoints(part: &mut Part, dispatch: &str, frontend: &str, structure: Str
     }
 }
 
-/// Hashes an endpoint to an ID, which so depends on other endpoints only after a collision.
+/// Hashes an endpoint to an ID, so that the ID doesn't depend on other endpoints. `attempt` resolves collisions.
 fn endpoint_id(backend: Backend, attempt: u32) -> u32 {
     let mut bytes = match backend.address {
         IpAddr::V4(address) => address.octets().to_vec(),
