@@ -362,7 +362,7 @@ fn a_client_with_affinity_stays_while_other_endpoints_come_and_go() {
         });
         let mut service = service("ClientIP").as_ref().clone();
         service.spec.as_mut().expect("a spec").cluster_ip = Some(address.to_owned());
-        rules.set_service("ns/web", Some(Arc::new(service)));
+        rules.set_service("ns/web", Some(Arc::new(service.clone())));
         let mut known = slice(&[two]);
         rules.set_slice("ns/web-1", None, Some(Arc::clone(&known)));
         world.apply(&rules.full());
@@ -378,7 +378,12 @@ fn a_client_with_affinity_stays_while_other_endpoints_come_and_go() {
                 assert_eq!(response().as_deref(), Some(wanted), "{endpoints:?}");
             }
         }
-        // It also stays when the table is rewritten, as after a restart of the agent.
+        // It also stays when the timeout is raised, and when the table is rewritten, as after a restart of the agent.
+        let day = serde_json::from_value(json!({"clientIP": {"timeoutSeconds": 86_400}})).ok();
+        service.spec.as_mut().expect("a spec").session_affinity_config = day;
+        rules.set_service("ns/web", Some(Arc::new(service)));
+        world.change(rules.change().expect("a change"));
+        assert_eq!(response().as_deref(), Some("one"));
         for _ in 0..12 {
             let mut table = rules.full();
             for map in rules.client_maps() {

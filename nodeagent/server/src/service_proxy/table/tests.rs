@@ -15,7 +15,7 @@ udp 17 29 src=10.244.1.2 dst=10.96.0.5 sport=1 dport=514 src=10.244.1.7 dst=10.2
 udp 17 29 src=10.244.1.2 dst=10.96.0.5 sport=2 dport=514 src=10.244.1.8 dst=10.244.1.2 sport=514 dport=2
 udp 17 29 src=10.244.1.2 dst=10.96.0.5 sport=3 dport=514 src=10.244.1.9 dst=10.244.1.2 sport=514 dport=3
 ";
-const CLIENT: &str = "10.244.1.2 . 10.96.0.5 . 514 timeout 3h expires 2h : 7000:1230";
+const CLIENT: &str = "10.244.1.2 . 10.96.0.5 . 514";
 
 struct Kernel {
     rejects_clients: bool,
@@ -48,7 +48,7 @@ impl RulesetSink for Kernel {
 
     async fn clients(&self, _: &ClientMap) -> io::Result<String> {
         Ok(format!(
-            "table ip t {{\nmap m {{\nelements = {{ {CLIENT} }}\n}}\n}}\n"
+            "table ip t {{\nmap m {{\nelements = {{ {CLIENT} timeout 3h expires 2h : 7000:10 }}\n}}\n}}\n"
         ))
     }
 
@@ -131,7 +131,8 @@ async fn a_rewrite_keeps_the_clients_with_affinity_unless_the_kernel_rejects_the
         move_to(&mut table(), &kernel, "10.244.1.7");
         let transactions = kernel.transactions.lock();
         assert_eq!(transactions.len(), 1);
-        let restored = format!("add element ip trireme-proxy udp_clients_addr {{ {CLIENT} }}\n");
+        let restored =
+            format!("add element ip trireme-proxy udp_clients_addr {{ {CLIENT} timeout 2h : 7000:10 }}\n");
         assert_eq!(transactions[0].ends_with(&restored), !rejects_clients);
     }
 }
