@@ -145,14 +145,7 @@ fn a_cluster_grows_from_one_to_three_without_waiting_for_missing_members() {
         );
         two.start();
         put_soon(two.address(), "k/3", "v").await;
-        until("the second is started", async || {
-            one.members()
-                .await
-                .iter()
-                .all(|member| !member.name.is_empty())
-                .then_some(())
-        })
-        .await;
+        one.all_published().await;
         let mut three = joiner("three", &[&one, &two]);
         until("a third is added", async || {
             two.add(&three.peer, false).await.ok()
@@ -208,11 +201,7 @@ fn a_wiped_member_rejoins_by_its_own_command() {
         for seat in &seats {
             put_soon(seat.address(), "k", "v").await;
         }
-        until("all are published", async || {
-            let members = seats[0].members().await;
-            members.iter().all(|member| !member.name.is_empty()).then_some(())
-        })
-        .await;
+        seats[0].all_published().await;
         for wiped in [leader(&seats).await, (leader(&seats).await + 1) % 3] {
             let before = seats[wiped].id().await;
             let others: Vec<String> = (0..3)
@@ -419,11 +408,7 @@ fn a_member_that_is_down_keeps_others_out_and_can_be_removed() {
         for seat in &seats {
             put_soon(seat.address(), "k", "v").await;
         }
-        until("all are published", async || {
-            let members = seats[0].members().await;
-            members.iter().all(|member| !member.name.is_empty()).then_some(())
-        })
-        .await;
+        seats[0].all_published().await;
         let down = seats[2].id().await;
         seats[2].kill();
         put_soon(seats[0].address(), "k", "v").await;
@@ -558,11 +543,7 @@ fn etcdctl_changes_the_members() {
         let mut seats = founders(&["one", "two", "three"]);
         put_soon(seats[0].address(), "k", "v").await;
         let mut four = joiner("four", &[&seats[0], &seats[1], &seats[2]]);
-        until("all are published", async || {
-            let members = seats[0].members().await;
-            members.iter().all(|member| !member.name.is_empty()).then_some(())
-        })
-        .await;
+        seats[0].all_published().await;
         let url = four.peer.peer_urls[0].clone();
         let flag = format!("--peer-urls={url}");
         let added = until("a learner is added", async || {
@@ -613,6 +594,7 @@ fn etcdctl_changes_the_members() {
         })
         .await;
         assert!(moved.starts_with("Leadership transferred from "), "{moved}");
+        seats[0].all_published().await;
         let listed = etcdctl(&seats[0], &["member", "list"]).unwrap();
         assert!(
             listed.contains(&format!("{id}, started, four, {url}, {client}, false\n")),
@@ -641,7 +623,7 @@ fn etcdctl_changes_the_members() {
 fn a_corrupt_leader_steps_down_once_removals_leave_a_healthy_majority() {
     run(async {
         let seats = founders(&["one", "two", "three", "four", "five"]);
-        put_soon(seats[0].address(), "k", "v").await;
+        seats[0].all_published().await;
         let first = leader(&seats).await;
         let seat = |offset: usize| &seats[(first + offset) % seats.len()];
         let (healthy, removed) = ([seat(1).id().await, seat(2).id().await], [seat(3), seat(4)]);

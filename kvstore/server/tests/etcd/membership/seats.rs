@@ -95,6 +95,15 @@ impl Seat {
         .await
     }
 
+    /// Waits until all members have published their names. Until then they count as unstarted, even if they vote.
+    pub async fn all_published(&self) {
+        until("all are published", async || {
+            let members = self.members().await;
+            members.iter().all(|member| !member.name.is_empty()).then_some(())
+        })
+        .await;
+    }
+
     pub async fn id(&self) -> u64 {
         until("a member says its id", async || {
             let status = self.maintenance().status(StatusRequest {}).await.ok()?;
