@@ -153,11 +153,7 @@ fn a_cluster_grows_from_one_to_three_without_waiting_for_missing_members() {
         .await;
         three.start();
         put_soon(three.address(), "k/4", "v").await;
-        until("all are started", async || {
-            let members = three.members().await;
-            (members.len() == 3 && members.iter().all(|member| !member.name.is_empty())).then_some(())
-        })
-        .await;
+        assert_eq!(three.all_published().await.len(), 3);
         assert_level(&[&one, &two, &three]).await;
         // A member that is shown as started votes, so the first one may stop.
         one.kill();
@@ -218,14 +214,7 @@ fn a_wiped_member_rejoins_by_its_own_command() {
             assert_kept(&seats[wiped], &format!("w{wiped}"), &acknowledged).await;
             let after = seats[wiped].id().await;
             assert_ne!(before, after, "who forgot is somebody else");
-            let members = until("the new one is published", async || {
-                let members = seats[wiped].members().await;
-                members
-                    .iter()
-                    .all(|member| !member.name.is_empty())
-                    .then_some(members)
-            })
-            .await;
+            let members = seats[wiped].all_published().await;
             assert_eq!(members.len(), 3);
             assert!(
                 members

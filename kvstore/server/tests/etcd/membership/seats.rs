@@ -95,13 +95,15 @@ impl Seat {
         .await
     }
 
-    /// Waits until all members have published their names. Until then they count as unstarted, even if they vote.
-    pub async fn all_published(&self) {
+    /// Returns the members once all have published their names. A member without a name counts as unstarted, even if
+    /// it votes.
+    pub async fn all_published(&self) -> Vec<etcd::Member> {
         until("all are published", async || {
             let members = self.members().await;
-            members.iter().all(|member| !member.name.is_empty()).then_some(())
+            let published = members.iter().all(|member| !member.name.is_empty());
+            published.then_some(members)
         })
-        .await;
+        .await
     }
 
     pub async fn id(&self) -> u64 {
