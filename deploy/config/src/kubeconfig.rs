@@ -174,12 +174,15 @@ pub fn add(path: &Path, entry: &Entry<'_>) -> anyhow::Result<()> {
             ("certificate-authority-data", STANDARD.encode(entry.ca_pem).into()),
             ("server", server.into()),
         ]);
+        // The fabric8 client takes every key in PKCS#8 for RSA.
+        let key = &entry.identity.key_pem;
+        let key = support::tls::to_sec1(key).unwrap_or_else(|| key.clone());
         let user = mapping([
             (
                 "client-certificate-data",
                 STANDARD.encode(&entry.identity.cert_pem).into(),
             ),
-            ("client-key-data", STANDARD.encode(&entry.identity.key_pem).into()),
+            ("client-key-data", STANDARD.encode(key).into()),
         ]);
         let context = mapping([("cluster", entry.name.into()), ("user", entry.name.into())]);
         put(config, "clusters", "cluster", entry.name, cluster)?;

@@ -4,7 +4,8 @@
 //!   can't connect to the store.
 //! - File names follow kubeadm where it has an equivalent. Private files are created with mode 0600.
 //! - [`Pki::ensure`] renews certificates after two thirds of their validity, or if they lack a required subject
-//!   alternative name. The CAs, the service account key and the encryption key are created once.
+//!   alternative name or the authority key identifier. The CAs, the service account key and
+//!   the encryption key are created once.
 //! - All servers have the same [`SHARED`] files. Each server issues all other certificates for itself, with its own
 //!   names.
 
@@ -158,8 +159,8 @@ impl Pki {
         Ok(lock)
     }
 
-    /// Renews existing certificates that expire soon. Also renews the API server's certificate if it lacks one of
-    /// `endpoints`, or the name in the cluster's domain.
+    /// Renews existing certificates that expire soon or are outdated. Also renews the API server's certificate if it
+    /// lacks one of `endpoints`, or the name in the cluster's domain.
     ///
     /// # Errors
     /// Fails in the same cases as [`Pki::issue`].
@@ -175,7 +176,10 @@ impl Pki {
             Certificate::parse(&text).is_ok_and(|present| {
                 let lacks = |endpoint: &String| !present.names.contains(endpoint);
                 let is_incomplete = lacks(&names.of_service()) || endpoints.iter().any(lacks);
-                present.is_due(now) || **holder == Holder::ApiServer && is_incomplete
+                // Without the key of its CA, an outdated certificate stays in use.
+                let is_outdated = support::tls::is_outdated(&text)
+                    && self.authority(holder.ca()).is_ok_and(|ca| ca.is_issuer_of(&text));
+                is_outdated || present.is_due(now) || **holder == Holder::ApiServer && is_incomplete
             })
         };
         if !holders.iter().any(|holder| needs(&holder)) {
@@ -376,7 +380,8 @@ impl Pki {
                 // kubeadm's client certificate for kubelets has a group that has no permissions in a new cluster.
                 && request.organizations.iter().all(|group| present.organizations.contains(group))
                 && shown.is_none_or(|authority| text.contains(authority.trim()));
-            if complete && !anew && !present.is_due(now) {
+            let outdated = support::tls::is_outdated(&text) && authority.is_issuer_of(&text);
+            if complete && !anew && !outdated && !present.is_due(now) {
                 return Ok(false);
             }
             for name in present.names {

@@ -21,10 +21,11 @@ mod tests;
 mod trusted_cas;
 mod version1;
 
-pub use ca::{CertificateAuthority, CertificateRequest, Identity, Terms, Usage, self_signed};
+pub use ca::{CertificateAuthority, CertificateRequest, Identity, Terms, Usage, is_outdated, self_signed};
 pub use connection::{ClientTls, PeerIdentity, ServerTls, peer_identity};
 pub use failure::{handshake_failure, is_from_another_ca};
 pub use files::{IdentityFiles, TlsFiles, Trust};
+pub use pem_text::to_sec1;
 pub use policy::{Allowed, TlsPolicy, TlsVersion, is_cipher_suite};
 pub use signing_request::{AltName, SigningRequest, SigningRequestError};
 pub use subject::Subject;

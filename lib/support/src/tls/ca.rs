@@ -1,15 +1,15 @@
 //! A certificate authority and the certificates that it issues.
 
 use super::der::{ISSUER, Parts, SUBJECT};
-use super::pem_text::certificates;
+use super::pem_text::{certificates, encode};
 use super::{SigningRequest, Subject, TlsError, peer_identity};
 use jiff::{SignedDuration, Timestamp};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
-    KeyPair, KeyUsagePurpose, PublicKeyData, SigningKey as _,
+    KeyIdMethod, KeyPair, KeyUsagePurpose, PublicKeyData, SigningKey as _,
 };
 use std::time::Duration;
-use x509_parser::prelude::{FromDer as _, X509Certificate};
+use x509_parser::prelude::{FromDer as _, ParsedExtension, X509Certificate};
 
 /// New certificates are backdated by this much, so that machines whose clocks are behind accept them.
 const CLOCK_SKEW: SignedDuration = SignedDuration::from_mins(5);
@@ -64,6 +64,7 @@ pub struct CertificateAuthority {
     issuer: Issuer<'static, KeyPair>,
     /// The subject in DER.
     name: Vec<u8>,
+    key_identifier: Option<Vec<u8>>,
     expires_at: Timestamp,
 }
 
@@ -85,7 +86,12 @@ impl CertificateAuthority {
             .ok()
             .and_then(|chain| peer_identity(chain.first()?))
             .ok_or_else(|| TlsError::Pem("the CA certificate has no common name".to_owned()))?;
-        let params = ca_params(&name.common_name, now)?;
+        let mut params = ca_params(&name.common_name, now)?;
+        params.use_authority_key_identifier_extension = true;
+        // The certificates of `other` name it by this identifier, which other programs derive in other ways.
+        if let Some(identifier) = &other.key_identifier {
+            params.key_identifier_method = KeyIdMethod::PreSpecified(identifier.clone());
+        }
         Ok(params.signed_by(other.issuer.key(), &self.issuer)?.pem())
     }
 
@@ -97,6 +103,12 @@ impl CertificateAuthority {
         let not_after = certificate.validity().not_after.timestamp();
         Ok(Self {
             name: certificate.subject().as_raw().to_vec(),
+            key_identifier: certificate.iter_extensions().find_map(|extension| {
+                match extension.parsed_extension() {
+                    ParsedExtension::SubjectKeyIdentifier(identifier) => Some(identifier.0.to_vec()),
+                    _ => None,
+                }
+            }),
             expires_at: Timestamp::from_second(not_after).unwrap_or(Timestamp::MAX),
             cert_pem: cert_pem.to_owned(),
             key_pem: key_pem.to_owned(),
@@ -113,6 +125,13 @@ impl CertificateAuthority {
         &self.key_pem
     }
 
+    /// Whether the first certificate in `cert_pem` names this CA as its issuer. The signature isn't verified.
+    pub fn is_issuer_of(&self, cert_pem: &str) -> bool {
+        let chain = certificates(cert_pem).unwrap_or_default();
+        let first = chain.first().map(|der| X509Certificate::from_der(der));
+        matches!(first, Some(Ok((_, certificate))) if certificate.issuer().as_raw() == self.name)
+    }
+
     /// Generates a key and issues a certificate for it.
     ///
     /// # Errors
@@ -121,7 +140,7 @@ impl CertificateAuthority {
         let key = KeyPair::generate()?;
         let params = end_params(request, now)?;
         let subject = Subject::new(&request.common_name, &request.organizations);
-        let cert_pem = self.certify(&params, &subject, &key)?;
+        let cert_pem = self.certify(params, &subject, &key)?;
         Ok(Identity {
             cert_pem,
             key_pem: key.serialize_pem(),
@@ -150,28 +169,26 @@ impl CertificateAuthority {
         }
         params.extended_key_usages = extended(terms.usage);
         set_validity(&mut params, now, signed(terms.validity).min(left))?;
-        self.certify(&params, &request.subject, &request.key)
+        self.certify(params, &request.subject, &request.key)
     }
 
     /// Signs a certificate. rcgen keeps only one value for each attribute type, so this replaces the issuer and the
     /// subject in the certificate that rcgen builds, and signs it again.
     fn certify(
         &self,
-        params: &CertificateParams,
+        mut params: CertificateParams,
         subject: &Subject,
         key: &impl PublicKeyData,
     ) -> Result<String, TlsError> {
+        // RFC 5280, section 4.2.1.1 requires it, and so do strict verifiers such as Python 3.13.
+        params.use_authority_key_identifier_extension = true;
         let draft = params.signed_by(key, &self.issuer)?;
         let mut parts = Parts::parse(draft.der()).ok_or_else(|| unreadable("the draft isn't DER"))?;
         parts.fields[ISSUER].clone_from(&self.name);
         parts.fields[SUBJECT] = subject.to_der();
         let signature = self.issuer.key().sign(&parts.message())?;
         parts.set_signature(&signature);
-        let format = pem::EncodeConfig::new().set_line_ending(pem::LineEnding::LF);
-        Ok(pem::encode_config(
-            &pem::Pem::new("CERTIFICATE", parts.into_der()),
-            format,
-        ))
+        Ok(encode("CERTIFICATE", parts.into_der()))
     }
 }
 
@@ -186,6 +203,20 @@ pub fn self_signed(request: &CertificateRequest, now: Timestamp) -> Result<Ident
         cert_pem: params.self_signed(&key)?.pem(),
         key_pem: key.serialize_pem(),
     })
+}
+
+/// Whether the first certificate in `cert_pem` should be reissued because strict verifiers refuse it: a CA has issued it
+/// without an authority key identifier, as earlier releases did.
+pub fn is_outdated(cert_pem: &str) -> bool {
+    let chain = certificates(cert_pem).unwrap_or_default();
+    let Some(Ok((_, certificate))) = chain.first().map(|der| X509Certificate::from_der(der)) else {
+        return false;
+    };
+    let mut extensions = certificate
+        .iter_extensions()
+        .map(|found| found.parsed_extension());
+    certificate.issuer() != certificate.subject()
+        && !extensions.any(|found| matches!(found, ParsedExtension::AuthorityKeyIdentifier(_)))
 }
 
 impl std::fmt::Debug for CertificateAuthority {
@@ -210,6 +241,7 @@ fn ca_params(common_name: &str, now: Timestamp) -> Result<CertificateParams, Tls
 fn end_params(request: &CertificateRequest, now: Timestamp) -> Result<CertificateParams, TlsError> {
     let mut params = CertificateParams::new(request.subject_alt_names.clone())?;
     params.distinguished_name = subject(&request.common_name, &request.organizations);
+    params.is_ca = IsCa::ExplicitNoCa;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages = extended(request.usage);
     set_validity(&mut params, now, signed(request.validity))?;

@@ -1,4 +1,4 @@
-//! Reads certificates and keys from PEM.
+//! Reads and writes certificates and keys in PEM.
 
 use super::{Identity, TlsError};
 use rustls_pki_types::pem::PemObject as _;
@@ -19,4 +19,34 @@ pub fn parse(
         // The parser's error is dropped, because it may quote the private key.
         .map_err(|_| TlsError::Pem("private key: not a PEM key".to_owned()))?;
     Ok((chain, key))
+}
+
+pub fn encode(label: &str, der: Vec<u8>) -> String {
+    let format = pem::EncodeConfig::new().set_line_ending(pem::LineEnding::LF);
+    pem::encode_config(&pem::Pem::new(label, der), format)
+}
+
+/// Converts an EC key from PKCS#8 to SEC1 (RFC 5915). Returns `None` for any other key.
+pub fn to_sec1(key_pem: &str) -> Option<String> {
+    let block = pem::parse(key_pem)
+        .ok()
+        .filter(|block| block.tag() == "PRIVATE KEY")?;
+    let fields = |der: &[u8]| {
+        yasna::parse_der(der, |reader| reader.collect_sequence_of(|field| field.read_der())).ok()
+    };
+    let info = fields(block.contents())?;
+    // Only the algorithm of an EC key has an OID as its parameter.
+    let curve = yasna::parse_der(fields(info.get(1)?)?.get(1)?, |reader| reader.read_oid()).ok()?;
+    let mut key = fields(&yasna::parse_der(info.get(2)?, |reader| reader.read_bytes()).ok()?)?;
+    // In SEC1 the curve follows the version and the private key.
+    let curve = yasna::construct_der(|writer| {
+        writer.write_tagged(yasna::Tag::context(0), |writer| writer.write_oid(&curve))
+    });
+    if !key.get(2..)?.contains(&curve) {
+        key.insert(2, curve);
+    }
+    let der = yasna::construct_der(|writer| {
+        writer.write_sequence(|writer| key.iter().for_each(|field| writer.next().write_der(field)));
+    });
+    Some(encode("EC PRIVATE KEY", der))
 }

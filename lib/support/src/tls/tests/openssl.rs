@@ -1,9 +1,10 @@
 //! Certificates that the program `openssl` has made.
 
-use super::{TempDir, connected, files, issue, new_ca};
+use super::{TempDir, connected, files, issue, new_ca, request};
 use crate::tls::version1::Version1;
 use crate::tls::{
-    CertificateAuthority, ClientTls, Identity, ServerTls, TlsPolicy, TlsVersion, peer_identity,
+    CertificateAuthority, ClientTls, Identity, ServerTls, SigningRequest, Terms, TlsPolicy, TlsVersion,
+    Usage, is_outdated, peer_identity, self_signed, to_sec1,
 };
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use std::process::Command;
@@ -212,4 +213,62 @@ fn a_ca_with_repeated_attributes_issues_certificates_that_openssl_verifies() {
     let ca = CertificateAuthority::from_pem(&ca.cert_pem, &ca.key_pem).expect("a CA");
     directory.identity("ann", &issue(&ca, "ann", "a"));
     directory.openssl("verify -CAfile ca.crt ann.crt");
+}
+
+#[test]
+fn every_kind_of_certificate_passes_strict_verification() {
+    let (directory, now) = (TempDir::new("strict"), jiff::Timestamp::now());
+    let foreign = directory.ca("foreign", "/CN=foreign", "-addext keyUsage=critical,keyCertSign");
+    let foreign = CertificateAuthority::from_pem(&foreign.cert_pem, &foreign.key_pem).expect("a CA");
+    directory.openssl(&format!(
+        "req -new {NEW_KEY} -keyout ann.key -out csr -subj /CN=ann"
+    ));
+    let csr = SigningRequest::parse(&std::fs::read(directory.0.join("csr")).expect("a file")).expect("a CSR");
+    let former = CertificateAuthority::generate("former", now).expect("a CA");
+    directory.write("former.crt", former.cert_pem());
+    for ca in [new_ca(), foreign] {
+        directory.write("ca.crt", ca.cert_pem());
+        directory.write("cross.crt", former.cross_sign(&ca, now).expect("signed"));
+        for (usage, purpose) in [
+            (Usage::Client, "sslclient"),
+            (Usage::Server, "sslserver"),
+            (Usage::Peer, "sslserver"),
+        ] {
+            let mut request = request("ann", "a");
+            request.usage = usage;
+            let terms = Terms {
+                usage,
+                digital_signature: true,
+                key_encipherment: false,
+                validity: request.validity,
+            };
+            for leaf in [
+                ca.issue(&request, now).expect("issued").cert_pem,
+                ca.sign(&csr, terms, now).expect("signed"),
+            ] {
+                assert!(!is_outdated(&leaf) && ca.is_issuer_of(&leaf) && !former.is_issuer_of(&leaf));
+                directory.write("leaf.crt", leaf);
+                for trust in ["ca.crt", "former.crt -untrusted cross.crt"] {
+                    directory.openssl(&format!(
+                        "verify -x509_strict -purpose {purpose} -CAfile {trust} leaf.crt"
+                    ));
+                }
+            }
+        }
+    }
+    directory.identity("own", &self_signed(&request("own", "a"), now).expect("signed"));
+    directory.openssl("verify -x509_strict -CAfile own.crt own.crt");
+    assert!(is_outdated(&directory.version_1("old", "foreign", "").cert_pem));
+}
+
+#[test]
+fn a_key_in_sec1_is_the_one_that_openssl_writes() {
+    let directory = TempDir::new("sec1");
+    let identity = issue(&new_ca(), "ann", "a");
+    directory.identity("ann", &identity);
+    directory.write("pkcs8", &identity.key_pem);
+    directory.openssl("ec -in pkcs8 -out ann.key");
+    assert_eq!(to_sec1(&identity.key_pem), Some(directory.read("ann").key_pem));
+    directory.openssl("genpkey -algorithm RSA -out ann.key");
+    assert_eq!(to_sec1(&directory.read("ann").key_pem), None);
 }
