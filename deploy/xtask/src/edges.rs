@@ -45,6 +45,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("quantity", &[]),
     ("kuberules", &["quantity"]),
     ("delta", &[]),
+    ("disk", &[]),
     ("duration", &[]),
     ("log-limit", &[]),
     ("cron", &["duration"]),
@@ -57,11 +58,12 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("test-api", &["support", "kubeclient", "kuberules"]),
     ("kubeclient", &["delta", "support", "proto", "kubeschema"]),
     ("kvstore-core", &["proto"]),
-    ("kvstore-storage", &["proto", "kvstore-core"]),
+    ("kvstore-storage", &["disk", "proto", "kvstore-core"]),
     ("kvstore-backup", &["proto", "kvstore-core"]),
     (
         "kvstore-server",
         &[
+            "disk",
             "duration",
             "log-limit",
             "proto",
@@ -74,6 +76,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "kvstore-backup-cli",
         &[
+            "disk",
             "proto",
             "support",
             "kvstore-core",
@@ -84,7 +87,14 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ),
     (
         "kvstore-cli",
-        &["duration", "support", "yaml", "kvstore-storage", "kvstore-server"],
+        &[
+            "disk",
+            "duration",
+            "support",
+            "yaml",
+            "kvstore-storage",
+            "kvstore-server",
+        ],
     ),
     ("apiserver-cel", &["duration", "quantity"]),
     (
@@ -103,6 +113,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "apiserver-server",
         &[
+            "disk",
             "delta",
             "duration",
             "log-limit",
@@ -139,6 +150,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "nodeagent-server",
         &[
+            "disk",
             "log-limit",
             "proto",
             "support",
@@ -152,7 +164,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ),
     ("chaos-engine", &["duration", "support", "yaml"]),
     ("tap", &[]),
-    ("xtask", &[]),
+    ("xtask", &["disk"]),
 ];
 /// The test programs, which may use anything.
 const ROOTS: &[&str] = &["chaos-tests", "chaos-store", "chaos-processes", "chaos-fuzz"];

@@ -63,7 +63,7 @@ pub fn pack(root: &Path, binary: PathBuf, platform: Platform) -> anyhow::Result<
         directory: shell::target_dir(root)?.join("package"),
     };
     if release.directory.exists() {
-        fs::remove_dir_all(&release.directory).context("removing the last package")?;
+        disk::remove_tree(&release.directory).context("removing the last package")?;
     }
     fs::create_dir_all(&release.directory)?;
     let files = shell::step("pack", || {
@@ -214,7 +214,7 @@ impl Release {
         build.args(["--root-owner-group", "-Zzstd", "-z9", "--build"]);
         build.arg(&stage).arg(self.directory.join(&name));
         shell::run(build.env("SOURCE_DATE_EPOCH", &self.time))?;
-        fs::remove_dir_all(&stage)?;
+        disk::remove_tree(&stage)?;
         Ok(name)
     }
 
@@ -240,7 +240,7 @@ impl Release {
             .arg(&self.directory);
         shell::run(pack.arg(&directory))?;
         shell::run(Command::new("gzip").args(["--no-name", "--force"]).arg(&tar))?;
-        fs::remove_dir_all(&stage)?;
+        disk::remove_tree(&stage)?;
         Ok(name)
     }
 

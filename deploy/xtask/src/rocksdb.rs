@@ -225,7 +225,7 @@ fn build(sources: &Sources, compiler: &str, flags: &[&str], directory: &Path) ->
     match std::fs::rename(&work, directory) {
         Ok(()) => {}
         // Another clone built the same library meanwhile.
-        Err(_) if directory.join("librocksdb.a").is_file() => std::fs::remove_dir_all(&work)?,
+        Err(_) if directory.join("librocksdb.a").is_file() => disk::remove_tree(&work)?,
         Err(error) => return Err(error).with_context(|| format!("moving it to {}", directory.display())),
     }
     println!(

@@ -258,6 +258,6 @@ mod tests {
         );
         tokio::time::advance(CHECK_INTERVAL).await;
         assert_eq!(handle.active().generation, 1);
-        std::fs::remove_dir_all(&directory).expect("removed");
+        disk::remove_tree(&directory).expect("removed");
     }
 }

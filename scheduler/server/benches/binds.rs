@@ -242,7 +242,7 @@ impl Drop for ControlPlane {
             let _ended = process.kill();
             let _ended = process.wait();
         }
-        if let Err(error) = std::fs::remove_dir_all(&self.directory) {
+        if let Err(error) = disk::remove_tree(&self.directory) {
             eprintln!("{} stays: {error}", self.directory.display());
         }
     }

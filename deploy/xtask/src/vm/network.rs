@@ -44,7 +44,7 @@ impl Network {
     pub fn create(root: &Path, scenario: &str) -> anyhow::Result<Self> {
         let directory = shell::target_dir(root)?.join("vm").join(scenario);
         if directory.exists() {
-            fs::remove_dir_all(&directory).context("failed to remove the files of the last run")?;
+            disk::remove_tree(&directory).context("failed to remove the files of the last run")?;
         }
         fs::create_dir_all(&directory)?;
         let namespace = format!("trireme-vm-{}", std::process::id());
