@@ -6,6 +6,7 @@
 use crate::certificates::mode;
 use crate::roles::{Running, trireme};
 use crate::world::{World, get, succeed, wait};
+use base64::Engine as _;
 use serde_json::json;
 use std::path::Path;
 use std::process::Command;
@@ -33,13 +34,7 @@ fn a_cluster_of_77c4e30_starts_and_keeps_everything() {
 fn a_cluster_of_6da0040_starts_and_keeps_everything() {
     isolated(Some("6da0040.tar.xz"), || {
         let world = start("6da0040", "all,configmaps,secrets,roles,boats");
-        let claim = world.kubectl(&["get", "pvc", "-o=jsonpath={.items[0].metadata.name}"]);
-        let reader = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "reader"}, "spec": {
-            "restartPolicy": "Never", "volumes": [{"name": "d", "persistentVolumeClaim": {"claimName": claim}}],
-            "containers": [{"name": "c", "image": "trireme/hello:1", "command": ["/hello", "cat", "/d/file"],
-                "volumeMounts": [{"name": "d", "mountPath": "/d"}]}]}});
-        world.apply(&reader.to_string(), &[]);
-        world.kubectl_until(&["logs", "reader"], |log| log == "kept\n");
+        the_volume_is_kept(&world);
         world.kubectl_until(&["get", "secrets", "-A"], |names| {
             !names.contains("front-proxy-ca")
         });
@@ -47,9 +42,35 @@ fn a_cluster_of_6da0040_starts_and_keeps_everything() {
 }
 
 #[test]
+fn a_cluster_of_a032b507_starts_and_keeps_everything() {
+    isolated(Some("a032b507.tar.xz"), || {
+        the_volume_is_kept(&start("a032b507", "all,configmaps,secrets,roles,boats"));
+    });
+}
+
+fn the_volume_is_kept(world: &World) {
+    let claim = world.kubectl(&["get", "pvc", "-o=jsonpath={.items[0].metadata.name}"]);
+    let reader = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "reader"}, "spec": {
+            "restartPolicy": "Never", "volumes": [{"name": "d", "persistentVolumeClaim": {"claimName": claim}}],
+            "containers": [{"name": "c", "image": "trireme/hello:1", "command": ["/hello", "cat", "/d/file"],
+                "volumeMounts": [{"name": "d", "mountPath": "/d"}]}]}});
+    world.apply(&reader.to_string(), &[]);
+    world.kubectl_until(&["logs", "reader"], |log| log == "kept\n");
+}
+
+#[test]
 fn a_backup_of_6da0040_is_restored() {
+    restore("6da0040");
+}
+
+#[test]
+fn a_backup_of_a032b507_is_restored() {
+    restore("a032b507");
+}
+
+fn restore(version: &str) {
     isolated(None, || {
-        let (backup, key) = (sample("6da0040.backup"), sample("6da0040.passphrase"));
+        let [backup, key] = ["backup", "passphrase"].map(|ending| sample(&format!("{version}.{ending}")));
         let world = World::topology(
             "backup",
             "single",
@@ -79,15 +100,15 @@ fn a_backup_of_6da0040_is_restored() {
     });
 }
 
-/// The store of 6da0040 was killed with a write that is only in its Raft log.
+/// From 6da0040 on, the store was killed with a write that is only in its Raft log.
 #[test]
 fn released_stores_keep_their_keys_and_become_private() {
-    for version in ["77c4e30", "6da0040"] {
+    for (version, before) in [("77c4e30", 0o755), ("6da0040", 0o755), ("a032b507", 0o700)] {
         let (data, logs) = (
             unpack(&format!("{version}.store.tar.xz")),
             tempfile::tempdir().expect("a folder"),
         );
-        assert_eq!(mode(data.path()), 0o755);
+        assert_eq!(mode(data.path()), before);
         let [client, peer] = [free_port(), free_port()].map(|port| format!("http://127.0.0.1:{port}"));
         let mut store = trireme();
         store.args(["kvstore", "--data-dir"]).arg(data.path());
@@ -143,7 +164,29 @@ fn start(version: &str, resources: &str) -> World {
     let url = world.url("hw");
     assert!(wait(|| get(&url).is_ok_and(|answer| answer.contains("Hello"))));
     world.kubectl(&["create", "configmap", "later", "--from-literal=key=value"]);
+    certificates_are_reissued(&world);
     world
+}
+
+/// Strict verifiers refuse the certificates of all three releases, and the fabric8 client refuses their keys.
+fn certificates_are_reissued(world: &World) {
+    let script = "cd /var/lib/trireme/trireme; cat pki/ca.crt pki/store-ca.crt > \"$0\"
+        openssl verify -x509_strict -CAfile \"$0\" pki/*.crt nodes/*/pki/*.pem";
+    let mut verify = Command::new("sh");
+    verify.args(["-ec", script]).arg(world.file("authorities", ""));
+    // Agents renew theirs in the background.
+    wait(|| verify.output().expect("openssl").status.success());
+    succeed(verify);
+    let key = world.kubectl(&[
+        "config",
+        "view",
+        "--flatten",
+        "-o=jsonpath={.users[0].user.client-key-data}",
+    ]);
+    let key = base64::engine::general_purpose::STANDARD
+        .decode(key)
+        .expect("base64");
+    assert!(key.starts_with(b"-----BEGIN EC PRIVATE KEY-----"));
 }
 
 /// The path of a sample. All keys in the samples were made for them, and protect nothing.
