@@ -37,6 +37,7 @@ const FOR_TESTS: &[Package] = &[
     ("chromium", "tests visit the console"),
     ("chromium-driver", "tests visit the console"),
     ("python3-venv", "tests use the Python client"),
+    ("mmdebstrap", "tests unpack a current Python for that client"),
     ("postgresql", "tests run it as users do, in a StatefulSet"),
     ("wireguard-tools", "tests encrypt the pod network"),
     ("wireguard-go", "the same where the kernel has no WireGuard"),

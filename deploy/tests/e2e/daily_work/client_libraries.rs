@@ -39,6 +39,7 @@ const REQUIREMENTS: (&str, &str) = (
     "requirements.txt",
     include_str!("client_libraries/requirements.txt"),
 );
+const PYTHON: (&str, &str) = ("python.sh", include_str!("client_libraries/python.sh"));
 const PACKAGE: (&str, &str) = ("package.json", include_str!("client_libraries/package.json"));
 const LOCK: (&str, &str) = (
     "package-lock.json",
@@ -78,24 +79,20 @@ fn cluster() -> World {
 
 /// Installs the Python client, and returns the command that runs its checks.
 fn python() -> Command {
-    let steps = [
-        "/usr/bin/python3 -m venv .",
-        "bin/pip install --quiet --no-compile --requirement requirements.txt",
-    ];
-    let directory = install(&[REQUIREMENTS], &steps);
+    let directory = install(&[REQUIREMENTS, PYTHON], "sh python.sh");
     let script = ("check.py", include_str!("client_libraries/check.py"));
-    run(&directory, "bin/python", script)
+    run(&directory, "./python", script)
 }
 
 /// Installs the JavaScript client with a Node.js that is recent enough, and returns the command that runs its checks.
 fn javascript() -> Command {
-    let directory = install(&[PACKAGE, LOCK], &["npm ci --no-audit --no-fund"]);
+    let directory = install(&[PACKAGE, LOCK], "npm ci --no-audit --no-fund");
     let script = ("check.mjs", include_str!("client_libraries/check.mjs"));
     run(&directory, "node_modules/node/bin/node", script)
 }
 
-/// Runs `steps` in a directory with `files`. The directory is kept for later runs with the same files.
-fn install(files: &[(&str, &str)], steps: &[&str]) -> PathBuf {
+/// Runs `script` in a directory with `files`. The directory is kept for later runs with the same files.
+fn install(files: &[(&str, &str)], script: &str) -> PathBuf {
     let digest = files
         .iter()
         .fold(Sha256::new(), |digest, (_, text)| digest.chain_update(text));
@@ -107,11 +104,9 @@ fn install(files: &[(&str, &str)], steps: &[&str]) -> PathBuf {
         for (name, text) in files {
             std::fs::write(directory.join(name), text).expect("a file");
         }
-        for step in steps {
-            let mut command = Command::new("sh");
-            command.args(["-c", step]).current_dir(&directory);
-            succeed(command);
-        }
+        let mut command = Command::new("sh");
+        command.args(["-c", script]).current_dir(&directory);
+        succeed(command);
         std::fs::write(marker, "").expect("a file");
     }
     directory

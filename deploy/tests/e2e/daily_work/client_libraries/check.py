@@ -3,11 +3,13 @@
 import hashlib
 import io
 import os
+import ssl
 import tarfile
 
 from kubernetes import client, config
 from kubernetes.stream import portforward, stream
 
+assert ssl.create_default_context().verify_flags & ssl.VERIFY_X509_STRICT
 config.load_kube_config()
 api = client.CoreV1Api()
 POD = {"name": "box", "namespace": "default"}
