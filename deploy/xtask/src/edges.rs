@@ -167,7 +167,13 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("xtask", &["disk"]),
 ];
 /// The test programs, which may use anything.
-const ROOTS: &[&str] = &["chaos-tests", "chaos-store", "chaos-processes", "chaos-fuzz"];
+const ROOTS: &[&str] = &[
+    "chaos-tests",
+    "chaos-store",
+    "chaos-processes",
+    "chaos-floods",
+    "chaos-fuzz",
+];
 /// Crates that provide sockets, clocks, threads, disks or random numbers. Core crates must not use them.
 const EFFECTS: &[&str] = &[
     "tokio",
