@@ -3,13 +3,15 @@
 //! Each member of the new cluster restores the same file with the same flags, except for its name. All of them then
 //! start with the same state at the same position of a new log.
 
-use crate::save::sync_parent;
+use disk::sync_parent;
 use kvstore_backup::{
     Checked, ChecksumError, Database, FormatError, ImportError, RevisionBump, Target, import, verify,
 };
 use kvstore_core::{Batch, ClusterId, MemberId, Read, Revision};
 use kvstore_server::{BootstrapError, ClusterPeer, bootstrap_restored_cluster};
-use kvstore_storage::{Engine, RocksEngine, RocksOptions, StorageError, UNFINISHED_RESTORE, store_directory};
+use kvstore_storage::{
+    Engine, RocksEngine, RocksOptions, StorageError, UNFINISHED_RESTORE, remove_store, store_directory,
+};
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -209,25 +211,17 @@ impl Drop for Unfinished {
     }
 }
 
-/// Removes what an interrupted restore has left. The data directory was empty before that restore.
+/// Removes what an interrupted restore has left. The data directory held no store before that restore.
 fn clear_unfinished(target: &Path) -> std::io::Result<()> {
-    let unfinished = target.join(UNFINISHED_RESTORE);
-    if !unfinished.exists() {
-        return Ok(());
+    if is_unfinished(target) {
+        remove_store(target)?;
     }
-    for entry in std::fs::read_dir(target)? {
-        let entry = entry?;
-        if entry.file_name() == LOST_AND_FOUND || entry.path() == unfinished {
-            continue;
-        }
-        if entry.file_type()?.is_dir() {
-            std::fs::remove_dir_all(entry.path())?;
-        } else {
-            std::fs::remove_file(entry.path())?;
-        }
-    }
-    // Remove the directory that marks the restore as unfinished last, so that an interrupted cleanup is repeated.
-    std::fs::remove_dir_all(unfinished)
+    Ok(())
+}
+
+fn is_unfinished(target: &Path) -> bool {
+    let mark = target.join(UNFINISHED_RESTORE).symlink_metadata();
+    mark.is_ok_and(|mark| mark.is_dir())
 }
 
 fn failed(path: &Path, source: std::io::Error) -> RestoreError {
@@ -242,9 +236,9 @@ fn check_empty(dir: &Path) -> Result<(), RestoreError> {
     let free = match std::fs::read_dir(dir) {
         Ok(mut entries) => {
             let is_file = |entry: std::io::Result<std::fs::DirEntry>| {
-                entry.is_ok_and(|entry| entry.file_name() != LOST_AND_FOUND)
+                !entry.is_ok_and(|entry| entry.file_name() == LOST_AND_FOUND)
             };
-            dir.join(UNFINISHED_RESTORE).exists() || !entries.any(is_file)
+            is_unfinished(dir) || !entries.any(is_file)
         }
         Err(error) => error.kind() == std::io::ErrorKind::NotFound,
     };

@@ -6,7 +6,7 @@ use proto::etcdserverpb::SnapshotRequest;
 use sha2::{Digest as _, Sha256};
 use std::fs::File;
 use std::io::Write as _;
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use tonic::Status;
 
@@ -103,6 +103,10 @@ struct Part {
 
 impl Part {
     fn create(target: &Path) -> Result<Self, SaveError> {
+        // The rename would replace a device or a pipe, such as /dev/stdout.
+        if target.metadata().is_ok_and(|found| !found.is_file()) {
+            return Err(failed(target, std::io::Error::other("it isn't a regular file")));
+        }
         let mut path = target.as_os_str().to_owned();
         path.push(".part");
         let path = PathBuf::from(path);
@@ -121,28 +125,29 @@ impl Part {
     }
 
     fn finish(&self, target: &Path) -> Result<(), SaveError> {
-        self.file
-            .sync_all()
-            .and_then(|()| std::fs::rename(&self.path, target))
-            .and_then(|()| sync_parent(target))
-            .map_err(|source| failed(target, source))
+        self.file.sync_all().map_err(|source| failed(target, source))?;
+        if !self.is_in_place() {
+            return Err(failed(
+                target,
+                std::io::Error::other("another command is saving to it"),
+            ));
+        }
+        disk::rename(&self.path, target).map_err(|source| failed(target, source))
+    }
+
+    /// Whether the path still names this file, and not the unfinished one of a later command.
+    fn is_in_place(&self) -> bool {
+        matches!((self.path.symlink_metadata(), self.file.metadata()), (Ok(named), Ok(own)) if named.ino() == own.ino())
     }
 }
 
 impl Drop for Part {
     fn drop(&mut self) {
-        // After a rename, the file is gone already.
-        let _ = std::fs::remove_file(&self.path);
+        if self.is_in_place() {
+            // The next save removes a leftover.
+            let _ = std::fs::remove_file(&self.path);
+        }
     }
-}
-
-/// Syncs the parent directory of `path`, which makes a rename durable.
-pub fn sync_parent(path: &Path) -> std::io::Result<()> {
-    let parent = path
-        .parent()
-        .filter(|parent| !parent.as_os_str().is_empty())
-        .unwrap_or(Path::new("."));
-    File::open(parent)?.sync_all()
 }
 
 fn failed(path: &Path, source: std::io::Error) -> SaveError {

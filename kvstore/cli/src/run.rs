@@ -19,6 +19,8 @@ const USAGE_EXIT: u8 = 2;
 const CONFIG_FILE: &str = "config-file";
 const CONFIG_FILE_VARIABLE: &str = "ETCD_CONFIG_FILE";
 const NOTIFY_VARIABLE: &str = "NOTIFY_SOCKET";
+/// The subcommand that replaces a damaged member.
+const REJOIN: &str = "rejoin";
 /// Subcommands of etcd that aren't supported.
 const OTHER_COMMANDS: [&str; 1] = ["grpc-proxy"];
 
@@ -92,7 +94,7 @@ fn check(settings: Settings, surroundings: &Surroundings) -> Result<Options, Con
     validation::validate(&options)?;
     // The initial cluster is only checked at the first start. After that, the membership is stored in the data
     // directory.
-    if !options.data_dir.join("CURRENT").exists() {
+    if !kvstore_storage::holds_store(&options.data_dir) {
         validation::check_no_etcd_data(&options)?;
         validation::bootstrap(&options, |host| {
             let mut found: Vec<String> = host
@@ -115,6 +117,10 @@ pub fn main(program: &str, arguments: &[String]) -> ExitCode {
     {
         return gateway::main(program, flags);
     }
+    let (rejoins, arguments) = match arguments {
+        [command, flags @ ..] if command == REJOIN => (true, flags),
+        flags => (false, flags),
+    };
     let mut settings = Settings::default();
     let rest = match command_line::parse(arguments, &mut settings) {
         Ok(rest) => rest,
@@ -133,7 +139,7 @@ pub fn main(program: &str, arguments: &[String]) -> ExitCode {
     }
     let (env, surroundings) = (Env::production(), Surroundings::of_process());
     match prepare(settings, rest, &surroundings, &env)
-        .map(|(config, traces)| run(config, traces.as_ref(), env, &surroundings))
+        .map(|(config, traces)| run(config, rejoins, traces.as_ref(), env, &surroundings))
     {
         Ok(Ok(())) => ExitCode::SUCCESS,
         Ok(Err(error)) => {
@@ -195,6 +201,7 @@ fn announce(options: &Options) {
 
 fn run(
     config: MemberConfig,
+    rejoins: bool,
     traces: Option<&TraceExport>,
     env: Env,
     surroundings: &Surroundings,
@@ -205,7 +212,11 @@ fn run(
     let _traces = traces.map(|traces| traces.start(&env)).transpose()?;
     runtime.block_on(async {
         let cancel = support::shutdown_signal()?;
-        let member = Member::new(config, env)?;
+        let member = if rejoins {
+            Member::rejoin(config, env).await?
+        } else {
+            Member::new(config, env)?
+        };
         let (ready, manager) = (
             member.ready(),
             surroundings.variables.get(NOTIFY_VARIABLE).cloned(),

@@ -6,9 +6,6 @@ use crate::settings::Settings;
 use crate::url::{Scheme, Url};
 use kvstore_server::PeerTls;
 use std::error::Error as _;
-use std::fs;
-use std::io::Write as _;
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use support::Env;
@@ -261,17 +258,8 @@ fn suites(names: Vec<String>) -> Result<Vec<String>, ConfigError> {
 }
 
 fn write(path: &Path, text: &str, mode: u32) -> Result<(), ConfigError> {
-    let written = (|| {
-        kvstore_storage::store_directory(path.parent().unwrap_or(Path::new(".")))?;
-        let mut file = fs::File::options()
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .mode(mode)
-            .open(path)?;
-        file.write_all(text.as_bytes())?;
-        file.sync_all()
-    })();
+    let directory = kvstore_storage::store_directory(path.parent().unwrap_or(Path::new(".")));
+    let written = directory.and_then(|()| disk::write(path, text.as_bytes(), mode));
     written.map_err(|error| ConfigError(format!("{}: {error}", path.display())))
 }
 

@@ -1,5 +1,11 @@
-//! Several members, as etcd's own end-to-end tests start them.
+//! Several members, as etcd's own end-to-end tests start them, and members whose disks are damaged or full.
 
+#[path = "members/damage.rs"]
+mod damage;
+#[path = "members/full_disk.rs"]
+mod full_disk;
+#[path = "members/seat.rs"]
+mod seat;
 mod world;
 
 use std::path::Path;

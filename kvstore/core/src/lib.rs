@@ -65,7 +65,7 @@ pub use meta::{
 };
 pub use overlay::Overlay;
 pub use page_counts::PageCounts;
-pub use quota::{LEASE_COST, put_cost, txn_cost};
+pub use quota::{Demand, LEASE_COST, put_cost, put_demand, txn_cost, txn_demand};
 pub use range::{EncodedRange, encoded_range, range, range_page};
 pub use read::{Batch, Cursor, Read, ReadError, Space, Write};
 pub use rejection::{Code, Error, Rejection};

@@ -128,6 +128,10 @@ impl MaintenanceState {
         self.added.load(Ordering::Acquire)
     }
 
+    pub fn removed(&self) -> u64 {
+        self.removed.load(Ordering::Acquire)
+    }
+
     pub fn set_added(&self, bytes: u64) {
         self.added.store(bytes, Ordering::Release);
         if self.in_use() >= self.quota.load(Ordering::Relaxed) {
@@ -147,7 +151,7 @@ impl MaintenanceState {
 
     /// The size of the stored versions in bytes; see [`StoredBytes`].
     pub fn in_use(&self) -> u64 {
-        let removed = self.removed.load(Ordering::Acquire);
+        let removed = self.removed();
         StoredBytes {
             added: self.added(),
             removed,

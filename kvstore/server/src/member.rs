@@ -1,15 +1,13 @@
-//! A member: opens its state, joins Raft, and serves clients and peers until it is stopped.
+//! A member whose state is open: it joins Raft, and serves clients and peers until it is stopped.
 
 use crate::access::Settings;
-use crate::applied_state;
 use crate::auto_compaction;
 use crate::background_tasks;
 use crate::compactor;
-use crate::config::{
-    ClientListener, ConnectionLimits, DataDir, ListenerSecurity, MemberConfig, PeerListener,
-};
+use crate::config::{ClientListener, ConnectionLimits, ListenerSecurity, MemberConfig, PeerListener};
 use crate::consensus::Consensus;
 use crate::corruption::{self, Checker};
+use crate::disk_keeper::DiskKeeper;
 use crate::election::Contact;
 use crate::election_driver::Driver;
 use crate::gateway::Gateway;
@@ -18,15 +16,13 @@ use crate::http::{AccessControl, HttpEndpoints};
 use crate::late_service::LateService;
 use crate::leadership;
 use crate::member_error::MemberError;
-use crate::member_list::MemberList;
 use crate::membership::{
-    Changes, IdentityStore, MembershipService, Rules, bootstrap_or_join, force_new_cluster, initial_ids,
-    newest_membership, probe_peers, reconcile,
+    Changes, IdentityStore, MembershipService, Rules, bootstrap_or_join, probe_peers, reconcile,
 };
 use crate::peers::{MAX_PEER_MESSAGE, Peers};
 use crate::raft::{
-    Inside, LogStore, PeerNode, Raft, RaftGate, RaftNetwork, RaftService, Runtime as Seeded, StateMachine,
-    SyncQueue, node_in, settings,
+    Inside, LogStore, PeerNode, Raft, RaftGate, RaftNetwork, RaftService, StateMachine, SyncQueue, node_in,
+    settings,
 };
 use crate::read_barrier::ReadBarrier;
 use crate::services::{
@@ -36,9 +32,8 @@ use crate::services::{
 };
 use crate::store::Store;
 use futures::FutureExt as _;
-use futures::future::BoxFuture;
 use kvstore_core::{ClusterId, MemberId, MemberIds};
-use kvstore_storage::{Engine, LogBug, RaftLog, RocksEngine, StorageError};
+use kvstore_storage::RaftLog;
 use openraft::errors::{InitializeError, RaftError};
 use proto::etcdserverpb::auth_server::AuthServer;
 use proto::etcdserverpb::cluster_server::ClusterServer;
@@ -56,7 +51,7 @@ use std::collections::BTreeMap;
 use std::num::NonZero;
 use std::sync::Arc;
 use std::time::Duration;
-use support::{Bug, Env, InjectedBug, Listener, Security};
+use support::{Env, Listener, Security};
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -88,105 +83,42 @@ pub fn runtime() -> std::io::Result<Runtime> {
         .build()
 }
 
-/// A member of a store.
-pub struct Member {
-    config: MemberConfig,
-    env: Env,
-    store: Arc<Store>,
-    log: RaftLog,
-    identity_store: Arc<IdentityStore>,
-    ready: CancellationToken,
-    auth: Arc<Settings>,
+/// A member whose state is open for writing.
+pub struct OpenMember {
+    pub config: MemberConfig,
+    pub env: Env,
+    pub store: Arc<Store>,
+    pub log: RaftLog,
+    pub identity_store: Arc<IdentityStore>,
+    pub ready: CancellationToken,
+    pub auth: Arc<Settings>,
 }
 
-impl Member {
-    /// Opens the state. Nothing is served before [`Member::run`].
-    ///
-    /// # Errors
-    /// When the configuration is contradictory or the state can't be read.
-    pub fn new(config: MemberConfig, env: Env) -> Result<Self, MemberError> {
-        let clients = config.all_client_listeners();
-        if clients.is_empty() {
-            return Err(MemberError::Config("no client listener is configured".to_owned()));
+/// Listeners that were bound before the state was opened, with their addresses.
+#[derive(Default)]
+pub struct Listeners(pub Vec<(String, Box<dyn Listener>)>);
+
+impl Listeners {
+    /// Takes the listener for `address`, or binds one.
+    async fn take(&mut self, env: &Env, address: &str) -> Result<Box<dyn Listener>, MemberError> {
+        match self.0.iter().position(|(bound, _)| bound == address) {
+            Some(at) => Ok(self.0.remove(at).1),
+            None => listen(env, address).await,
         }
-        let secure = clients
-            .iter()
-            .any(|listener| listener.security != ListenerSecurity::Plain);
-        if secure && config.client_tls.is_none() {
-            return Err(MemberError::Config(
-                "a client listener uses TLS, but no certificate is configured".to_owned(),
-            ));
-        }
-        if config.peer_tls.is_none() && config.all_peer_listeners().iter().any(|listener| listener.tls) {
-            return Err(MemberError::Config(
-                "a peer listener uses TLS, but no certificate is configured".to_owned(),
-            ));
-        }
-        let engine: Arc<dyn Engine> = match &config.data_dir {
-            DataDir::Directory(path, options) => {
-                let log = config.log_dir.as_deref();
-                Arc::new(RocksEngine::open_with_log(path, log, *options)?)
-            }
-            #[cfg(feature = "simulation")]
-            DataDir::Simulated(disk, latency) => Arc::new(disk.open(*latency)),
-        };
-        let log = RaftLog::open_with(&engine, log_bug(env.injected_bug))?;
-        let identity_store = IdentityStore::open(Arc::clone(&engine), &env.random)?;
-        let auth = Settings::new(&config, &env, engine.sync_style())?;
-        let store = Arc::new(Store::open(engine, config.auth_token_ttl, env.injected_bug)?);
-        let identity = identity_store.identity();
-        match identity.standing() {
-            Standing::Removed => return Err(MemberError::Removed),
-            Standing::Fresh => {
-                check_no_orphan_log(&log)?;
-                identity_store.intend(initial_ids(&config)?);
-            }
-            Standing::Founder | Standing::Admitted => {
-                check_vote_present(&**store.engine(), &log, env.injected_bug)?;
-                if config.force_new_cluster {
-                    force_new_cluster(&**store.engine(), &log, MemberId(identity.member))?;
-                }
-                check_own_data(&config, &**store.engine(), &log, &identity)?;
-            }
-        }
-        Ok(Self {
-            auth: Arc::new(auth),
-            store,
-            log,
-            config,
-            env,
-            identity_store: Arc::new(identity_store),
-            ready: CancellationToken::new(),
-        })
     }
+}
 
-    /// This member's id. With an empty data directory, it can still change when the member joins.
-    pub fn id(&self) -> MemberId {
-        MemberId(self.identity_store.identity().member)
-    }
+pub async fn listen(env: &Env, address: &str) -> Result<Box<dyn Listener>, MemberError> {
+    let listener = env.net.listen(address).await;
+    listener.map_err(|source| MemberError::Listen {
+        address: address.to_owned(),
+        source,
+    })
+}
 
-    /// The id of this member's cluster; `None` if it hasn't bootstrapped or joined one yet.
-    pub fn cluster(&self) -> Option<ClusterId> {
-        let identity = self.identity_store.identity();
-        (identity.standing() != Standing::Fresh).then_some(ClusterId(identity.cluster))
-    }
-
-    /// A token that is cancelled once the member is ready: it has a leader and has caught up.
-    pub fn ready(&self) -> CancellationToken {
-        self.ready.clone()
-    }
-
-    /// Serves until `cancel` is cancelled, then transfers leadership and shuts down. The future is boxed, so that its
-    /// machine code is generated in this crate and not in every program and test that runs a member.
-    ///
-    /// # Errors
-    /// When a listener can't be opened, or the member has to stop because its disk failed.
-    pub fn run(self, cancel: CancellationToken) -> BoxFuture<'static, Result<(), MemberError>> {
-        let seed = self.env.random.u64();
-        Box::pin(Seeded::scope(seed, self.run_seeded(cancel)))
-    }
-
-    async fn run_seeded(self, cancel: CancellationToken) -> Result<(), MemberError> {
+impl OpenMember {
+    /// Serves until `cancel` is cancelled.
+    pub async fn run(self, mut listeners: Listeners, cancel: CancellationToken) -> Result<(), MemberError> {
         if self.config.extensive_metrics {
             self.store.metrics.extend();
         }
@@ -197,13 +129,19 @@ impl Member {
         let for_peers = ForPeers::default();
         let mut tasks: JoinSet<Result<(), MemberError>> = JoinSet::new();
         for peers in self.config.all_peer_listeners() {
-            let listener = self.listen(&peers.address).await?;
+            let listener = listeners.take(&self.env, &peers.address).await?;
             tasks.spawn(self.serve_peers(
                 (peers, listener),
                 Arc::clone(&gate),
                 for_peers.clone(),
                 services.clone(),
             ));
+        }
+        if self.identity_store.identity().standing() == Standing::Fresh
+            && self.config.initial_cluster.len() > 1
+        {
+            // Joining may take long. Meanwhile clients must be refused, so that they try another member.
+            listeners.0.clear();
         }
         let identity = tokio::select! {
             biased;
@@ -250,6 +188,15 @@ impl Member {
             self.env.random.fork(),
             services.clone(),
         );
+        let keeper = DiskKeeper {
+            consensus: consensus.clone(),
+            log: self.log.clone(),
+            reclaimer: shared.reclaimer.clone(),
+            cap: self.config.budget_cap_bytes,
+        };
+        if let Some(keeping) = keeper.start(services.clone()) {
+            tasks.spawn(keeping);
+        }
         let rules = Rules {
             strict: self.config.strict_reconfig,
             max_learners: self.config.max_learners,
@@ -267,7 +214,7 @@ impl Member {
             ids,
         });
         for clients in self.config.all_client_listeners() {
-            let listener = self.listen(&clients.address).await?;
+            let listener = listeners.take(&self.env, &clients.address).await?;
             tasks.spawn(self.serve_clients(
                 (clients, listener),
                 shared.clone(),
@@ -276,7 +223,7 @@ impl Member {
             ));
         }
         for metrics in &self.config.metrics_listen {
-            let listener = self.listen(&metrics.address).await?;
+            let listener = listeners.take(&self.env, &metrics.address).await?;
             let security = Security::from(self.config.client_tls.clone().filter(|_| metrics.tls));
             let limits = self.config.client_limits;
             let router = Router::default().with_http(HttpEndpoints::observed(shared.clone()));
@@ -462,17 +409,6 @@ impl Member {
         }
     }
 
-    async fn listen(&self, address: &str) -> Result<Box<dyn Listener>, MemberError> {
-        self.env
-            .net
-            .listen(address)
-            .await
-            .map_err(|source| MemberError::Listen {
-                address: address.to_owned(),
-                source,
-            })
-    }
-
     fn serve_clients(
         &self,
         (clients, listener): (ClientListener, Box<dyn Listener>),
@@ -585,69 +521,5 @@ impl ForPeers {
         self.leader.open(leader);
         let integrity = IntegrityServer::new(IntegrityService::new(shared.clone()));
         self.integrity.open(integrity);
-    }
-}
-
-/// The bug that a simulation injects into the Raft log, if any.
-fn log_bug(injected_bug: InjectedBug) -> LogBug {
-    if injected_bug.is(Bug::LogPurgedTooEarly) {
-        LogBug::PurgesTooEarly
-    } else if injected_bug.is(Bug::LogFileReusedTooEarly) {
-        LogBug::ReusesTooEarly
-    } else if injected_bug.is(Bug::LostLogIgnored) {
-        LogBug::IgnoresLoss
-    } else {
-        LogBug::None
-    }
-}
-
-/// Rejects a directory with a log but without an identity, because the log's vote could belong to any member.
-fn check_no_orphan_log(log: &RaftLog) -> Result<(), MemberError> {
-    if log.vote().is_some() || log.last().is_some() || log.purged().is_some() {
-        return Err(MemberError::Config(
-            "the data directory contains a Raft log, but not the identity of its member".to_owned(),
-        ));
-    }
-    Ok(())
-}
-
-/// Fails if entries were applied but the log has no vote, because a member votes before it applies anything. This
-/// detects a lost log in a data directory of an earlier release, which didn't record the newest log file.
-fn check_vote_present(
-    engine: &dyn Engine,
-    log: &RaftLog,
-    injected_bug: InjectedBug,
-) -> Result<(), StorageError> {
-    let is_checked = !injected_bug.is(Bug::LostLogIgnored) && !injected_bug.is(Bug::VoteNotPersisted);
-    if is_checked && log.vote().is_none() && applied_state::read(&*engine.view())?.log_id.is_some() {
-        return Err(StorageError::LostLog {
-            missing: "the log has no vote, although entries were applied".to_owned(),
-        });
-    }
-    Ok(())
-}
-
-/// Fails if the configured peer URLs belong to one member and the data directory belongs to another.
-fn check_own_data(
-    config: &MemberConfig,
-    engine: &dyn Engine,
-    log: &RaftLog,
-    identity: &Identity,
-) -> Result<(), MemberError> {
-    let member_list = MemberList::new(newest_membership(engine, log)?, BTreeMap::new());
-    let mut urls = if config.peer_advertise.is_empty() {
-        let mut initial = config.initial_cluster.iter();
-        let myself = initial.find(|peer| peer.name == config.name);
-        myself.map(|peer| peer.peer_urls.clone()).unwrap_or_default()
-    } else {
-        config.peer_advertise.clone()
-    };
-    urls.sort_unstable();
-    let me = MemberId(identity.member);
-    match member_list.other_at(&urls, me) {
-        Some(id) if !urls.is_empty() => Err(MemberError::Config(format!(
-            "the data directory belongs to member {me}, but the peer URLs {urls:?} belong to member {id}"
-        ))),
-        _ => Ok(()),
     }
 }

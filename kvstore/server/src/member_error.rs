@@ -31,6 +31,11 @@ pub enum MemberError {
          URLs: add one first with `etcdctl member add`"
     )]
     NotListed { name: String, peer_urls: Vec<String> },
+    #[error(
+        "the other members in --initial-cluster have no quorum, so this member's data may be needed and stays as it is: \
+         name and start all of them, or restore a backup"
+    )]
+    Irreplaceable,
     #[error("the member has been permanently removed from the cluster")]
     Removed,
 }

@@ -27,7 +27,7 @@ mod recovery;
 pub use change::Change;
 pub use changes::{Changes, Rules};
 pub use identity_store::{IdentityStore, MembershipService};
-pub use joining::{bootstrap_or_join, initial_ids};
+pub use joining::{bootstrap_or_join, check_replaceable, initial_ids};
 pub use peer_urls::parse_peer_urls;
 pub use probe::probe_peers;
 pub use reconciler::reconcile;

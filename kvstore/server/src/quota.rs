@@ -63,8 +63,12 @@ impl Quota {
         }
     }
 
+    /// The limit that clients are told: the quota, or else the budget; 0 if there is neither.
     pub fn limit(&self) -> u64 {
-        self.limit
+        match self.limit {
+            0 => self.store.budget.limit().unwrap_or(0),
+            quota => quota,
+        }
     }
 
     /// Checks whether a request that adds `cost` bytes fits within the quota.

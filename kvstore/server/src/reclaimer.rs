@@ -1,4 +1,4 @@
-//! Reclaims disk space in the background when a client calls `Defragment`.
+//! Reclaims disk space in the background when a client calls `Defragment`, or the disk runs short.
 
 use kvstore_storage::{Engine, SyncStyle};
 use std::sync::Arc;
@@ -22,10 +22,10 @@ impl Reclaimer {
         }
     }
 
-    /// Starts reclaiming in the background, unless that is in progress already.
-    pub fn start(&self) {
+    /// Starts reclaiming in the background, unless that is in progress already. Returns whether it has started.
+    pub fn start(&self) -> bool {
         if self.busy.swap(true, Ordering::AcqRel) {
-            return;
+            return false;
         }
         let Self { engine, busy, cancel } = self.clone();
         let work = move || {
@@ -43,5 +43,6 @@ impl Reclaimer {
                 tokio::task::spawn_blocking(work);
             }
         }
+        true
     }
 }

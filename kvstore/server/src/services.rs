@@ -36,6 +36,7 @@ pub use maintenance::MaintenanceService;
 pub use watch::{PATH as WATCH_PATH, watch_method};
 
 use crate::access::{Access, Settings};
+use crate::budget::Claim;
 use crate::config::MemberConfig;
 use crate::consensus::Consensus;
 use crate::quota::Quota;
@@ -43,13 +44,14 @@ use crate::read_barrier::ReadBarrier;
 use crate::reclaimer::Reclaimer;
 use crate::status;
 use crate::store::Store;
-use kvstore_core::{PageCounts, Rejection};
+use kvstore_core::{Authorizer, Demand, Error, PageCounts, Read, ReadError, Rejection};
 use proto::etcdserverpb::ResponseHeader;
 use snapshot_stream::Snapshots;
 use std::sync::Arc;
 use std::time::Duration;
 use support::Random;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Status};
 
@@ -162,6 +164,36 @@ impl Shared {
     fn check_voter(&self) -> Result<(), Status> {
         if self.consensus.is_learner(self.consensus.id) {
             return Err(status::not_for_learners());
+        }
+        Ok(())
+    }
+
+    /// Checks a write of `cost` bytes against the budget. Keep the result until the write has ended.
+    async fn claim_space<T>(
+        &self,
+        request: &Request<T>,
+        cost: u64,
+        authorize: fn(&Authorizer, &dyn Read, &T) -> Result<(), Error>,
+        demand: fn(&dyn Read, &T) -> Result<Demand, ReadError>,
+    ) -> Result<Option<Claim<'_>>, Status> {
+        let budget = &self.store.budget;
+        if let Some(claim) = budget.claim(self.store.maintenance.in_use(), cost) {
+            return Ok(Some(claim));
+        }
+        // The verdict shows whether a key exists, so only a client with permission gets one.
+        let caller = self.access.caller_of(request).await?;
+        let view = self.store.view();
+        if let Some(authorizer) = self.access.authorizer(&*view, caller.as_ref())? {
+            authorize(&authorizer, &*view, request.get_ref()).map_err(status::failed)?;
+        }
+        let demand = demand(&*view, request.get_ref()).map_err(status::unreadable)?;
+        self.tolerate(demand).map(|()| None)
+    }
+
+    /// Rejects a write for which not even the reserve has room.
+    fn tolerate(&self, demand: Demand) -> Result<(), Status> {
+        if !self.store.budget.tolerates(demand, Instant::now()) {
+            return Err(status::rejected(Rejection::NoSpace));
         }
         Ok(())
     }

@@ -9,6 +9,7 @@ use crate::applied_index::AppliedIndex;
 use crate::applied_state;
 use crate::auth::AuthKeeper;
 use crate::awaited_commands::AwaitedCommands;
+use crate::budget::Budget;
 use crate::checkpoints::Checkpoints;
 use crate::lessor::Lessor;
 use crate::maintenance::MaintenanceState;
@@ -46,6 +47,7 @@ pub struct Store {
     pub awaited: AwaitedCommands,
     pub alarms: ActiveAlarms,
     pub maintenance: MaintenanceState,
+    pub budget: Budget,
     pub checkpoints: Checkpoints,
     pub metrics: Arc<Metrics>,
     /// Held while a watcher reads missed events from disk.
@@ -72,6 +74,7 @@ impl Store {
             awaited: AwaitedCommands::default(),
             alarms: ActiveAlarms::read(&*view)?,
             maintenance: MaintenanceState::read(&*view, &**state.engine())?,
+            budget: Budget::default(),
             checkpoints: Checkpoints::default(),
             metrics: Arc::default(),
             catching_up: tokio::sync::Mutex::default(),

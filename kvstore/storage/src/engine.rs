@@ -2,6 +2,7 @@
 
 use crate::StorageError;
 use crate::log_files::LogFiles;
+use crate::room::DiskSpace;
 use bytes::Bytes;
 use kvstore_core::{Batch, Read, ReadError, Space};
 use std::sync::Arc;
@@ -88,6 +89,15 @@ pub trait Engine: Send + Sync + 'static {
 
     /// The size on disk. Don't call this for every request, because it may look at every file.
     fn size(&self) -> u64;
+
+    /// Measures the disk; `None` if its size is unknown.
+    fn disk_space(&self) -> Option<DiskSpace> {
+        None
+    }
+
+    /// Fills the reserve, or releases it while the engine needs it. This may block. As long as it is called several
+    /// times a second, a write to a full disk waits for space and doesn't fail.
+    fn keep_reserve(self: Arc<Self>) {}
 
     /// Reclaims the space of deleted records piece by piece, while reads and writes continue. This can take long and
     /// blocks the thread. `keep_going` is called after each piece; `false` ends the work.

@@ -1,12 +1,23 @@
 //! Storage errors.
 
 use kvstore_core::ReadError;
+use std::path::{Path, PathBuf};
+
+/// What an operator does about a damaged store.
+const REMEDY: &str = "put the intact file back; or, if the other members have a quorum, run `trireme kvstore rejoin` with \
+                      this member's flags (on a server: `trireme leave --keep-volumes`, then `trireme join`); \
+                      or restore a backup";
 
 /// The disk failed or contains invalid data. Retrying doesn't help: the member must stop.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum StorageError {
     #[error("failed to open {path}: {reason}")]
     Open { path: String, reason: String },
+    #[error("another process uses the store in {0}: stop it first")]
+    InUse(PathBuf),
+    /// The text names the file.
+    #[error("the store is damaged: {0}; {REMEDY}")]
+    Damaged(String),
     #[error("failed to {operation}: {reason}")]
     Io { operation: &'static str, reason: String },
     #[error("the store is closed after an earlier failure: {0}")]
@@ -17,14 +28,13 @@ pub enum StorageError {
         found: u32,
         expected: u32,
     },
-    #[error("corrupt log record {index}: {reason}")]
+    #[error("corrupt log record {index}: {reason}; {REMEDY}")]
     CorruptLog { index: u64, reason: String },
-    #[error("Raft log file {0:016x} is missing")]
+    #[error("Raft log file {0:016x}.raft is missing; {REMEDY}")]
     MissingLogFile(u64),
     #[error(
         "the Raft log is missing or incomplete, and acknowledged writes would be lost: {missing}; if the log is on \
-         another disk, mount it; if it is gone for good, remove the data directory and let the member join again, or \
-         restore a backup"
+         another disk, mount it; otherwise {REMEDY}"
     )]
     LostLog { missing: String },
     #[error(
@@ -40,5 +50,12 @@ pub enum StorageError {
 impl From<StorageError> for std::io::Error {
     fn from(error: StorageError) -> Self {
         Self::other(error)
+    }
+}
+
+pub fn failed_to_open<E: ToString>(path: &Path) -> impl Fn(E) -> StorageError {
+    move |reason| StorageError::Open {
+        path: path.display().to_string(),
+        reason: reason.to_string(),
     }
 }

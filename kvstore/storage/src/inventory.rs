@@ -1,5 +1,7 @@
 //! Tells the files of a store, of any release, from other files in its directories.
 
+use crate::directory::{DirectoryLock, store_directory};
+use crate::error::StorageError;
 use std::ffi::OsStr;
 use std::fs::{self, DirEntry};
 use std::io;
@@ -19,10 +21,11 @@ pub const LOCK: &str = "LOCK";
 pub const LOG_NEWEST: &str = "RAFT-LOG";
 /// The file that says up to where the log was durable.
 pub const LOG_END: &str = "RAFT-END";
-/// A file that is renamed when it is complete, in the data directory or in that of the log.
-pub const DRAFT: &str = "RAFT-LOG.new";
 /// The file that holds space for the time when the disk is full.
 pub const RESERVE: &str = "RESERVE";
+
+/// What is added to a name while `disk::write` writes the file, and while RocksDB deletes it.
+const TEMPORARY: [&str; 2] = [".trireme.new", ".trash"];
 
 const NAMES: [&str; 11] = [
     UNFINISHED_RESTORE,
@@ -32,7 +35,7 @@ const NAMES: [&str; 11] = [
     LOCK,
     LOG_NEWEST,
     LOG_END,
-    DRAFT,
+    "RAFT-LOG.new",
     RESERVE,
     "IDENTITY",
     "LOG",
@@ -51,7 +54,7 @@ const NUMBERED: [(&str, &str); 7] = [
 
 /// Whether a store gives this name to an entry of its data directory.
 pub fn is_store_entry(name: &OsStr) -> bool {
-    let name = name.to_str().unwrap_or_default();
+    let name = final_name(name);
     let is_numbered = |form| digits(name, form).is_some_and(|digits| digits.len() >= 6);
     NAMES.contains(&name) || NUMBERED.into_iter().any(is_numbered)
 }
@@ -63,8 +66,14 @@ pub fn holds_store(dir: &Path) -> bool {
         return true;
     };
     if dir.join(UNFINISHED_CREATION).exists() {
-        let has_data = |file: &PathBuf| file.extension().is_some_and(|end| end == "sst" || end == "raft");
-        return files.iter().any(has_data);
+        // A creation writes one table and no log. With more, the mark is a stray copy.
+        let count = |ending: &str| {
+            files
+                .iter()
+                .filter(|file| file.extension() == Some(ending.as_ref()))
+                .count()
+        };
+        return count("sst") > 1 || count("raft") > 0 || dir.join(LOG_NEWEST).exists();
     }
     !files.is_empty() || dir.join(UNFINISHED_RESTORE).exists()
 }
@@ -86,6 +95,63 @@ pub fn remove_store(dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
+/// Moves the files of the store in `dir`, whose log may be in `log`, to a new directory `damaged-N` inside it, and
+/// returns that. A log on another file system gets such a directory there.
+///
+/// # Errors
+/// When a member uses the store, or a file can't be moved. What remains doesn't open as a store.
+pub fn set_store_aside(dir: &Path, log: Option<&Path>) -> Result<PathBuf, StorageError> {
+    let _lock = DirectoryLock::take(dir, LOCK)?;
+    let moved = || {
+        disk::remove_file(&dir.join(RESERVE))?;
+        let mut files = store_files(dir)?;
+        files.extend(log.map(log_files).transpose()?.unwrap_or_default());
+        let places = [dir, &dir.join(LOG_DIR), log.unwrap_or(dir)];
+        let is_free = |name: &String| {
+            places
+                .iter()
+                .all(|place| place.join(name).symlink_metadata().is_err())
+        };
+        let mut names = (1..u32::MAX).map(|number| format!("damaged-{number}"));
+        let name = names.find(is_free).ok_or(io::ErrorKind::AlreadyExists)?;
+        let aside = dir.join(&name);
+        // A file is listed twice if `log` names the default directory.
+        for file in files.iter().filter(|file| file.symlink_metadata().is_ok()) {
+            let move_into = |target: PathBuf| {
+                store_directory(&target)?;
+                disk::rename(file, &target.join(file.file_name().unwrap_or_default()))
+            };
+            let is_log = file.file_name().and_then(log_number).is_some();
+            match move_into(if is_log {
+                aside.join(LOG_DIR)
+            } else {
+                aside.clone()
+            }) {
+                Err(error) if error.kind() == io::ErrorKind::CrossesDevices => {
+                    move_into(file.with_file_name(&name))?
+                }
+                moved => moved?,
+            }
+        }
+        io::Result::Ok(aside)
+    };
+    moved().map_err(|error| StorageError::Io {
+        operation: "move the store's files aside",
+        reason: format!("{}: {error}", dir.display()),
+    })
+}
+
+/// A file in `dir` that no store has written, but that RocksDB would take for its own and delete, such as `1.log`.
+pub fn endangered_file(dir: &Path) -> io::Result<Option<PathBuf>> {
+    let is_claimed = |name: &str| {
+        let mut forms = NUMBERED.into_iter().chain([("", ".ldb"), ("", ".blob")]);
+        name.ends_with(".trash") || forms.any(|form| digits(name, form).is_some())
+    };
+    let mut names = entries(dir)?.into_iter().map(|entry| entry.file_name());
+    let found = names.find(|name| !is_store_entry(name) && name.to_str().is_some_and(is_claimed));
+    Ok(found.map(|name| dir.join(name)))
+}
+
 /// The files of the store in `dir` and in its default log directory. The first is `CURRENT`, without which the others
 /// don't open.
 pub fn store_files(dir: &Path) -> io::Result<Vec<PathBuf>> {
@@ -102,7 +168,7 @@ pub fn store_files(dir: &Path) -> io::Result<Vec<PathBuf>> {
 
 /// The files of the Raft log in `dir`.
 pub fn log_files(dir: &Path) -> io::Result<Vec<PathBuf>> {
-    let is_ours = |entry: &DirEntry| entry.file_name() == DRAFT || log_number(&entry.file_name()).is_some();
+    let is_ours = |entry: &DirEntry| log_number(final_name(&entry.file_name()).as_ref()).is_some();
     let ours = entries(dir)?.into_iter().filter(is_ours);
     Ok(ours.map(|entry| entry.path()).collect())
 }
@@ -126,6 +192,14 @@ pub fn entries(dir: &Path) -> io::Result<Vec<DirEntry>> {
         Err(error) if matches!(error.kind(), NotFound | NotADirectory) => Ok(Vec::new()),
         entries => entries?.collect(),
     }
+}
+
+fn final_name(name: &OsStr) -> &str {
+    let name = name.to_str().unwrap_or_default();
+    TEMPORARY
+        .iter()
+        .find_map(|end| name.strip_suffix(end))
+        .unwrap_or(name)
 }
 
 fn digits<'a>(name: &'a str, (before, after): (&str, &str)) -> Option<&'a str> {

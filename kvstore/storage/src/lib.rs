@@ -7,7 +7,8 @@
 //!   are durable.
 //! - A batch is stored completely or not at all.
 //! - After a failed write, sync or read, the engine is poisoned and accepts no more writes, because the contents of the
-//!   disk are unknown.
+//!   disk are unknown. A real disk that is only full makes the write wait instead.
+//! - A store is created only where none of its files is, and is verified before anything in it changes.
 
 mod applied;
 mod directory;
@@ -19,6 +20,7 @@ mod log_files;
 mod memory;
 mod raft_log;
 mod rocks;
+mod room;
 mod state_stream;
 mod state_view;
 
@@ -26,11 +28,12 @@ pub use applied::applied;
 pub use directory::store_directory;
 pub use engine::{Engine, SharedRead, SyncStyle};
 pub use error::StorageError;
-pub use inventory::{UNFINISHED_RESTORE, holds_store, is_store_entry, remove_store};
+pub use inventory::{UNFINISHED_RESTORE, holds_store, is_store_entry, remove_store, set_store_aside};
 pub use log_files::LogFiles;
 #[cfg(feature = "simulation")]
 pub use memory::{DiskCopy, MemoryDisk, MemoryEngine};
 pub use raft_log::{LogBug, RaftLog, decode_entry, encode_entry};
-pub use rocks::{RocksEngine, RocksOptions};
+pub use rocks::{RocksEngine, RocksOptions, StoreContents, VerifiedStore, verify_store};
+pub use room::DiskSpace;
 pub use state_stream::{StagedState, StateDigest, check_state_format, each_state_chunk};
 pub use state_view::{StateCache, StateView};

@@ -3,13 +3,17 @@
 //! A file has a number and a fixed size. Its space is allocated when it is created, because a sync takes less time if
 //! it doesn't have to store a new size or new blocks. For the same reason, a file that is no longer needed is reused as
 //! the next one instead of being removed.
+//!
+//! A file with a second name, as in a copy made with `cp -l`, is replaced and not overwritten. Links aren't followed.
 
+use crate::inventory::{LOG_END, LOG_NEWEST, entries, log_name, log_number};
+use crate::room::Room;
 use parking_lot::Mutex;
-use rustix::fs::FallocateFlags;
+use rustix::fs::{FallocateFlags, OFlags};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -52,54 +56,117 @@ pub trait LogFiles: Send + Sync + 'static {
     /// # Errors
     /// When the disk fails or the record is damaged.
     fn recorded_newest(&self) -> io::Result<Option<u64>>;
+
+    /// Notes with the state that the file `number` is durable up to `offset`. The note isn't synced, so after a power
+    /// failure it may name an earlier position, but never a later one.
+    fn note_end(&self, _number: u64, _offset: u64) {}
+
+    /// The file and offset that [`LogFiles::note_end`] noted, if that note has survived.
+    fn noted_end(&self) -> Option<(u64, u64)> {
+        None
+    }
+
+    /// What messages call the file.
+    fn name(&self, number: u64) -> String {
+        log_name(number)
+    }
 }
 
 /// The size of a log file. It is large enough that new files are rare, and small enough for a cluster on a laptop.
 const FILE_SIZE: u64 = 8 << 20;
-
-const ENDING: &str = "raft";
-
-/// The file in the store's directory that holds the number of the newest file of the log, in hexadecimal.
-const NEWEST: &str = "RAFT-LOG";
 
 /// The files of the Raft log in a directory of the file system.
 pub struct LogDir {
     path: PathBuf,
     /// The data directory, which holds the record of the newest file.
     store: PathBuf,
+    /// `None` if the log is only read.
+    room: Option<Arc<Room>>,
     open: Mutex<BTreeMap<u64, Arc<File>>>,
+    end_note: Mutex<Option<File>>,
 }
 
 impl LogDir {
-    /// Opens or creates the log directory `path`, which belongs to the data directory `store`.
-    pub fn open(path: PathBuf, store: &Path) -> io::Result<Self> {
-        let is_new = !path.exists();
-        crate::store_directory(&path)?;
-        if is_new && let Some(parent) = path.parent() {
-            File::open(parent)?.sync_all()?;
-        }
-        Ok(Self {
+    /// Gives read access to the log directory `path`, which belongs to the data directory `store`.
+    pub fn read_only(path: PathBuf, store: &Path) -> Self {
+        Self {
             path,
             store: store.to_owned(),
+            room: None,
             open: Mutex::default(),
-        })
+            end_note: Mutex::default(),
+        }
+    }
+
+    /// Opens or creates the log directory for writing.
+    pub fn open(path: PathBuf, store: &Path, room: Arc<Room>) -> io::Result<Self> {
+        let is_new = !path.exists();
+        crate::store_directory(&path)?;
+        if is_new {
+            disk::sync_parent(&path)?;
+        }
+        let dir = Self {
+            room: Some(room),
+            ..Self::read_only(path, store)
+        };
+        // The log continues in the newest file, or in the one before it if a crash has left the newest empty.
+        for (number, _) in dir.list()?.into_iter().rev().take(2) {
+            if dir.is_shared(number)? {
+                let path = dir.path_of(number);
+                disk::write(&path, &std::fs::read(&path)?, 0o600)?;
+            }
+        }
+        Ok(dir)
+    }
+
+    pub fn path(&self) -> &Path {
+        &self.path
     }
 
     fn path_of(&self, number: u64) -> PathBuf {
-        self.path.join(format!("{number:016x}.{ENDING}"))
+        self.path.join(log_name(number))
+    }
+
+    fn is_shared(&self, number: u64) -> io::Result<bool> {
+        Ok(self.path_of(number).symlink_metadata()?.nlink() > 1)
+    }
+
+    fn options(&self) -> std::fs::OpenOptions {
+        let mut options = File::options();
+        options.read(true).write(self.room.is_some()).mode(0o600);
+        options.custom_flags(OFlags::NOFOLLOW.bits().cast_signed());
+        options
     }
 
     fn file(&self, number: u64) -> io::Result<Arc<File>> {
         if let Some(file) = self.open.lock().get(&number) {
             return Ok(Arc::clone(file));
         }
-        let file = File::options()
-            .read(true)
-            .write(true)
-            .open(self.path_of(number))?;
-        let file = Arc::new(file);
+        let file = Arc::new(self.options().open(self.path_of(number))?);
         self.open.lock().insert(number, Arc::clone(&file));
         Ok(file)
+    }
+
+    /// Runs `attempt`, which needs new blocks, until the disk has them.
+    fn allocating<T>(&self, attempt: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+        let room = self.room.as_ref().ok_or(io::ErrorKind::ReadOnlyFilesystem)?;
+        room.wait_for_space(
+            |error: &io::Error| error.kind() == io::ErrorKind::StorageFull,
+            attempt,
+        )
+    }
+
+    fn write_end_note(&self, note: &[u8]) -> io::Result<()> {
+        let mut slot = self.end_note.lock();
+        let file = match &mut *slot {
+            Some(file) => file,
+            None => {
+                let path = self.store.join(LOG_END);
+                disk::write(&path, note, 0o600)?;
+                slot.insert(self.options().open(path)?)
+            }
+        };
+        file.write_all_at(note, 0)
     }
 
     fn sync_dir(&self) -> io::Result<()> {
@@ -118,23 +185,23 @@ impl LogFiles for LogDir {
 
     fn create(&self, number: u64, size: u64, used: Option<u64>) -> io::Result<()> {
         let path = self.path_of(number);
-        if let Some(used) = used {
-            self.open.lock().remove(&used);
-            std::fs::rename(self.path_of(used), &path)?;
-        }
-        let file = File::options()
-            .read(true)
-            .write(true)
-            .create(true)
-            .truncate(false)
-            .mode(0o600)
-            .open(&path)?;
-        if file.metadata()?.len() < size {
-            match rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, size) {
-                // Some file systems can't preallocate space. The log works without it.
-                Err(rustix::io::Errno::OPNOTSUPP) => file.set_len(size)?,
-                outcome => outcome?,
+        match used {
+            Some(used) if self.is_shared(used)? => self.remove(used)?,
+            Some(used) => {
+                self.open.lock().remove(&used);
+                self.allocating(|| std::fs::rename(self.path_of(used), &path))?;
             }
+            None => {}
+        }
+        let file = self.allocating(|| self.options().create(true).truncate(false).open(&path))?;
+        if file.metadata()?.len() < size {
+            self.allocating(
+                || match rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, size) {
+                    // Some file systems can't preallocate space. The log works without it.
+                    Err(rustix::io::Errno::OPNOTSUPP) => file.set_len(size),
+                    outcome => Ok(outcome?),
+                },
+            )?;
             file.sync_all()?;
         }
         self.sync_dir()?;
@@ -155,7 +222,8 @@ impl LogFiles for LogDir {
     }
 
     fn write(&self, number: u64, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        self.file(number)?.write_all_at(bytes, offset)
+        let file = self.file(number)?;
+        self.allocating(|| file.write_all_at(bytes, offset))
     }
 
     fn sync(&self, number: u64) -> io::Result<()> {
@@ -163,47 +231,63 @@ impl LogFiles for LogDir {
     }
 
     fn record_newest(&self, number: u64) -> io::Result<()> {
-        let record = self.store.join(NEWEST);
-        let draft = record.with_extension("new");
-        let mut options = File::options();
-        let file = options
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .mode(0o600)
-            .open(&draft)?;
-        file.write_all_at(format!("{number:016x}\n").as_bytes(), 0)?;
-        file.sync_all()?;
-        std::fs::rename(draft, record)?;
-        File::open(&self.store)?.sync_all()
+        let record = format!("{number:016x}\n");
+        self.allocating(|| disk::write(&self.store.join(LOG_NEWEST), record.as_bytes(), 0o600))
     }
 
     fn recorded_newest(&self) -> io::Result<Option<u64>> {
-        match std::fs::read_to_string(self.store.join(NEWEST)) {
-            Ok(text) => u64::from_str_radix(text.trim_end(), 16)
-                .map(Some)
-                .map_err(|_| io::Error::new(io::ErrorKind::InvalidData, format!("{NEWEST} is damaged"))),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(error),
+        let path = self.store.join(LOG_NEWEST);
+        let Some(record) = disk::read(&path)? else {
+            return Ok(None);
+        };
+        let number = u64::from_str_radix(String::from_utf8_lossy(&record).trim_end(), 16);
+        let damaged = |_| {
+            io::Error::new(
+                io::ErrorKind::InvalidData,
+                format!("{} holds no number", path.display()),
+            )
+        };
+        number.map(Some).map_err(damaged)
+    }
+
+    fn note_end(&self, number: u64, offset: u64) {
+        // The earlier note stays true.
+        if let Err(error) = self.write_end_note(end_note(number, offset).as_bytes()) {
+            tracing::debug!(%error, "failed to note the end of the Raft log");
         }
     }
+
+    fn noted_end(&self) -> Option<(u64, u64)> {
+        let note = std::fs::read_to_string(self.store.join(LOG_END)).ok()?;
+        let mut numbers = note.split(' ').map(|word| u64::from_str_radix(word, 16).ok());
+        let (number, offset) = (numbers.next()??, numbers.next()??);
+        (note == end_note(number, offset)).then_some((number, offset))
+    }
+
+    fn name(&self, number: u64) -> String {
+        self.path_of(number).display().to_string()
+    }
+}
+
+/// A position in the log and its checksum. All notes have the same length.
+fn end_note(number: u64, offset: u64) -> String {
+    let position = format!("{number:016x} {offset:016x}");
+    format!("{position} {:08x}\n", crc32c::crc32c(position.as_bytes()))
 }
 
 /// The numbers and sizes of the files of the log in `dir`, in the order of their numbers.
 pub(crate) fn files_in(dir: &Path) -> io::Result<Vec<(u64, u64)>> {
     let mut files = Vec::new();
-    for entry in std::fs::read_dir(dir)? {
-        let entry = entry?;
-        if let Some(number) = number_of(&entry.path()) {
-            files.push((number, entry.metadata()?.len()));
+    for entry in entries(dir)? {
+        if let Some(number) = log_number(&entry.file_name()) {
+            let file = entry.metadata()?;
+            if !file.is_file() {
+                let reason = format!("{} isn't a regular file", entry.path().display());
+                return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
+            }
+            files.push((number, file.len()));
         }
     }
     files.sort_unstable();
     Ok(files)
-}
-
-fn number_of(path: &Path) -> Option<u64> {
-    let named = path.extension().is_some_and(|ending| ending == ENDING);
-    let stem = path.file_stem()?.to_str().filter(|_| named)?;
-    u64::from_str_radix(stem, 16).ok()
 }

@@ -16,9 +16,11 @@ mod compression;
 mod format_v1;
 mod frame;
 mod index;
+mod inspection;
 mod recovery;
 
 pub use format_v1::{FORMAT, FORMAT_KEY, decode_entry, encode_entry};
+pub use inspection::inspect;
 
 use crate::applied;
 use crate::engine::Engine;
@@ -107,10 +109,19 @@ impl RaftLog {
         let ignored = is_v1 || cfg!(feature = "simulation") && bug == LogBug::IgnoresLoss;
         let recorded = recorded.filter(|_| !ignored);
         let index = recovery::recover(&*files, recorded)?;
-        let log = Self {
+        let log = Self::new(engine, index, recorded, bug);
+        if is_v1 {
+            format_v1::convert(&**engine, &log)?;
+        }
+        log.align_with_state()?;
+        Ok(log)
+    }
+
+    fn new(engine: &Arc<dyn Engine>, index: Index, recorded: Option<u64>, bug: LogBug) -> Self {
+        Self {
             shared: Arc::new(Shared {
                 engine: Arc::clone(engine),
-                files,
+                files: engine.log_files(),
                 index: Mutex::new(index),
                 disk: Mutex::new(Disk {
                     recorded,
@@ -118,12 +129,7 @@ impl RaftLog {
                 }),
                 bug,
             }),
-        };
-        if is_v1 {
-            format_v1::convert(&**engine, &log)?;
         }
-        log.align_with_state()?;
-        Ok(log)
     }
 
     /// Adds entries at their indexes.
@@ -240,6 +246,33 @@ impl RaftLog {
         Ok(())
     }
 
+    /// The index up to which entries must be purged, so that the log takes about `bytes`. The newest `files` files
+    /// stay in any case. `None` if the log is small enough.
+    pub fn excess(&self, bytes: u64, files: usize) -> Option<u64> {
+        let allowed = usize::try_from(bytes / self.shared.files.file_size()).unwrap_or(usize::MAX);
+        let index = self.lock_index();
+        let old = index.files().iter().rev().skip(allowed.max(files));
+        old.map(|file| file.highest).max()
+    }
+
+    /// Removes the files of purged entries now, and flushes the state if that is needed.
+    ///
+    /// # Errors
+    /// When the disk fails.
+    pub fn shrink(&self) -> Result<(), StorageError> {
+        let Some(oldest) = self.index()?.oldest_of_several() else {
+            return Ok(());
+        };
+        let covers = |id: Option<LogId>| id.is_some_and(|id| id.index >= oldest.highest);
+        if !covers(self.purged()) {
+            return Ok(());
+        }
+        if !covers(self.durable_state()?) {
+            self.shared.engine.sync()?;
+        }
+        self.sync()
+    }
+
     /// Stores the vote.
     ///
     /// # Errors
@@ -279,6 +312,7 @@ impl RaftLog {
                 )?;
                 disk.recorded = Some(file);
             }
+            self.shared.files.note_end(written.file, written.offset);
         }
         self.index()?.set_durable(written);
         Ok(())
@@ -315,7 +349,7 @@ impl RaftLog {
             let Some(oldest) = index.oldest_of_several() else {
                 return Ok(());
             };
-            (oldest, index.files(), index.purged)
+            (oldest, index.files().len(), index.purged)
         };
         let bug = if cfg!(feature = "simulation") {
             self.shared.bug
@@ -356,22 +390,10 @@ impl RaftLog {
     /// can be ahead of the log, because this member applies entries that a quorum has committed even before they are
     /// durable in its own log. The log may then end with entries that a later leader has replaced.
     fn align_with_state(&self) -> Result<(), StorageError> {
-        let Some(state) = applied::applied(&*self.shared.engine.view())?.log_id else {
-            return match self.purged() {
-                None => Ok(()),
-                Some(purged) => Err(StorageError::Gap {
-                    state: 0,
-                    log: purged.index,
-                }),
-            };
+        let Some(state) = self.continued_state()? else {
+            return Ok(());
         };
         let purged = self.purged().unwrap_or_default();
-        if state.index < purged.index {
-            return Err(StorageError::Gap {
-                state: state.index,
-                log: purged.index,
-            });
-        }
         let known = state.index == purged.index
             || self
                 .read(state.index, state.index + 1, usize::MAX)?
@@ -387,6 +409,18 @@ impl RaftLog {
             self.sync()?;
         }
         Ok(())
+    }
+
+    /// The id of the last applied entry. Fails if the log begins later.
+    fn continued_state(&self) -> Result<Option<LogId>, StorageError> {
+        let state = applied::applied(&*self.shared.engine.view())?.log_id;
+        match self.purged() {
+            Some(purged) if state.is_none_or(|state| state.index < purged.index) => Err(StorageError::Gap {
+                state: state.unwrap_or_default().index,
+                log: purged.index,
+            }),
+            _ => Ok(state),
+        }
     }
 
     /// The id of the last entry that has been applied durably.
@@ -435,8 +469,11 @@ impl RaftLog {
 }
 
 fn failed(operation: &'static str) -> impl Fn(io::Error) -> StorageError {
-    move |error| StorageError::Io {
-        operation,
-        reason: error.to_string(),
+    move |error| match error.kind() {
+        io::ErrorKind::InvalidData => StorageError::Damaged(error.to_string()),
+        _ => StorageError::Io {
+            operation,
+            reason: error.to_string(),
+        },
     }
 }

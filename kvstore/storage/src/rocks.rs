@@ -8,40 +8,38 @@
 //! format 1 have a write-ahead log, which is read once.
 
 mod log_location;
+mod opening;
+mod options;
 mod reclaim;
 mod side;
 #[cfg(test)]
 mod stall_tests;
 mod wal;
 
+pub use opening::{StoreContents, VerifiedStore, verify_store};
+pub use options::RocksOptions;
+
+use crate::directory::DirectoryLock;
 use crate::engine::{Engine, SharedRead, SyncStyle};
 use crate::error::StorageError;
-use crate::inventory::UNFINISHED_RESTORE;
 use crate::log_files::{LogDir, LogFiles};
-use crate::raft_log::{FORMAT, FORMAT_KEY};
+use crate::room::{self, DiskSpace, Room};
 use bytes::Bytes;
 use kvstore_core::{Batch, Cursor, Read, ReadError, Space};
-use log_location::LogLocation;
 use parking_lot::Mutex;
 use rocksdb::{
-    BlockBasedOptions, Cache, ColumnFamily, ColumnFamilyDescriptor, DB, DBCompressionType, DBRawIterator,
-    DBRecoveryMode, ErrorKind, FlushOptions, Options, ReadOptions, ReadTier, SnapshotWithThreadMode,
+    ColumnFamily, DB, DBRawIterator, ErrorKind, FlushOptions, ReadOptions, ReadTier, SnapshotWithThreadMode,
     WriteBatch, WriteOptions,
 };
 use self_cell::self_cell;
 use side::Side;
-use std::error::Error;
-use std::ffi::OsString;
-use std::os::unix::ffi::OsStringExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// The key of the record that says which of the two sets of column families holds the state. A missing record means the
 /// first set. The record isn't part of a snapshot.
 const SIDE_KEY: &[u8] = b"side";
-
-/// The key that holds the path of the Raft log, if the log is outside the data directory.
-const LOG_DIR_KEY: &[u8] = b"log_folder";
 
 /// The read-ahead size of scans.
 const SCAN_READAHEAD: usize = 1 << 20;
@@ -49,29 +47,8 @@ const SCAN_READAHEAD: usize = 1 << 20;
 /// The end of a range deletion. It sorts after nearly all keys.
 const LATE: &[u8] = &[0xff; 64];
 
-/// How many seconds RocksDB waits before it rewrites a last-level file to drop overwritten records that no view needs.
-/// Without a delay, RocksDB would write a small store's files twice: once with and once without these records.
-const REWRITE_DELAY: &str = "3600";
-
-/// Limits of the memory that RocksDB uses.
-#[derive(Debug, Clone, Copy)]
-pub struct RocksOptions {
-    /// The size of the cache for decoded blocks.
-    pub block_cache: usize,
-    /// The total size of all memtables, which hold recent writes until they are flushed to table files.
-    pub write_buffers: usize,
-}
-
-impl Default for RocksOptions {
-    /// The defaults are small, because the whole control plane shares the machine. A busy store with gigabytes of data
-    /// benefits from a larger cache.
-    fn default() -> Self {
-        Self {
-            block_cache: 32 << 20,
-            write_buffers: 32 << 20,
-        }
-    }
-}
+const TABLE_BYTES: &str = "rocksdb.total-sst-files-size";
+const MEMTABLE_BYTES: &str = "rocksdb.cur-size-all-mem-tables";
 
 /// An engine that stores its data in a RocksDB database.
 pub struct RocksEngine {
@@ -79,10 +56,17 @@ pub struct RocksEngine {
     log_files: Arc<LogDir>,
     state: side::Current,
     poison: Mutex<Option<String>>,
+    room: Arc<Room>,
+    /// The limit of all memtables, in bytes.
+    write_buffers: u64,
+    /// Whether a flush that [`Engine::start_flush`] began is running.
+    flushing: AtomicBool,
+    /// The last field, so that it is released after the database has closed.
+    _lock: Arc<DirectoryLock>,
 }
 
 impl RocksEngine {
-    /// Opens or creates the database in `path`.
+    /// Verifies and opens the store in `path`, or creates one if `path` has no file of a store.
     ///
     /// # Errors
     /// When it is in use, damaged, or of another format.
@@ -99,93 +83,31 @@ impl RocksEngine {
         log: Option<&Path>,
         options: RocksOptions,
     ) -> Result<Self, StorageError> {
-        if path.join(UNFINISHED_RESTORE).exists() {
-            return Err(failed_to_open(path)(
-                "restoring a snapshot into this directory was interrupted: restore it again",
-            ));
-        }
-        crate::store_directory(path).map_err(failed_to_open(path))?;
-        let cache = Cache::new_lru_cache(options.block_cache);
-        let open = |recovery| {
-            let mut database = database_options(options);
-            database.set_wal_recovery_mode(recovery);
-            let families = side::families().into_iter().map(|(space, name)| {
-                let family = family_options(space, &cache, options.write_buffers);
-                ColumnFamilyDescriptor::new(name, family)
-            });
-            DB::open_cf_descriptors(&database, path, families)
-        };
-        let db = match open(DBRecoveryMode::TolerateCorruptedTailRecords) {
-            Ok(db) => db,
-            Err(error) if error.kind() == ErrorKind::Corruption => {
-                check_torn_end(path, &error)?;
-                open(DBRecoveryMode::PointInTime).map_err(failed_to_open(path))?
-            }
-            Err(error) => return Err(failed_to_open(path)(error)),
-        };
-        for (space, name) in side::families() {
-            if matches!(space, Space::History | Space::Live)
-                && let Some(family) = db.cf_handle(name)
-            {
-                db.set_options_cf(family, &[("bottommost_file_compaction_delay", REWRITE_DELAY)])
-                    .map_err(failed_to_open(path))?;
-            }
-        }
-        let log = log.map(std::path::absolute).transpose();
-        let log = log.map_err(failed_to_open(path))?;
-        let location = read_log_location(&db).map_err(failed_to_open(path))?;
-        let dir = location.choose(path, log.as_deref())?;
-        let log_files = LogDir::open(dir, path).map_err(failed_to_open(path))?;
-        let engine = Self {
-            db,
-            log_files: Arc::new(log_files),
-            state: side::Current::default(),
-            poison: Mutex::new(None),
-        };
-        engine.check_format()?;
-        engine.find_state()?;
-        if location.outside != log {
-            engine.save_log_location(log.as_deref())?;
-        }
-        Ok(engine)
+        let (store, _) = VerifiedStore::verify(path, log, options)?;
+        store.open()
     }
 
-    /// Records the log's directory durably. This must happen before anything is written to the log.
-    fn save_log_location(&self, outside: Option<&Path>) -> Result<(), StorageError> {
-        let mut record = Batch::default();
-        match outside {
-            Some(dir) => record.put(
-                Space::RaftState,
-                LOG_DIR_KEY,
-                dir.as_os_str().as_encoded_bytes().to_vec(),
-            ),
-            None => record.delete(Space::RaftState, LOG_DIR_KEY),
-        }
-        self.write(&record)?;
-        self.sync()
-    }
-
-    /// Rejects unknown formats. Format 1 is accepted, and converted when the Raft log is opened.
-    fn check_format(&self) -> Result<(), StorageError> {
-        match self.view().get(Space::RaftState, FORMAT_KEY)?.as_deref() {
-            None | Some([1..=FORMAT]) => Ok(()),
-            Some(found) => Err(StorageError::Format {
-                what: "the store",
-                found: found.first().copied().unwrap_or(0).into(),
-                expected: FORMAT.into(),
-            }),
-        }
-    }
-
-    /// Reads which of the two sets of column families holds the state. Clears the other set, which may hold part of a
-    /// snapshot after a crash.
+    /// Reads which of the two sets of column families holds the state.
     fn find_state(&self) -> Result<(), StorageError> {
         if let Some(record) = self.view().get(Space::RaftState, SIDE_KEY)? {
             let side = Side::parse(&record)
                 .ok_or_else(|| ReadError::corrupt(Space::RaftState, "invalid side marker"))?;
             self.state.set(side);
         }
-        self.clear_stage()
+        Ok(())
+    }
+
+    /// The sum of a property over all column families.
+    fn total(&self, property: &str) -> u64 {
+        let value = |name| {
+            self.db
+                .property_int_value_cf(self.db.cf_handle(name)?, property)
+                .ok()?
+        };
+        side::families()
+            .into_iter()
+            .filter_map(|(_, name)| value(name))
+            .sum()
     }
 
     fn family(&self, space: Space, side: Side) -> Result<&ColumnFamily, ReadError> {
@@ -214,8 +136,7 @@ impl RocksEngine {
     }
 
     fn write_to(&self, side: Side, batch: &Batch) -> Result<(), StorageError> {
-        let writes = self.encode(side, batch)?;
-        self.write_encoded(writes)
+        self.write_encoded(|| self.encode(side, batch))
     }
 
     fn encode(&self, side: Side, batch: &Batch) -> Result<WriteBatch, StorageError> {
@@ -236,28 +157,38 @@ impl RocksEngine {
         Ok(writes)
     }
 
-    fn write_encoded(&self, writes: WriteBatch) -> Result<(), StorageError> {
-        self.guarded("write a batch", || self.db.write_opt(writes, &without_log()))
+    /// Writes what `encode` returns. RocksDB consumes a batch even if it refuses it, so each attempt needs its own.
+    fn write_encoded(
+        &self,
+        encode: impl Fn() -> Result<WriteBatch, StorageError>,
+    ) -> Result<(), StorageError> {
+        self.guarded("write a batch", || match encode() {
+            Ok(writes) => self.db.write_opt(writes, &without_log()).map(Ok),
+            Err(error) => Ok(Err(error)),
+        })?
     }
 
-    /// Runs `operation` unless an earlier one has failed, and records a failure.
+    /// Runs `operation` unless an earlier one has failed, and records a failure. A full disk is none: RocksDB keeps its
+    /// memtables, refuses writes, and flushes to new files when there is space.
     fn guarded<T>(
         &self,
         name: &'static str,
-        operation: impl FnOnce() -> Result<T, rocksdb::Error>,
+        operation: impl FnMut() -> Result<T, rocksdb::Error>,
     ) -> Result<T, StorageError> {
         let poison = || self.poison.lock();
         if let Some(reason) = poison().as_ref() {
             return Err(StorageError::Poisoned(reason.clone()));
         }
-        operation().map_err(|error| {
-            let reason = error.to_string();
-            self.poison(name, &reason);
-            StorageError::Io {
-                operation: name,
-                reason,
-            }
-        })
+        self.room
+            .wait_for_space(is_disk_full, operation)
+            .map_err(|error| {
+                let reason = error.to_string();
+                self.poison(name, &reason);
+                StorageError::Io {
+                    operation: name,
+                    reason,
+                }
+            })
     }
 
     fn poison(&self, operation: &'static str, reason: &str) {
@@ -300,31 +231,37 @@ impl Engine for RocksEngine {
         let mut options = without_log();
         options.set_no_slowdown(true);
         let nothing = self.db.write_opt(WriteBatch::default(), &options);
-        nothing.is_err_and(|error| error.kind() == ErrorKind::Incomplete)
+        nothing.is_err_and(|error| error.kind() == ErrorKind::Incomplete || is_disk_full(&error))
     }
 
     fn write_and_cut(&self, batch: &Batch, space: Space, from: &[u8], to: &[u8]) -> Result<(), StorageError> {
         let side = self.state.get();
-        let mut writes = self.encode(side, batch)?;
-        writes.delete_range_cf(self.family(space, side)?, from, to);
-        self.write_encoded(writes)
+        self.write_encoded(|| {
+            let mut writes = self.encode(side, batch)?;
+            writes.delete_range_cf(self.family(space, side)?, from, to);
+            Ok(writes)
+        })
     }
 
     fn clear_stage(&self) -> Result<(), StorageError> {
         let stage = self.state.get().other();
-        let mut writes = WriteBatch::default();
         let mut used = Vec::new();
         for space in Space::STATE {
             let family = self.family(space, stage)?;
             if !self.is_empty(family) {
-                self.delete_all(family, &mut writes);
                 used.push(family);
             }
         }
         if used.is_empty() {
             return Ok(());
         }
-        self.write_encoded(writes)?;
+        self.write_encoded(|| {
+            let mut writes = WriteBatch::default();
+            for family in &used {
+                self.delete_all(family, &mut writes);
+            }
+            Ok(writes)
+        })?;
         for family in used {
             // Deleted ranges are skipped without reading them, so this is cheap and frees the space immediately.
             self.db.compact_range_cf(family, None::<&[u8]>, None::<&[u8]>);
@@ -348,15 +285,19 @@ impl Engine for RocksEngine {
     }
 
     fn sync(&self) -> Result<(), StorageError> {
-        self.guarded("flush the state to disk", || flush(&self.db))
+        self.guarded("flush the state to disk", || self.room.lend(|| flush(&self.db)))
     }
 
     fn start_flush(self: Arc<Self>) {
         // Flush on a separate thread, because RocksDB may wait for a compaction before it begins.
         let started = std::thread::Builder::new()
             .name("state-flush".to_owned())
-            // The error can be ignored here, because it poisons the engine.
-            .spawn(move || drop(self.sync()));
+            .spawn(move || {
+                self.flushing.store(true, Ordering::Relaxed);
+                // The error can be ignored here, because it poisons the engine.
+                drop(self.sync());
+                self.flushing.store(false, Ordering::Relaxed);
+            });
         if let Err(error) = started {
             tracing::warn!(%error, "failed to start the thread that flushes the state; old Raft log files are kept for now");
         }
@@ -371,18 +312,44 @@ impl Engine for RocksEngine {
     }
 
     fn size(&self) -> u64 {
-        side::families()
-            .iter()
-            .filter_map(|(_, name)| {
-                let family = self.db.cf_handle(name)?;
-                let size = |name| self.db.property_int_value_cf(family, name).ok().flatten();
-                Some(size("rocksdb.total-sst-files-size")? + size("rocksdb.cur-size-all-mem-tables")?)
-            })
-            .sum()
+        self.total(TABLE_BYTES) + self.total(MEMTABLE_BYTES)
+    }
+
+    fn disk_space(&self) -> Option<DiskSpace> {
+        Some(DiskSpace {
+            room: self.room.left()?.saturating_sub(self.total(MEMTABLE_BYTES)),
+            reserve: self.room.reserve(),
+            files: self.total(TABLE_BYTES),
+            free_for_log: room::available(self.log_files.path()).unwrap_or(u64::MAX),
+        })
+    }
+
+    fn keep_reserve(self: Arc<Self>) {
+        let is_working = |property| {
+            self.db
+                .property_int_value(property)
+                .is_ok_and(|count| count > Some(0))
+        };
+        let is_tight = self.room.is_tight();
+        self.room.keep(
+            is_working("rocksdb.num-running-flushes")
+                || is_working("rocksdb.num-running-compactions")
+                || self.total("rocksdb.compaction-pending") > 0
+                || self.total("rocksdb.num-immutable-mem-table") > 0,
+        );
+        // A flush that RocksDB starts by itself would find the reserve still taken.
+        if is_tight
+            && self.total(MEMTABLE_BYTES) > self.write_buffers / 4
+            && !self.flushing.load(Ordering::Relaxed)
+        {
+            self.start_flush();
+        }
     }
 
     fn reclaim(&self, keep_going: &mut dyn FnMut() -> bool) -> Result<(), StorageError> {
-        self.guarded("reclaim disk space", || reclaim::reclaim(&self.db, keep_going))
+        self.guarded("reclaim disk space", || {
+            self.room.lend(|| reclaim::reclaim(&self.db, keep_going))
+        })
     }
 
     fn failure(&self) -> Option<StorageError> {
@@ -391,88 +358,9 @@ impl Engine for RocksEngine {
     }
 }
 
-fn failed_to_open<E: ToString>(path: &Path) -> impl Fn(E) -> StorageError {
-    move |reason| StorageError::Open {
-        path: path.display().to_string(),
-        reason: reason.to_string(),
-    }
-}
-
-/// Reads the location of the Raft log from the database.
-fn read_log_location(db: &DB) -> Result<LogLocation, Box<dyn Error>> {
-    let name = Space::RaftState.name();
-    let family = db
-        .cf_handle(name)
-        .ok_or_else(|| format!("no column family {name}"))?;
-    let outside = db.get_cf(family, LOG_DIR_KEY)?;
-    let mut records = db.raw_iterator_cf(family);
-    records.seek_to_first();
-    Ok(LogLocation {
-        outside: outside.map(|path| PathBuf::from(OsString::from_vec(path))),
-        is_new: !records.valid(),
-    })
-}
-
-/// For a database that RocksDB reports as corrupt, checks that the only damage is a torn last write. Such a write was
-/// in progress during a power failure and was never acknowledged.
-fn check_torn_end(path: &Path, reason: &rocksdb::Error) -> Result<(), StorageError> {
-    let failed = failed_to_open(path);
-    match wal::damage(path) {
-        Ok(Some(damage)) if damage.followed => Err(failed(format!(
-            "{} is damaged at byte {}, before records that were written later: {reason}",
-            damage.file.display(),
-            damage.offset
-        ))),
-        Ok(Some(damage)) => {
-            let file = damage.file.display().to_string();
-            tracing::warn!(
-                file,
-                offset = damage.offset,
-                "dropping the torn end of the write-ahead log"
-            );
-            Ok(())
-        }
-        Ok(None) => Err(failed(reason.to_string())),
-        Err(error) => Err(failed(format!(
-            "{reason}; failed to read the write-ahead log: {error}"
-        ))),
-    }
-}
-
-fn database_options(options: RocksOptions) -> Options {
-    let mut db = Options::default();
-    db.create_if_missing(true);
-    db.create_missing_column_families(true);
-    db.set_db_write_buffer_size(options.write_buffers);
-    db.set_atomic_flush(true);
-    db.set_max_background_jobs(2);
-    db.set_keep_log_file_num(4);
-    db.set_bytes_per_sync(1 << 20);
-    // Detects a write-ahead log of format 1 that is missing or shorter than when it was synced.
-    db.set_track_and_verify_wals_in_manifest(true);
-    db
-}
-
-fn family_options(space: Space, cache: &Cache, write_buffers: usize) -> Options {
-    let mut table = BlockBasedOptions::default();
-    table.set_block_cache(cache);
-    table.set_format_version(5);
-    if matches!(space, Space::Live | Space::History | Space::Leases) {
-        // A Bloom filter saves point lookups from reading levels that don't contain the key.
-        table.set_bloom_filter(10.0, false);
-    }
-    let mut family = Options::default();
-    family.set_block_based_table_factory(&table);
-    if Space::STATE.contains(&space) {
-        // Use the same compression on all levels, so that files can move to another level without being rewritten.
-        family.set_compression_type(DBCompressionType::Lz4);
-    }
-    family.set_write_buffer_size(write_buffers / 2);
-    family.set_level_compaction_dynamic_level_bytes(true);
-    // Compaction of revisions and purging of the log delete long runs of records. Files full of deletions are
-    // rewritten soon, which frees their space and keeps scans fast.
-    family.add_compact_on_deletion_collector_factory(1024, 512, 0.5);
-    family
+/// RocksDB's C interface reports the cause of an error only as text.
+fn is_disk_full(error: &rocksdb::Error) -> bool {
+    error.as_ref().contains("No space left on device")
 }
 
 /// Writes all recent data to files. Column families must never be flushed one by one: after a crash, they would show

@@ -77,3 +77,10 @@ fn a_newest_file_that_is_missing_or_empty_is_noticed() {
     std::fs::write(&newest, content).unwrap();
     assert_whole(root);
 }
+
+#[test]
+fn an_oldest_file_that_is_missing_is_noticed() {
+    let root = tempfile::tempdir().unwrap();
+    std::fs::remove_file(&write(root.path())[0]).unwrap();
+    assert_lost(root.path());
+}

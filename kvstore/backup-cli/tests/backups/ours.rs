@@ -103,11 +103,12 @@ fn an_empty_folder_is_restored_into_and_stays_the_same_one() {
         // An earlier attempt was killed. Its incomplete files don't prevent another one.
         std::fs::create_dir(data.join(UNFINISHED_RESTORE)).unwrap();
         std::fs::write(data.join("CURRENT"), "MANIFEST-000005\n").unwrap();
+        std::fs::write(data.join("notes"), "added since").unwrap();
         let refused = RocksEngine::open(&data, RocksOptions::default()).err().unwrap();
         assert!(refused.to_string().contains("restore it again"), "{refused}");
         command(&args).await.unwrap();
         assert_eq!(std::fs::metadata(&data).unwrap().ino(), inode);
-        assert!(data.join("lost+found").exists());
+        assert!(data.join("lost+found").exists() && data.join("notes").exists());
         let member = Ours::alone(&data);
         wait_ready(&member.address).await;
         let before = snapshot_status(Path::new(&file)).unwrap().revision.0;

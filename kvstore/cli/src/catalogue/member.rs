@@ -84,7 +84,7 @@ pub const FLAGS: &[Flag] = &[
         "quota-backend-bytes",
         Kind::Int,
         "0",
-        "Size of the data in bytes at which writes are rejected; 0 or less means no limit.",
+        "Size of the data in bytes at which writes are rejected; with 0 or less, it follows the free disk space.",
     ),
     no_effect("backend-bbolt-freelist-type", Kind::Text, "", NO_BBOLT),
     no_effect("backend-batch-interval", Kind::Duration, "0", NO_BBOLT),

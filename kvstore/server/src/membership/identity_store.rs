@@ -2,6 +2,7 @@
 
 use super::change::Change;
 use super::changes::Changes;
+use crate::budget::{HEADROOM_HEADER, headroom};
 use crate::identity::{load_identity, save_identity};
 use crate::raft::node_out;
 use crate::status;
@@ -127,9 +128,15 @@ impl members_server::Members for MembershipService {
         &self,
         request: Request<DescribeRequest>,
     ) -> Result<Response<DescribeResponse>, Status> {
-        self.identity_store
-            .describe(MemberId(request.into_inner().from))
-            .map(Response::new)
+        let from = MemberId(request.into_inner().from);
+        let mut response = Response::new(self.identity_store.describe(from)?);
+        let changes = self.identity_store.changes.get();
+        if let Some(disk) = changes.and_then(|changes| changes.consensus().store().budget.disk()) {
+            response
+                .metadata_mut()
+                .insert(HEADROOM_HEADER, headroom(disk).into());
+        }
+        Ok(response)
     }
 
     async fn admit(&self, request: Request<AdmitRequest>) -> Result<Response<AdmitResponse>, Status> {

@@ -157,6 +157,46 @@ pub async fn bootstrap_or_join(
     Ok(identity)
 }
 
+/// Checks that the cluster can do without this member's data: another member leads and lists this one, and a majority
+/// of the voters follows it.
+///
+/// # Errors
+/// When that isn't so within the timeout of a request, which leaves time for an election.
+pub async fn check_replaceable(config: &MemberConfig, peers: &Peers) -> Result<(), MemberError> {
+    let local = LocalMember::from_config(config)?;
+    let deadline = Instant::now() + config.request_timeout();
+    while local.others().next().is_some() && Instant::now() < deadline {
+        let responses = ask_others(&local, peers).await.responses;
+        let leader = responses.iter().find(|leader| {
+            let follows = |voter: &&Member| {
+                responses
+                    .iter()
+                    .any(|other| other.member == voter.id && other.leader == leader.member)
+            };
+            let voters = leader.members.iter().filter(|member| !member.learner);
+            leader.leader == leader.member && voters.clone().filter(follows).count() > voters.count() / 2
+        });
+        match leader {
+            Some(leader)
+                if leader
+                    .members
+                    .iter()
+                    .any(|member| same_urls(&member.peer_urls, &local.peer_urls)) =>
+            {
+                return Ok(());
+            }
+            Some(_) => {
+                return Err(MemberError::NotListed {
+                    name: local.name,
+                    peer_urls: local.peer_urls,
+                });
+            }
+            None => tokio::time::sleep(RETRY).await,
+        }
+    }
+    Err(MemberError::Irreplaceable)
+}
+
 /// Logs at intervals what a member is waiting for.
 struct WaitReporter(Instant);
 

@@ -1,4 +1,4 @@
-//! Probes every other member once a second.
+//! Probes every other member once a second. The responses also say how much space the members have.
 //!
 //! This has three purposes. It measures round trips, from which election timeouts are derived. It keeps connections
 //! open, so that an election needs no handshake. And it tells a member that it was removed: such a member may not have
@@ -10,6 +10,7 @@
 //! any other address isn't noticed, so trying out a backup doesn't stop the original.
 
 use super::identity_store::IdentityStore;
+use crate::budget::HEADROOM_HEADER;
 use crate::consensus::Consensus;
 use crate::member_error::MemberError;
 use crate::peers::{CallError, Lane};
@@ -80,6 +81,7 @@ async fn probe(consensus: &Consensus, id: MemberId) -> End {
         let asked = Instant::now();
         let Ok(description) = describe(consensus, id, Lane::Control).await else {
             successes = 0;
+            consensus.store().budget.set_peer_limit(id, None);
             tokio::time::sleep(TICK).await;
             continue;
         };
@@ -125,9 +127,19 @@ fn is_successor(consensus: &Consensus, description: &DescribeResponse) -> bool {
 async fn describe(consensus: &Consensus, id: MemberId, lane: Lane) -> Result<DescribeResponse, CallError> {
     let link = consensus.peers().link(id, lane);
     let request = DescribeRequest { from: consensus.id.0 };
-    link.call(
-        consensus.contact().rpc_timeout() + UNEXPECTED,
-        link.members().describe(request),
-    )
-    .await
+    let call = async {
+        let response = link.members().describe(request).await?;
+        // Earlier releases don't report their headroom.
+        let reported = response.metadata().get(HEADROOM_HEADER);
+        let headroom = reported.and_then(|value| value.to_str().ok()?.parse().ok());
+        let store = consensus.store();
+        let limit = store
+            .maintenance
+            .in_use()
+            .saturating_add(headroom.unwrap_or(u64::MAX));
+        store.budget.set_peer_limit(id, Some(limit));
+        Ok(response)
+    };
+    link.call(consensus.contact().rpc_timeout() + UNEXPECTED, call)
+        .await
 }

@@ -2,7 +2,7 @@
 
 use super::convert::{entry_in, log_id_in, log_id_out, stored_membership_in, vote_in, vote_out};
 use super::gate::{Inside, RaftGate};
-use super::snapshot_receiver::{ReceivedSnapshot, SnapshotReceiver};
+use super::snapshot_receiver::{ReceivedSnapshot, SnapshotReceiver, disk_full};
 use super::state_machine::SnapshotData;
 use super::types::{Runtime, TypeConfig};
 use crate::election::Candidate;
@@ -84,7 +84,12 @@ fn own_response(inside: &Inside, granted: bool) -> Response<raftpb::VoteResponse
 }
 
 /// Records an append before Raft sees it. Returns for how long this member promises its leader not to vote.
+///
+/// A member without room refuses entries. It falls behind, and catches up when there is space.
 fn hear(inside: &Inside, message: &raftpb::AppendRequest) -> Result<Duration, Status> {
+    if !message.entries.is_empty() && !inside.store.budget.can_follow() {
+        return Err(disk_full());
+    }
     if message.without_quorum {
         return Ok(Duration::ZERO);
     }
@@ -260,7 +265,10 @@ impl raft_server::Raft for RaftService {
             .map(|leader| MemberId(leader.node));
         Span::current().record("leader", leader.map(field::display));
         let transfer = leader.map(|leader| self.metrics.peers.for_member(leader).receiving_snapshot());
-        let ReceivedSnapshot { vote, meta, state } = self.snapshots.receive(first, chunks).await?;
+        let ReceivedSnapshot { vote, meta, state } = self
+            .snapshots
+            .receive(first, chunks, &inside.store.budget)
+            .await?;
         if let Some(transfer) = transfer {
             transfer.succeeded();
         }

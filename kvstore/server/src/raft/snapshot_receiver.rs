@@ -4,6 +4,7 @@
 //! still arriving, whose sender may be dead. A complete snapshot isn't interrupted: it keeps the staging area until
 //! Raft has installed or dropped it.
 
+use crate::budget::Budget;
 use crate::received_state::ReceivedState;
 use kvstore_storage::{Engine, StagedState, StateDigest, StorageError};
 use parking_lot::Mutex;
@@ -44,6 +45,7 @@ impl SnapshotReceiver {
         &self,
         first: SnapshotChunk,
         mut chunks: Streaming<SnapshotChunk>,
+        budget: &Budget,
     ) -> Result<ReceivedSnapshot, Status> {
         let broken_off = CancellationToken::new();
         {
@@ -60,6 +62,9 @@ impl SnapshotReceiver {
             let mut staged = StagedState::begin(Arc::clone(&self.engine)).map_err(|error| failed(&error))?;
             let mut next = Some(first);
             while let Some(chunk) = next {
+                if !budget.can_follow() {
+                    return Err(disk_full());
+                }
                 staged.add(chunk.records).map_err(|error| failed(&error))?;
                 if chunk.last {
                     let sent = StateDigest {
@@ -85,6 +90,10 @@ impl SnapshotReceiver {
             received = arrive => received,
         }
     }
+}
+
+pub fn disk_full() -> Status {
+    Status::unavailable("the member's disk is full")
 }
 
 fn failed(error: &StorageError) -> Status {

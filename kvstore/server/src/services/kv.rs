@@ -6,8 +6,8 @@ use crate::reply::expect_response;
 use crate::status;
 use crate::store::read;
 use kvstore_core::{
-    Command, Error, PageCounts, Read, Revision, check_delete, check_put, check_range, check_txn,
-    is_read_only, put_cost, range_page, read_only_txn, txn_cost,
+    Authorizer, Command, Error, PageCounts, Read, Revision, check_delete, check_put, check_range, check_txn,
+    is_read_only, put_cost, put_demand, range_page, read_only_txn, txn_cost, txn_demand,
 };
 use proto::etcdserverpb::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse,
@@ -30,14 +30,18 @@ impl KvService {
 
     pub async fn handle_put(&self, request: Request<PutRequest>) -> Result<PutResponse, Status> {
         self.shared.check_leader(&request)?;
-        self.shared.quota.admit(put_cost(request.get_ref())).await?;
+        let cost = put_cost(request.get_ref());
+        self.shared.quota.admit(cost).await?;
         check_put(request.get_ref()).map_err(status::rejected)?;
         let header = self.shared.access.header(&request).await?;
-        let request = request.into_inner();
-        self.shared.check_size(&request)?;
+        self.shared.check_size(request.get_ref())?;
+        let claim = self
+            .shared
+            .claim_space(&request, cost, Authorizer::put, put_demand);
+        let _claim = claim.await?;
         let command = Command {
             header,
-            put: Some(request),
+            put: Some(request.into_inner()),
             ..Command::default()
         };
         let mut response = expect_response!(self.shared.consensus.propose(&command).await?, Put);
@@ -48,12 +52,17 @@ impl KvService {
     pub async fn handle_txn(&self, request: Request<TxnRequest>) -> Result<TxnResponse, Status> {
         self.shared.check_leader(&request)?;
         let message = request.get_ref();
-        self.shared.quota.admit(txn_cost(message)).await?;
+        let cost = txn_cost(message);
+        self.shared.quota.admit(cost).await?;
         check_txn(message, self.shared.max_txn_ops).map_err(status::rejected)?;
         self.shared.check_size(message)?;
         let mut response = if is_read_only(message) {
             handle_txn(&self.shared, &request).await?
         } else {
+            let claim = self
+                .shared
+                .claim_space(&request, cost, Authorizer::txn, txn_demand);
+            let _claim = claim.await?;
             let command = Command {
                 header: self.shared.access.header(&request).await?,
                 txn: Some(request.into_inner()),

@@ -7,7 +7,7 @@ use crate::consensus::LeaderClient;
 use crate::lessor::Renewal;
 use crate::reply::expect_response;
 use crate::status;
-use kvstore_core::{Command, LEASE_COST, LeaseId, MAX_LEASE_TTL, Rejection, lease_keys, leases};
+use kvstore_core::{Command, Demand, LEASE_COST, LeaseId, MAX_LEASE_TTL, Rejection, lease_keys, leases};
 use proto::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseLeasesRequest,
     LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseStatus, LeaseTimeToLiveRequest,
@@ -141,6 +141,7 @@ impl lease_server::Lease for LeaseService {
         self.shared.access.require_user(&request).await?;
         let mut request = request.into_inner();
         self.shared.quota.admit(LEASE_COST).await?;
+        self.shared.tolerate(Demand::Small)?;
         if request.ttl > MAX_LEASE_TTL {
             return Err(status::rejected(Rejection::LeaseTtlTooLarge));
         }

@@ -25,10 +25,24 @@ const PURGED: &[u8] = b"purged";
 /// How many bytes of the log are converted at once.
 const PAGE: usize = 4 << 20;
 
-/// Whether the log hasn't been converted to files yet. This is also true for a new store.
+/// Whether the log hasn't been converted to files yet. This is also true for a new simulated disk.
 pub fn is_v1(engine: &dyn Engine) -> Result<bool, StorageError> {
     let format = engine.view().get(Space::RaftState, FORMAT_KEY)?;
     Ok(format.is_none_or(|format| format[..] != [FORMAT]))
+}
+
+/// Checks the records of format 1. Returns the index of the last entry, whether it was purged or not.
+pub fn verify(view: &dyn Read) -> Result<u64, StorageError> {
+    let mut last = load::<LogId>(view, PURGED)?.unwrap_or_default().index;
+    let mut cursor = view.scan(Space::Log);
+    cursor.seek(&[])?;
+    while let Some((key, record)) = cursor.entry() {
+        let index = parse_key(key)?;
+        decode_entry(index, Bytes::copy_from_slice(record))?;
+        last = last.max(index);
+        cursor.advance()?;
+    }
+    Ok(last)
 }
 
 /// Moves the records of format 1 from the engine into `log`, which must be empty.

@@ -284,8 +284,13 @@ impl Index {
         std::mem::take(&mut self.waiting)
     }
 
-    pub fn files(&self) -> usize {
-        self.files.len()
+    pub fn files(&self) -> &VecDeque<LogFile> {
+        &self.files
+    }
+
+    /// The index of the first entry.
+    pub fn first(&self) -> Option<u64> {
+        self.parts.front().map(|part| part.first)
     }
 
     /// The oldest file, if it isn't the only one.

@@ -4,6 +4,7 @@ use super::failed;
 use super::frame::{self, Frame};
 use super::index::Index;
 use crate::error::StorageError;
+use crate::inventory::LOG_NEWEST;
 use crate::log_files::LogFiles;
 use bytes::Bytes;
 use prost::Message as _;
@@ -16,12 +17,29 @@ struct Scanned {
     end: usize,
 }
 
+/// Like [`scan`], and prepares the files for further writes.
+pub fn recover(files: &dyn LogFiles, expected: Option<u64>) -> Result<Index, StorageError> {
+    let (index, empty) = scan(files, expected)?;
+    if let Some(number) = empty {
+        files.remove(number).map_err(failed("remove a Raft log file"))?;
+    }
+    if !index.files().is_empty() {
+        // If the previous process was killed, its last writes may only be in the page cache.
+        files
+            .sync(index.end().file)
+            .map_err(failed("sync the Raft log"))?;
+    }
+    Ok(index)
+}
+
 /// Builds the index from the files. The newest file may end with a write that a crash has interrupted. `expected` is
-/// the number of a file that is known to have had durable content.
+/// the number of a file that is known to have had durable content. Changes nothing, and also returns the number of a
+/// last file without content.
 ///
 /// # Errors
 /// When the disk fails, or data that was once durable is missing.
-pub fn recover(files: &dyn LogFiles, expected: Option<u64>) -> Result<Index, StorageError> {
+pub fn scan(files: &dyn LogFiles, expected: Option<u64>) -> Result<(Index, Option<u64>), StorageError> {
+    let mut empty = None;
     let mut index = Index::new(files.file_size());
     let mut before: Option<Scanned> = None;
     let mut checksum = 0;
@@ -29,20 +47,24 @@ pub fn recover(files: &dyn LogFiles, expected: Option<u64>) -> Result<Index, Sto
     if let Some(expected) = expected
         && list.last().is_none_or(|(newest, _)| *newest < expected)
     {
-        return Err(lost(expected, "is missing"));
+        return Err(lost(
+            files,
+            expected,
+            &format!("is missing, although {LOG_NEWEST} names it"),
+        ));
     }
     for (position, (number, size)) in list.iter().copied().enumerate() {
         let scanned = read(files, number, size)?;
         let Some((_, first)) = scanned.frames.first() else {
             if expected == Some(number) && !frame::is_damaged(&scanned.bytes, number, 0) {
-                return Err(lost(number, "is empty"));
+                return Err(lost(files, number, "is empty"));
             }
             // The last file may be empty if the member crashed right after creating it.
             if position + 1 == list.len() && !frame::is_damaged(&scanned.bytes, number, 0) {
-                files.remove(number).map_err(failed("remove a Raft log file"))?;
+                empty = Some(number);
                 break;
             }
-            return Err(damaged(&scanned));
+            return Err(damaged(files, &scanned));
         };
         if let Some(before) = &before {
             if before.number + 1 != number {
@@ -50,30 +72,26 @@ pub fn recover(files: &dyn LogFiles, expected: Option<u64>) -> Result<Index, Sto
             }
             // A file is complete before the next one begins, so a broken checksum chain means damage.
             if first.previous != checksum {
-                return Err(damaged(before));
+                return Err(damaged(files, before));
             }
         }
         index.enter(number, size);
         for (_, frame) in &scanned.frames {
-            let message = LogFrame::decode(frame.message.clone()).map_err(|error| StorageError::Open {
-                path: name(number),
-                reason: error.to_string(),
-            })?;
+            let message = LogFrame::decode(frame.message.clone())
+                .map_err(|error| StorageError::Damaged(format!("{}: {error}", files.name(number))))?;
             index.committed = message.committed.or(index.committed);
             index.apply_frame(&message, frame.length);
             checksum = frame.checksum;
         }
         before = Some(scanned);
     }
-    if let Some(newest) = before {
-        if frame::is_damaged(&newest.bytes, newest.number, newest.end) {
-            return Err(damaged(&newest));
-        }
-        // If the previous process was killed, its last writes may only be in the page cache.
-        files.sync(newest.number).map_err(failed("sync the Raft log"))?;
+    if let Some(newest) = before
+        && frame::is_damaged(&newest.bytes, newest.number, newest.end)
+    {
+        return Err(damaged(files, &newest));
     }
     index.complete(checksum);
-    Ok(index)
+    Ok((index, empty))
 }
 
 fn read(files: &dyn LogFiles, number: u64, size: u64) -> Result<Scanned, StorageError> {
@@ -91,22 +109,16 @@ fn read(files: &dyn LogFiles, number: u64, size: u64) -> Result<Scanned, Storage
     })
 }
 
-fn name(number: u64) -> String {
-    format!("file {number:016x} of the log")
-}
-
-fn lost(number: u64, how: &str) -> StorageError {
+pub fn lost(files: &dyn LogFiles, number: u64, how: &str) -> StorageError {
     StorageError::LostLog {
-        missing: format!("{} {how}", name(number)),
+        missing: format!("{} {how}", files.name(number)),
     }
 }
 
-fn damaged(file: &Scanned) -> StorageError {
-    StorageError::Open {
-        path: name(file.number),
-        reason: format!(
-            "is damaged at byte {}, before records that were written later",
-            file.end
-        ),
-    }
+fn damaged(files: &dyn LogFiles, file: &Scanned) -> StorageError {
+    StorageError::Damaged(format!(
+        "{} is damaged at byte {}, before records that were written later",
+        files.name(file.number),
+        file.end
+    ))
 }

@@ -5,18 +5,16 @@
 //! it is given a different, empty log directory.
 
 use crate::error::StorageError;
+use crate::inventory::LOG_DIR;
 use crate::log_files::files_in;
 use std::path::{Path, PathBuf};
-
-/// The default directory of the log, inside the data directory.
-const LOG_DIR: &str = "raft";
 
 /// The location of the Raft log, as recorded in the store.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LogLocation {
     /// The log's directory, if it is outside the data directory.
     pub outside: Option<PathBuf>,
-    /// Whether the store has just been created.
+    /// Whether the store is yet to be created.
     pub is_new: bool,
 }
 
@@ -38,7 +36,7 @@ impl LogLocation {
         match (has_log(chosen), self.is_new) {
             // This store has never used an external directory, so the log there belongs to another store.
             (true, _) if self.outside.is_none() => Err(failed(
-                "it contains the Raft log of another store; remove that, or use another directory".to_owned(),
+                "it contains the Raft log of another store; mount that store's data directory, or use another directory for the log".to_owned(),
             )),
             // An empty external directory may be the mount point of a disk that isn't mounted.
             (false, false) if self.outside.is_some() || has_log(&usual) => Err(failed(format!(
@@ -51,7 +49,7 @@ impl LogLocation {
 }
 
 fn has_log(dir: &Path) -> bool {
-    files_in(dir).is_ok_and(|files| !files.is_empty())
+    !files_in(dir).is_ok_and(|files| files.is_empty())
 }
 
 #[cfg(test)]

@@ -74,8 +74,7 @@ fn damage_in_the_middle_of_the_log_is_refused_and_named() {
         let at = (durable * round / 8).next_multiple_of(8);
         bytes[at] ^= 0x10;
         std::fs::write(&file, &bytes).expect("writes");
-        let engine = open(&path).expect("the state is whole");
-        let refused = RaftLog::open(&engine)
+        let refused = open(&path)
             .err()
             .expect("never opened as if nothing were missing")
             .to_string();
@@ -84,7 +83,7 @@ fn damage_in_the_middle_of_the_log_is_refused_and_named() {
         // The store opens once the file is repaired, so the failed attempt has changed nothing.
         bytes[at] ^= 0x10;
         std::fs::write(&file, bytes).expect("writes");
-        RaftLog::open(&engine).expect("opens");
+        workload::check(&open(&path).expect("opens"), DURABLE);
     }
 }
 
@@ -102,16 +101,12 @@ fn a_damaged_table_file_is_found_when_it_is_read_and_closes_the_store() {
         // Flush the data to a table file.
         engine.reclaim(&mut || true).expect("flushes");
     }
+    let engine = open(dir.path()).expect("opens");
     let table = newest(dir.path(), "sst");
     let mut bytes = std::fs::read(&table).expect("reads");
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;
     std::fs::write(&table, bytes).expect("writes");
-    let engine = match open(dir.path()) {
-        Ok(engine) => engine,
-        // Detecting the damage when opening is fine too.
-        Err(_) => return,
-    };
     let mut failures = 0;
     for number in 0..2_000_u32 {
         match engine.view().get(Space::Live, &number.to_be_bytes()) {

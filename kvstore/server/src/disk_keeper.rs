@@ -1,0 +1,143 @@
+//! Measures the disk for the [budget](crate::budget), and frees space when it runs short.
+
+use crate::budget::headroom;
+use crate::consensus::Consensus;
+use crate::member_error::MemberError;
+use crate::reclaimer::Reclaimer;
+use kvstore_core::MemberId;
+use kvstore_storage::{DiskSpace, RaftLog};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
+
+const INTERVAL: Duration = Duration::from_millis(250);
+/// The log may take one part in this many of the free space, however many entries are to be kept.
+const LOG_PART: u64 = 4;
+/// Fewer compacted bytes than this aren't worth rewriting files.
+const MIN_GARBAGE: u64 = 1 << 20;
+/// The time between two attempts of a leader without room to hand over. Its successor may have none either.
+const HANDOVER_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Keeps a member within its disk.
+pub struct DiskKeeper {
+    pub consensus: Consensus,
+    pub log: RaftLog,
+    pub reclaimer: Reclaimer,
+    /// The configured upper limit of the budget.
+    pub cap: Option<u64>,
+}
+
+impl DiskKeeper {
+    /// Sets the first budget. Returns the task that renews it, unless the disk is simulated or has no known size.
+    pub fn start(self, cancel: CancellationToken) -> Option<impl Future<Output = Result<(), MemberError>>> {
+        let disk = self.consensus.store().engine().disk_space();
+        self.renew(disk);
+        // The loops are separate, because freeing space may have to wait for the reserve.
+        disk.map(|_| async move {
+            tokio::select! {
+                biased;
+                () = cancel.cancelled() => Ok(()),
+                failed = self.measure() => failed,
+                failed = self.trim_log() => failed,
+                () = self.reclaim() => Ok(()),
+                () = self.hand_over() => Ok(()),
+            }
+        })
+    }
+
+    fn renew(&self, disk: Option<DiskSpace>) {
+        let (consensus, store) = (&self.consensus, self.consensus.store());
+        let is_other_voter = |id: &MemberId| *id != consensus.id && consensus.is_voter(*id);
+        let others: Vec<MemberId> = consensus.members().into_keys().filter(is_other_voter).collect();
+        store
+            .budget
+            .renew(disk, store.maintenance.in_use(), self.cap, &others);
+    }
+
+    async fn measure(&self) -> Result<(), MemberError> {
+        let mut was_full = false;
+        loop {
+            let engine = Arc::clone(self.consensus.store().engine());
+            let measuring = spawn_blocking(move || {
+                Arc::clone(&engine).keep_reserve();
+                engine.disk_space()
+            });
+            if let Some(disk) = measuring.await? {
+                self.renew(Some(disk));
+                // The two thresholds keep a store at its limit from flooding the log.
+                let is_full = headroom(disk) < disk.reserve / if was_full { 8 } else { 32 };
+                match (std::mem::replace(&mut was_full, is_full), is_full) {
+                    (false, true) => tracing::warn!(
+                        room = disk.room,
+                        "the store's disk is full, so it refuses to grow: delete keys and compact, or free space"
+                    ),
+                    (true, false) => tracing::info!(room = disk.room, "the store's disk has space again"),
+                    _ => {}
+                }
+            }
+            sleep(INTERVAL).await;
+        }
+    }
+
+    async fn trim_log(&self) -> Result<(), MemberError> {
+        loop {
+            sleep(INTERVAL).await;
+            // A follower that is a little behind must not need a snapshot, which takes far more space.
+            let files = self.consensus.members().len().clamp(1, 2);
+            let disk = self.consensus.store().budget.disk();
+            let Some(upto) = disk.and_then(|disk| self.log.excess(disk.free_for_log / LOG_PART, files))
+            else {
+                continue;
+            };
+            // Raft purges only what a snapshot covers, and does both in the background. A later round finishes the work.
+            let raft = self.consensus.raft().trigger();
+            let asked = raft.snapshot().await.and(raft.purge_log(upto).await);
+            asked.map_err(|error| MemberError::Raft(error.into()))?;
+            let log = self.log.clone();
+            spawn_blocking(move || log.shrink()).await??;
+        }
+    }
+
+    /// Rewrites files once compacted versions take a good part of what is left. With more space, RocksDB's own pace
+    /// is enough.
+    async fn reclaim(&self) {
+        let (store, mut reclaimed) = (self.consensus.store(), 0);
+        loop {
+            sleep(INTERVAL).await;
+            // A snapshot replaces the counter, so it may also fall.
+            let removed = store.maintenance.removed();
+            let is_due = |disk: DiskSpace| {
+                removed.abs_diff(reclaimed).min(disk.files) >= MIN_GARBAGE.max(headroom(disk) / 2)
+            };
+            if store.budget.disk().is_some_and(is_due) && self.reclaimer.start() {
+                reclaimed = removed;
+            }
+        }
+    }
+
+    async fn hand_over(&self) {
+        let mut tried: Option<Instant> = None;
+        loop {
+            sleep(INTERVAL).await;
+            if self.consensus.store().budget.can_lead()
+                || tried.is_some_and(|at| at.elapsed() < HANDOVER_INTERVAL)
+            {
+                continue;
+            }
+            if self.consensus.view().is_leader
+                && let Some(next) = self.consensus.next_leader()
+            {
+                tried = Some(Instant::now());
+                if let Err(status) = self
+                    .consensus
+                    .transfer_leader(next, self.consensus.failover_time())
+                    .await
+                {
+                    tracing::warn!(%status, "failed to transfer leadership away from a full disk");
+                }
+            }
+        }
+    }
+}

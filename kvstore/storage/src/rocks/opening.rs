@@ -1,0 +1,335 @@
+//! Creates a store, or verifies and opens one.
+//!
+//! Opening a database for writing replaces its manifest and deletes the files that the manifest doesn't name. So
+//! everything that can refuse a store happens before, on a database that is open only for reading.
+
+use super::log_location::LogLocation;
+use super::options::{REWRITE_DELAY, RocksOptions, Sizes, database_options, families};
+use super::{RocksEngine, SCAN_READAHEAD, is_disk_full, side, wal};
+use crate::directory::{DirectoryLock, store_directory};
+use crate::engine::Engine;
+use crate::error::{StorageError, failed_to_open};
+use crate::inventory::{self, CURRENT, LOCK, LOG_DIR, UNFINISHED_CREATION, UNFINISHED_RESTORE};
+use crate::log_files::LogDir;
+use crate::raft_log::{FORMAT, FORMAT_KEY, RaftLog, inspect};
+use crate::room::Room;
+use kvstore_core::{Batch, Space};
+use parking_lot::Mutex;
+use rocksdb::{DB, DBRecoveryMode, ErrorKind, ReadOptions};
+use std::ffi::OsString;
+use std::io;
+use std::os::unix::ffi::OsStringExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+/// The key that holds the path of the Raft log, if the log is outside the data directory.
+const LOG_DIR_KEY: &[u8] = b"log_folder";
+
+/// A locked data directory that holds a sound store, or no file of one.
+pub struct VerifiedStore {
+    path: PathBuf,
+    /// The directory that the user has named for the log.
+    log: Option<PathBuf>,
+    recorded: LogLocation,
+    sizes: Sizes,
+    room: Arc<Room>,
+    lock: Arc<DirectoryLock>,
+}
+
+/// A store that is open only for reading.
+pub struct StoreContents {
+    pub engine: Arc<dyn Engine>,
+    /// `None` if the log is still to be converted from format 1.
+    pub log: Option<RaftLog>,
+    /// The file that lists the state's tables.
+    manifest: PathBuf,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Access {
+    Read,
+    Write,
+    Create,
+}
+
+/// Reads and checks all files of the store in `path`, and changes none.
+///
+/// # Errors
+/// When the store is absent, in use, damaged, or of another format.
+pub fn verify_store(path: &Path) -> Result<(), StorageError> {
+    let mut store = VerifiedStore::lock(path, RocksOptions::default())?;
+    let state = store.read_state()?;
+    store.log.clone_from(&store.recorded.outside);
+    store.read_log(state).map(drop)
+}
+
+impl VerifiedStore {
+    /// Like [`verify_store`], with the Raft log in `log`. Also accepts a directory without a store, and makes a missing
+    /// one. Returns the contents of an existing store for further checks.
+    ///
+    /// # Errors
+    /// When the store is in use, damaged, or of another format, or its log is somewhere else.
+    pub fn verify(
+        path: &Path,
+        log: Option<&Path>,
+        options: RocksOptions,
+    ) -> Result<(Self, Option<StoreContents>), StorageError> {
+        if !path.exists() {
+            let made = store_directory(path).and_then(|()| disk::sync_parent(path));
+            made.map_err(failed_to_open(path))?;
+        }
+        let mut store = Self::lock(path, options)?;
+        store.log = log
+            .map(std::path::absolute)
+            .transpose()
+            .map_err(failed_to_open(path))?;
+        if !inventory::holds_store(path) {
+            store.recorded.is_new = true;
+            store.recorded.choose(path, store.log.as_deref())?;
+            return Ok((store, None));
+        }
+        let state = store.read_state()?;
+        let contents = store.read_log(state)?;
+        Ok((store, Some(contents)))
+    }
+
+    /// Opens the store for writing, or creates it if there was none.
+    ///
+    /// # Errors
+    /// When the disk fails, or is full and has no reserve.
+    pub fn open(self) -> Result<RocksEngine, StorageError> {
+        self.room.lend(|| self.open_for_writing())
+    }
+
+    fn open_for_writing(&self) -> Result<RocksEngine, StorageError> {
+        let failed = failed_to_open::<io::Error>(&self.path);
+        let is_new = self.recorded.is_new;
+        store_directory(&self.path).map_err(&failed)?;
+        if is_new {
+            self.begin_creation().map_err(&failed)?;
+        }
+        let db = self.database(if is_new { Access::Create } else { Access::Write })?;
+        for (space, name) in side::families() {
+            if matches!(space, Space::History | Space::Live)
+                && let Some(family) = db.cf_handle(name)
+            {
+                db.set_options_cf(family, &[("bottommost_file_compaction_delay", REWRITE_DELAY)])
+                    .map_err(|error| self.refusal(&error))?;
+            }
+        }
+        let dir = self.log.clone().unwrap_or_else(|| self.path.join(LOG_DIR));
+        let log = LogDir::open(dir.clone(), &self.path, Arc::clone(&self.room));
+        let engine = self.engine(db, log.map_err(failed_to_open(&dir))?)?;
+        // A crash may have left part of a snapshot.
+        engine.clear_stage()?;
+        let mut records = Batch::default();
+        if is_new {
+            records.put(Space::RaftState, FORMAT_KEY, vec![FORMAT]);
+        }
+        // The log's directory must be durable before anything is written to the log.
+        match &self.log {
+            same if *same == self.recorded.outside => {}
+            Some(dir) => records.put(
+                Space::RaftState,
+                LOG_DIR_KEY,
+                dir.clone().into_os_string().into_vec(),
+            ),
+            None => records.delete(Space::RaftState, LOG_DIR_KEY),
+        }
+        if !records.is_empty() {
+            engine.write(&records)?;
+            engine.sync()?;
+        }
+        disk::remove_file(&self.path.join(UNFINISHED_CREATION)).map_err(&failed)?;
+        Ok(engine)
+    }
+
+    fn lock(path: &Path, options: RocksOptions) -> Result<Self, StorageError> {
+        let lock = Arc::new(DirectoryLock::take(path, LOCK)?);
+        if path.join(UNFINISHED_RESTORE).exists() {
+            return Err(failed_to_open(path)(
+                "restoring a snapshot into this directory was interrupted: restore it again",
+            ));
+        }
+        if let Some(file) = inventory::endangered_file(path).map_err(failed_to_open(path))? {
+            return Err(failed_to_open(path)(format!(
+                "RocksDB would delete {}, which isn't the store's: move it elsewhere",
+                file.display()
+            )));
+        }
+        let room = Arc::new(Room::new(path));
+        Ok(Self {
+            path: path.to_owned(),
+            log: None,
+            recorded: LogLocation::default(),
+            sizes: Sizes::new(options, room.total),
+            room,
+            lock,
+        })
+    }
+
+    /// Marks the directory, and removes what an interrupted creation has left.
+    fn begin_creation(&self) -> io::Result<()> {
+        let mark = self.path.join(UNFINISHED_CREATION);
+        if mark.exists() {
+            let files = inventory::store_files(&self.path)?;
+            return files
+                .iter()
+                .filter(|file| **file != mark)
+                .try_for_each(|file| disk::remove_file(file));
+        }
+        std::fs::File::create_new(&mark)?;
+        disk::sync_parent(&mark)
+    }
+
+    /// Opens the database for reading, and checks its format and all blocks of its tables. Also returns its manifest.
+    fn read_state(&mut self) -> Result<(DB, PathBuf), StorageError> {
+        let manifest = self.manifest()?;
+        let db = self.database(Access::Read)?;
+        let record = |key| {
+            let family = db.cf_handle(Space::RaftState.name());
+            family
+                .map_or(Ok(None), |family| db.get_cf(family, key))
+                .map_err(|error| self.refusal(&error))
+        };
+        match record(FORMAT_KEY)?.as_deref() {
+            Some([1..=FORMAT]) => {}
+            None => return Err(outdated(&manifest, "the state is empty")),
+            Some(found) => {
+                return Err(StorageError::Format {
+                    what: "the store",
+                    found: found.first().copied().unwrap_or(0).into(),
+                    expected: FORMAT.into(),
+                });
+            }
+        }
+        self.recorded.outside = record(LOG_DIR_KEY)?.map(|path| OsString::from_vec(path).into());
+        for family in side::families().iter().filter_map(|(_, name)| db.cf_handle(name)) {
+            let mut options = ReadOptions::default();
+            options.fill_cache(false);
+            options.set_readahead_size(SCAN_READAHEAD);
+            let mut records = db.raw_iterator_cf_opt(family, options);
+            records.seek_to_first();
+            while records.valid() {
+                records.next();
+            }
+            records.status().map_err(|error| self.refusal(&error))?;
+        }
+        Ok((db, manifest))
+    }
+
+    fn read_log(&self, (db, manifest): (DB, PathBuf)) -> Result<StoreContents, StorageError> {
+        let dir = self.recorded.choose(&self.path, self.log.as_deref())?;
+        let engine: Arc<dyn Engine> = Arc::new(self.engine(db, LogDir::read_only(dir, &self.path))?);
+        match inspect(&engine) {
+            Ok(log) => Ok(StoreContents {
+                engine,
+                log,
+                manifest,
+            }),
+            Err(gap @ StorageError::Gap { .. }) => Err(outdated(&manifest, &gap.to_string())),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// The manifest that `CURRENT` names.
+    fn manifest(&self) -> Result<PathBuf, StorageError> {
+        let current = self.path.join(CURRENT);
+        let damaged = |how: &str| StorageError::Damaged(format!("{} {how}", current.display()));
+        let content = disk::read(&current).map_err(failed_to_open(&current))?;
+        let content = content
+            .ok_or_else(|| damaged("is missing (it has one line, the name of the newest MANIFEST file)"))?;
+        let name = str::from_utf8(&content)
+            .ok()
+            .and_then(|line| line.strip_suffix('\n'));
+        let name = name
+            .filter(|name| name.starts_with("MANIFEST-"))
+            .ok_or_else(|| damaged("names no MANIFEST file"))?;
+        let manifest = self.path.join(name);
+        if !manifest.exists() {
+            return Err(damaged(&format!("names {name}, which is missing")));
+        }
+        Ok(manifest)
+    }
+
+    fn database(&self, access: Access) -> Result<DB, StorageError> {
+        let open = |recovery| {
+            let mut options = database_options(self.sizes)?;
+            options.set_wal_recovery_mode(recovery);
+            options.create_if_missing(access == Access::Create);
+            options.create_missing_column_families(access == Access::Create);
+            match access {
+                Access::Read => {
+                    DB::open_cf_descriptors_read_only(&options, &self.path, families(self.sizes), false)
+                }
+                Access::Write | Access::Create => {
+                    DB::open_cf_descriptors(&options, &self.path, families(self.sizes))
+                }
+            }
+        };
+        let opened = match open(DBRecoveryMode::TolerateCorruptedTailRecords) {
+            Err(error) if error.kind() == ErrorKind::Corruption && has_torn_end(&self.path)? => {
+                open(DBRecoveryMode::PointInTime)
+            }
+            opened => opened,
+        };
+        opened.map_err(|error| self.refusal(&error))
+    }
+
+    fn engine(&self, db: DB, log: LogDir) -> Result<RocksEngine, StorageError> {
+        let engine = RocksEngine {
+            db,
+            log_files: Arc::new(log),
+            state: side::Current::default(),
+            poison: Mutex::new(None),
+            room: Arc::clone(&self.room),
+            write_buffers: self.sizes.write_buffers as u64,
+            flushing: AtomicBool::new(false),
+            _lock: Arc::clone(&self.lock),
+        };
+        engine.find_state()?;
+        Ok(engine)
+    }
+
+    /// Tells damage from other errors, such as missing permissions, which need another remedy.
+    fn refusal(&self, error: &rocksdb::Error) -> StorageError {
+        if is_disk_full(error) {
+            return failed_to_open(&self.path)(format!("{error}; free a few MiB on this disk"));
+        }
+        let is_missing = error.as_ref().contains("No such file");
+        match self.manifest() {
+            Ok(manifest) if is_missing || error.kind() != ErrorKind::IOError => {
+                StorageError::Damaged(format!("{} or a file that it lists: {error}", manifest.display()))
+            }
+            _ => failed_to_open(&self.path)(error),
+        }
+    }
+}
+
+impl StoreContents {
+    /// The error for a state that is older than its log, as `sign` shows.
+    pub fn outdated(&self, sign: &str) -> StorageError {
+        outdated(&self.manifest, sign)
+    }
+}
+
+fn outdated(manifest: &Path, sign: &str) -> StorageError {
+    StorageError::Damaged(format!("{} is cut short or outdated: {sign}", manifest.display()))
+}
+
+/// Whether a write-ahead log of format 1 ends with a torn write. Such a write was in progress during a power failure
+/// and was never acknowledged. Fails if the damage is elsewhere in that log.
+fn has_torn_end(path: &Path) -> Result<bool, StorageError> {
+    let Some(damage) = wal::damage(path).map_err(failed_to_open(path))? else {
+        return Ok(false);
+    };
+    let (file, offset) = (damage.file.display(), damage.offset);
+    if damage.followed {
+        return Err(StorageError::Damaged(format!(
+            "{file} is damaged at byte {offset}, before records that were written later"
+        )));
+    }
+    tracing::warn!(%file, offset, "skipping the torn end of the write-ahead log");
+    Ok(true)
+}

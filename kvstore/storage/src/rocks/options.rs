@@ -1,0 +1,101 @@
+//! RocksDB's settings.
+
+use super::side;
+use kvstore_core::Space;
+use rocksdb::{BlockBasedOptions, Cache, ColumnFamilyDescriptor, DBCompressionType, Options};
+
+/// How many seconds RocksDB waits before it rewrites a last-level file to drop overwritten records that no view needs.
+/// Without a delay, RocksDB would write a small store's files twice: once with and once without these records.
+pub const REWRITE_DELAY: &str = "3600";
+
+/// The size of a table file on a large disk, which is RocksDB's default.
+const MAX_TABLE: u64 = 64 << 20;
+
+/// Limits of the memory that RocksDB uses.
+#[derive(Debug, Clone, Copy)]
+pub struct RocksOptions {
+    /// The size of the cache for decoded blocks.
+    pub block_cache: usize,
+    /// The total size of all memtables, which hold recent writes until they are flushed to table files.
+    pub write_buffers: usize,
+}
+
+impl Default for RocksOptions {
+    /// The defaults are small, because the whole control plane shares the machine. A busy store with gigabytes of data
+    /// benefits from a larger cache.
+    fn default() -> Self {
+        Self {
+            block_cache: 32 << 20,
+            write_buffers: 32 << 20,
+        }
+    }
+}
+
+/// The settings for a disk of a certain size. On a small disk, a flush or a compaction must fit into the reserve.
+#[derive(Debug, Clone, Copy)]
+pub struct Sizes {
+    block_cache: usize,
+    pub write_buffers: usize,
+    table: u64,
+}
+
+impl Sizes {
+    pub fn new(options: RocksOptions, disk: Option<u64>) -> Self {
+        let part = (disk.unwrap_or(u64::MAX) / 64).max(2 << 20);
+        Self {
+            block_cache: options.block_cache,
+            write_buffers: options
+                .write_buffers
+                .min(usize::try_from(part).unwrap_or(usize::MAX)),
+            table: MAX_TABLE.min(part / 2),
+        }
+    }
+}
+
+pub fn families(sizes: Sizes) -> impl Iterator<Item = ColumnFamilyDescriptor> {
+    let cache = Cache::new_lru_cache(sizes.block_cache);
+    let describe =
+        move |(space, name)| ColumnFamilyDescriptor::new(name, family_options(space, &cache, sizes));
+    side::families().into_iter().map(describe)
+}
+
+pub fn database_options(sizes: Sizes) -> Result<Options, rocksdb::Error> {
+    // A compaction would preallocate the size of its input, even if nearly all of that is deleted.
+    let mut db = Options::default().get_options_from_string("allow_fallocate=false")?;
+    db.set_db_write_buffer_size(sizes.write_buffers);
+    db.set_atomic_flush(true);
+    db.set_max_background_jobs(2);
+    db.set_keep_log_file_num(4);
+    db.set_max_log_file_size(1 << 20);
+    db.set_bytes_per_sync(1 << 20);
+    // Detects a write-ahead log of format 1 that is missing or shorter than when it was synced.
+    db.set_track_and_verify_wals_in_manifest(true);
+    Ok(db)
+}
+
+fn family_options(space: Space, cache: &Cache, sizes: Sizes) -> Options {
+    let mut table = BlockBasedOptions::default();
+    table.set_block_cache(cache);
+    table.set_format_version(5);
+    if matches!(space, Space::Live | Space::History | Space::Leases) {
+        // A Bloom filter saves point lookups from reading levels that don't contain the key.
+        table.set_bloom_filter(10.0, false);
+    }
+    let mut family = Options::default();
+    family.set_block_based_table_factory(&table);
+    if Space::STATE.contains(&space) {
+        // Use the same compression on all levels, so that files can move to another level without being rewritten.
+        family.set_compression_type(DBCompressionType::Lz4);
+    }
+    family.set_write_buffer_size(sizes.write_buffers / 2);
+    if sizes.table < MAX_TABLE {
+        family.set_target_file_size_base(sizes.table);
+        family.set_max_bytes_for_level_base(sizes.table * 4);
+        family.set_max_compaction_bytes(sizes.table * 8);
+    }
+    family.set_level_compaction_dynamic_level_bytes(true);
+    // Compaction of revisions and purging of the log delete long runs of records. Files full of deletions are
+    // rewritten soon, which frees their space and keeps scans fast.
+    family.add_compact_on_deletion_collector_factory(1024, 512, 0.5);
+    family
+}

@@ -1,0 +1,204 @@
+//! The free space of a store's disk, and a file that reserves some of it.
+//!
+//! On a full disk, the reserve is released only while the store needs new blocks, and what is left is taken back. So a
+//! program that keeps filling the disk gets little of it.
+
+use crate::inventory::RESERVE;
+use parking_lot::Mutex;
+use rustix::fs::{FallocateFlags, fallocate, statvfs};
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+/// The reserve is an eighth of the disk, up to this size: a flush of all write buffers and a few files of the log.
+const MAX_RESERVE: u64 = 64 << 20;
+/// The reserve leaves this much free, for small files.
+const SLACK: u64 = 1 << 20;
+/// The pause between two attempts to write to a full disk.
+const PAUSE: Duration = Duration::from_millis(50);
+/// A write gives up after this many pauses in which nobody has kept the reserve: the member is stopping, or none runs.
+const UNATTENDED_PAUSES: u32 = 200;
+
+/// A measurement of a store's disk, in bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct DiskSpace {
+    /// What the store can still write, including its reserve.
+    pub room: u64,
+    /// The size of a full reserve.
+    pub reserve: u64,
+    /// The size of the state's files.
+    pub files: u64,
+    /// The free space in the directory of the log.
+    pub free_for_log: u64,
+}
+
+/// The disk of a data directory.
+pub struct Room {
+    dir: PathBuf,
+    /// The size of the file system, if it reports one.
+    pub total: Option<u64>,
+    state: Mutex<State>,
+    /// The number of calls of [`Room::keep`].
+    kept: AtomicU64,
+    /// The number of writes that wait for space.
+    waiting: AtomicU64,
+}
+
+#[derive(Default)]
+struct State {
+    /// The number of running operations that may need the reserve.
+    borrowers: usize,
+    /// The free bytes that only root could use when the reserve was released. If root has filled the disk, the
+    /// released blocks are reported as free, but not as available.
+    withheld: Option<u64>,
+}
+
+impl Room {
+    pub fn new(dir: &Path) -> Self {
+        let total = statvfs(dir).map(|disk| disk.f_blocks.saturating_mul(disk.f_frsize));
+        Self {
+            dir: dir.to_owned(),
+            total: total.ok().filter(|total| *total > 0),
+            state: Mutex::default(),
+            kept: AtomicU64::new(0),
+            waiting: AtomicU64::new(0),
+        }
+    }
+
+    /// The size of a full reserve.
+    pub fn reserve(&self) -> u64 {
+        self.total.map_or(0, |total| MAX_RESERVE.min(total / 8))
+    }
+
+    /// The free space and the reserve together.
+    pub fn left(&self) -> Option<u64> {
+        self.total?;
+        if self.waiting.load(Ordering::Relaxed) > 0 {
+            return Some(0);
+        }
+        let state = self.state.lock();
+        Some(self.free(&state)?.saturating_add(self.held()))
+    }
+
+    /// Whether writes may need the reserve.
+    pub fn is_tight(&self) -> bool {
+        available(&self.dir).is_some_and(|available| available < self.reserve())
+    }
+
+    /// Fills the reserve, unless it `is_needed` on a tight disk.
+    pub fn keep(&self, is_needed: bool) {
+        self.kept.fetch_add(1, Ordering::Relaxed);
+        let mut state = self.state.lock();
+        let is_needed = is_needed || state.borrowers > 0;
+        let Some(free) = self.free(&state) else { return };
+        let held = self.held();
+        let left = free.saturating_add(held);
+        if is_needed && left < self.reserve() * 2 {
+            return self.release(&mut state);
+        }
+        let size = self.reserve().min(left.saturating_sub(SLACK));
+        if size >= held + SLACK {
+            state.withheld = None;
+            if let Err(error) = self.allocate(size) {
+                tracing::debug!(%error, "failed to reserve disk space");
+            }
+        }
+    }
+
+    /// Runs `work`, which may use the reserve.
+    pub fn lend<T>(&self, work: impl FnOnce() -> T) -> T {
+        {
+            let mut state = self.state.lock();
+            state.borrowers += 1;
+            if self.is_tight() {
+                self.release(&mut state);
+            }
+        }
+        let outcome = work();
+        self.state.lock().borrowers -= 1;
+        outcome
+    }
+
+    /// Repeats `attempt`, with the reserve, while it fails because the disk is full. It must be safe to repeat, which a
+    /// sync of earlier writes is not.
+    pub fn wait_for_space<T, E>(
+        &self,
+        is_full: impl Fn(&E) -> bool,
+        mut attempt: impl FnMut() -> Result<T, E>,
+    ) -> Result<T, E> {
+        let mut outcome = attempt();
+        if outcome.as_ref().is_err_and(&is_full) {
+            outcome = self.lend(&mut attempt);
+        }
+        if !outcome.as_ref().is_err_and(&is_full) {
+            return outcome;
+        }
+        tracing::warn!(path = %self.dir.display(), "the disk is full; the store waits for space");
+        self.waiting.fetch_add(1, Ordering::Relaxed);
+        let outcome = self.lend(|| {
+            let (mut seen, mut unattended) = (0, 0);
+            while outcome.as_ref().is_err_and(&is_full) && unattended < UNATTENDED_PAUSES {
+                #[allow(
+                    clippy::disallowed_methods,
+                    reason = "only a real disk gets here, in a blocking call"
+                )]
+                std::thread::sleep(PAUSE);
+                let kept = self.kept.load(Ordering::Relaxed);
+                unattended = if kept == seen { unattended + 1 } else { 0 };
+                seen = kept;
+                outcome = attempt();
+            }
+            outcome
+        });
+        self.waiting.fetch_sub(1, Ordering::Relaxed);
+        outcome
+    }
+
+    fn free(&self, state: &State) -> Option<u64> {
+        let disk = statvfs(&self.dir).ok()?;
+        let [free, available] =
+            [disk.f_bfree, disk.f_bavail].map(|blocks| blocks.saturating_mul(disk.f_frsize));
+        let released = state.withheld.map_or(0, |withheld| free.saturating_sub(withheld));
+        Some(available.max(released))
+    }
+
+    /// What removing the reserve would free. A sparse copy or a file with a second name frees nothing.
+    fn held(&self) -> u64 {
+        let file = self.dir.join(RESERVE).symlink_metadata().ok();
+        let own = file.filter(|file| file.is_file() && file.nlink() == 1);
+        own.map_or(0, |file| file.blocks() * 512)
+    }
+
+    fn release(&self, state: &mut State) {
+        if self.held() == 0 {
+            return;
+        }
+        let disk = statvfs(&self.dir).ok();
+        state.withheld = disk.map(|disk| disk.f_bfree.saturating_sub(disk.f_bavail) * disk.f_frsize);
+        if let Err(error) = disk::remove_file(&self.dir.join(RESERVE)) {
+            tracing::warn!(%error, "failed to release the reserved disk space");
+        }
+    }
+
+    fn allocate(&self, size: u64) -> io::Result<()> {
+        let path = self.dir.join(RESERVE);
+        if path
+            .symlink_metadata()
+            .is_ok_and(|found| !found.is_file() || found.nlink() > 1)
+        {
+            disk::remove_file(&path)?;
+        }
+        let file = File::options().append(true).create(true).mode(0o600).open(path)?;
+        // The file's length stays zero, so that copies and archives of the directory don't grow.
+        Ok(fallocate(file, FallocateFlags::KEEP_SIZE, 0, size)?)
+    }
+}
+
+/// The bytes that any user can still write in `dir`, if its file system reports a size.
+pub fn available(dir: &Path) -> Option<u64> {
+    let disk = statvfs(dir).ok().filter(|disk| disk.f_blocks > 0)?;
+    Some(disk.f_bavail.saturating_mul(disk.f_frsize))
+}
