@@ -3,6 +3,7 @@
 //! A claim is prepared once, by the drivers of its devices, for all pods of the node that use it, and unprepared
 //! after the last of them has ended. Follows kubelet `pkg/kubelet/cm/dra` (1.36).
 
+use crate::format_version::Version1;
 use k8s_openapi::api::core::v1::{Container, Pod};
 use k8s_openapi::api::resource::v1::ResourceClaim;
 use serde::{Deserialize, Serialize};
@@ -105,14 +106,10 @@ pub fn drivers_for(claim: &ResourceClaim, of: &PodClaim, pod: &Pod) -> Result<BT
 /// The checkpoint of the claims that are prepared, or being prepared, on this node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClaimTable {
-    /// The version of the format. There is only one.
-    #[serde(default)]
-    version: u32,
+    version: Version1,
     /// The claims by UID.
     claims: BTreeMap<String, PreparedClaim>,
 }
-
-const VERSION: u32 = 1;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PreparedClaim {
@@ -147,21 +144,6 @@ pub struct ClaimedDevice {
 }
 
 impl ClaimTable {
-    /// Reads what [`ClaimTable::to_json`] wrote. A truncated file counts as empty: the drivers are then called again,
-    /// which is safe because preparing is idempotent.
-    pub fn from_json(text: &[u8]) -> Self {
-        let read: Option<Self> = serde_json::from_slice(text).ok();
-        read.filter(|table| table.version == VERSION).unwrap_or_default()
-    }
-
-    pub fn to_json(&self) -> Vec<u8> {
-        let table = Self {
-            version: VERSION,
-            claims: self.claims.clone(),
-        };
-        serde_json::to_vec(&table).expect("keys are text")
-    }
-
     /// Records that a pod is about to use a claim. Returns the drivers that haven't prepared it yet.
     pub fn begin(&mut self, claim: &ResourceClaim, drivers: BTreeSet<String>, pod: &str) -> Vec<String> {
         let entry = self
@@ -354,21 +336,19 @@ mod tests {
         assert_eq!(table.begin(&shared, driver(), "p"), ["gpu.example.com"]);
         table.prepared("uid-s", "gpu.example.com", vec![device(&[], "example.com/gpu=0")]);
         assert_eq!(table.begin(&shared, driver(), "q"), [""; 0]);
-        assert_eq!(ClaimTable::from_json(&table.to_json()), {
-            let mut written = table.clone();
-            written.version = super::VERSION;
-            written
-        });
+        assert_eq!(
+            serde_json::from_value(serde_json::json!(table)).ok().as_ref(),
+            Some(&table)
+        );
         assert_eq!(table.leave("p"), [""; 0]);
         // The last pod stays on the claim until the driver has unprepared it.
         assert_eq!(table.leave("q"), ["uid-s"]);
         assert_eq!(table.leave("q"), ["uid-s"]);
         table.remove("uid-s");
         assert_eq!(table.leave("q"), [""; 0]);
-        assert_eq!(
-            ClaimTable::from_json(b"{\"version\": 1, \"cla"),
-            ClaimTable::default()
-        );
+        let read =
+            |version: u32| serde_json::from_value(serde_json::json!({"version": version, "claims": {}})).ok();
+        assert_eq!((read(1), read(2)), (Some(ClaimTable::default()), None));
     }
 
     #[test]

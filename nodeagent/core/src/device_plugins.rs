@@ -4,6 +4,7 @@
 //! restarts of its containers and of the agent. Devices of init containers are reused by later containers of the pod.
 //! Follows kubelet `pkg/kubelet/cm/devicemanager` (1.36), without alignment to NUMA nodes.
 
+use crate::format_version::Version1;
 use crate::pod_model::{ContainerKind, PodContainer, PodModel};
 use crate::runtime_spec::{ContainerConfig, Device, Mount};
 use quantity::whole;
@@ -88,16 +89,12 @@ pub fn is_extended_resource(name: &str) -> bool {
 /// The checkpoint of the devices that are allocated to containers.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeviceTable {
-    /// The version of the file format. There is only one so far.
-    #[serde(default)]
-    version: u32,
+    version: Version1,
     /// Resources that have a plugin, or had one until recently.
     resources: BTreeSet<String>,
     /// The allocated devices by pod UID, container name and resource.
     pods: BTreeMap<String, BTreeMap<String, BTreeMap<String, AllocatedDevices>>>,
 }
-
-const VERSION: u32 = 1;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AllocatedDevices {
@@ -145,20 +142,6 @@ impl DeviceChoice {
 }
 
 impl DeviceTable {
-    /// Reads what [`DeviceTable::to_json`] wrote. Returns `None` if the text is malformed or has another version.
-    pub fn from_json(text: &[u8]) -> Option<Self> {
-        let read: Option<Self> = serde_json::from_slice(text).ok();
-        read.filter(|table| table.version == VERSION)
-    }
-
-    pub fn to_json(&self) -> Vec<u8> {
-        let table = Self {
-            version: VERSION,
-            ..self.clone()
-        };
-        serde_json::to_vec(&table).expect("keys are text")
-    }
-
     pub fn resources(&self) -> &BTreeSet<String> {
         &self.resources
     }
@@ -371,7 +354,7 @@ mod tests {
         assert_eq!(table.given("q", "c", GPU).expect("devices").ids, ids(&["2"]));
         assert_eq!(table.users(GPU), ids(&["p", "q"]));
         // A restarted pod keeps its devices, even across a restart of the agent.
-        let mut table = DeviceTable::from_json(&table.to_json()).expect("a table");
+        let mut table: DeviceTable = serde_json::from_value(serde_json::json!(table)).expect("a table");
         let before = table.clone();
         assert_eq!(give_all(&mut table, &one("p", 2), &healthy), Ok(()));
         assert_eq!(table, before);

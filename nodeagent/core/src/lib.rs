@@ -20,6 +20,7 @@ mod device_plugins;
 mod dns;
 mod eviction;
 mod family;
+mod format_version;
 mod host_firewall;
 mod host_ports;
 mod image_access;

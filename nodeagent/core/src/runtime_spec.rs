@@ -43,9 +43,27 @@ pub struct Namespaces {
 }
 
 /// A range of host UIDs and GIDs that is reserved for one pod.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(try_from = "u32", into = "u32")]
 pub struct UserRange {
     pub first: u32,
+}
+
+impl TryFrom<u32> for UserRange {
+    type Error = &'static str;
+
+    fn try_from(first: u32) -> Result<Self, Self::Error> {
+        let is_start = first.is_multiple_of(Self::LENGTH) && (1..Self::MAX).contains(&(first / Self::LENGTH));
+        is_start
+            .then_some(Self { first })
+            .ok_or("no range starts at this ID")
+    }
+}
+
+impl From<UserRange> for u32 {
+    fn from(range: UserRange) -> Self {
+        range.first
+    }
 }
 
 impl UserRange {
@@ -54,6 +72,15 @@ impl UserRange {
     /// The exclusive upper bound of range indexes. The last range is unusable, because it contains the invalid ID
     /// `u32::MAX`.
     const MAX: u32 = u32::MAX / Self::LENGTH;
+
+    /// Reads a process's `uid_map`. Returns `None` if the process has the host's users.
+    pub fn in_map(map: &str) -> Option<Self> {
+        let numbers: Vec<u32> = map.split_whitespace().map_while(|n| n.parse().ok()).collect();
+        match numbers[..] {
+            [0, first, Self::LENGTH] => first.try_into().ok(),
+            _ => None,
+        }
+    }
 
     /// The lowest free range.
     pub fn free(taken: &[Self]) -> Option<Self> {

@@ -60,9 +60,11 @@ impl Containerd {
         if let Some(plugin) = &config.network_plugin {
             copy_standard_plugins(&config.containerd.cni_bin_dir, &plugin.bin_dir)?;
         }
-        fs::write(&config_file, configuration::text(config, may_lower_scores))?;
-        // Remove the log file of earlier releases, which grew without limit on an in-memory file system.
-        let _ = fs::remove_file(config.run_dir.join("containerd.log"));
+        // Earlier releases had a log file, which grew without limit on an in-memory file system.
+        if disk::read(&config_file)?.is_some_and(|old| old.starts_with(b"version = 2\nroot = ")) {
+            disk::remove_file(&config.run_dir.join("containerd.log"))?;
+        }
+        configuration::write(&config_file, &configuration::text(config, may_lower_scores))?;
         Ok(Self {
             program: config.containerd.program.clone(),
             config_file,
@@ -135,7 +137,7 @@ impl Containerd {
         let log = child.stderr.take().expect("it is piped");
         let log = tokio::spawn(panics::contained("containerd log", forward(log)));
         if let Some(pid) = child.id() {
-            fs::write(&self.pid_file, pid.to_string())?;
+            disk::write(&self.pid_file, pid.to_string().as_bytes(), 0o644)?;
         }
         let runtime = CriRuntime::new(&self.socket);
         let deadline = Instant::now() + START_TIMEOUT;
@@ -166,15 +168,10 @@ impl Containerd {
 
     /// Stops a containerd that was left running when an earlier agent was killed.
     async fn stop_predecessor(&self) {
-        let Some(pid) = fs::read_to_string(&self.pid_file)
-            .ok()
-            .and_then(|text| text.trim().parse::<u32>().ok())
-        else {
+        let found = self.listener().await.or_else(|| self.recorded());
+        let Some(pid) = found.filter(|pid| self.is_ours(*pid)) else {
             return;
         };
-        if !self.is_ours(pid) {
-            return;
-        }
         tracing::info!(pid, "stopping the containerd of an earlier agent");
         signal(pid, rustix::process::Signal::TERM);
         let deadline = Instant::now() + STOP_TIMEOUT;
@@ -184,6 +181,20 @@ impl Containerd {
             }
             sleep(POLL).await;
         }
+    }
+
+    /// Asks the kernel which process listens on the socket.
+    async fn listener(&self) -> Option<u32> {
+        let stream = tokio::net::UnixStream::connect(&self.socket).await.ok()?;
+        stream.peer_cred().ok()?.pid()?.try_into().ok()
+    }
+
+    /// Returns the PID in the file, for a containerd that doesn't listen yet. A damaged file may name that of another
+    /// node on this machine, which has another network namespace.
+    fn recorded(&self) -> Option<u32> {
+        let pid = fs::read_to_string(&self.pid_file).ok()?.trim().parse().ok()?;
+        let network = fs::read_link(format!("/proc/{pid}/ns/net")).ok()?;
+        (network == fs::read_link("/proc/thread-self/ns/net").ok()?).then_some(pid)
     }
 
     /// Whether the process runs with our configuration file. The PID alone may have been reused.
@@ -218,11 +229,11 @@ fn copy_standard_plugins(from: &Path, to: &Path) -> io::Result<()> {
     fs::create_dir_all(to)?;
     for plugin in STANDARD_PLUGINS {
         let (source, target) = (from.join(plugin), to.join(plugin));
-        if source.exists() && !target.exists() {
-            // Copy to a temporary name first, so that a plugin never appears half written.
-            let partial = to.join(format!(".{plugin}.partial"));
-            fs::copy(source, &partial)?;
-            fs::rename(partial, target)?;
+        let is_absent = target
+            .symlink_metadata()
+            .is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
+        if source.exists() && is_absent {
+            disk::write(&target, &fs::read(source)?, 0o755)?;
         }
     }
     Ok(())

@@ -6,7 +6,7 @@ pub(crate) use driver::Driver;
 
 use crate::locks::NamedLocks;
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The registered CSI drivers.
 #[derive(Default)]
@@ -14,6 +14,8 @@ pub(crate) struct CsiDrivers {
     by_name: Mutex<BTreeMap<String, Driver>>,
     /// Held while a volume is mounted or unmounted, because all pods of the node share the staged volume.
     pub locks: NamedLocks,
+    /// The volumes that the last pod has given up since all records were last readable.
+    pub released: Mutex<BTreeSet<String>>,
 }
 
 impl CsiDrivers {

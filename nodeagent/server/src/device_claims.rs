@@ -1,6 +1,7 @@
 //! Calls DRA drivers to prepare a pod's ResourceClaims before the pod starts, and to unprepare them after it ends.
 //!
-//! A claim is recorded before its driver is called, so that nothing stays prepared if the agent dies.
+//! A claim is recorded before its driver is called, so that nothing stays prepared if the agent dies. While the
+//! record is damaged, pods with claims neither start nor end. Other pods don't depend on it.
 
 mod driver;
 
@@ -8,6 +9,7 @@ pub(crate) use driver::DeviceDriver;
 
 use crate::host::NodeHost;
 use crate::locks::NamedLocks;
+use disk::{Checkpoint, CheckpointError};
 use k8s_openapi::api::resource::v1::ResourceClaim;
 use kube::{Api, Client};
 use nodeagent_core::{
@@ -15,11 +17,11 @@ use nodeagent_core::{
 };
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 const FILE: &str = "device-claims.json";
+const REMEDY: &str = "restore it, or remove it and delete this node's pods that have ResourceClaims";
 
 /// Why a ResourceClaim can't be prepared or unprepared. In the variants for a driver's failure, the first field is the
 /// name of the gRPC method.
@@ -29,8 +31,8 @@ pub(crate) enum DraError {
     Fetch(String, Box<kube::Error>),
     #[error(transparent)]
     Claim(#[from] ClaimError),
-    #[error("failed to write the checkpoint of ResourceClaims: {0}")]
-    Checkpoint(io::Error),
+    #[error(transparent)]
+    Checkpoint(#[from] CheckpointError),
     #[error("DRA driver {0} is not registered")]
     NoDriver(String),
     #[error("{}: {}", .0, .1.message())]
@@ -44,7 +46,7 @@ pub(crate) enum DraError {
 pub(crate) struct DeviceClaims {
     client: Client,
     host: Arc<dyn NodeHost>,
-    path: PathBuf,
+    file: Checkpoint<ClaimTable>,
     drivers: Mutex<BTreeMap<String, DeviceDriver>>,
     /// The checkpoint of prepared claims. `None` until it has been read from disk.
     table: tokio::sync::Mutex<Option<ClaimTable>>,
@@ -57,7 +59,7 @@ impl DeviceClaims {
         Self {
             client,
             host,
-            path: data_dir.join(FILE),
+            file: Checkpoint::new(data_dir.join(FILE), REMEDY),
             drivers: Mutex::default(),
             table: tokio::sync::Mutex::default(),
             locks: NamedLocks::default(),
@@ -86,13 +88,12 @@ impl DeviceClaims {
         let mut table = self.table.lock().await;
         let mut next = match table.as_ref() {
             Some(table) => table.clone(),
-            None => ClaimTable::from_json(&self.host.read_file(&self.path).await.unwrap_or_default()),
+            None => self.host.load_state(&self.file).await?.unwrap_or_default(),
         };
         let before = next.clone();
         let result = change(&mut next);
         if next != before {
-            let written = self.host.replace_file(&self.path, &next.to_json()).await;
-            written.map_err(DraError::Checkpoint)?;
+            self.host.save_state(&self.file, &next).await?;
         }
         *table = Some(next);
         Ok(result)
@@ -132,8 +133,18 @@ impl DeviceClaims {
     }
 
     /// Unprepares the claims of a terminated pod, except those that other pods use.
-    pub async fn release(&self, pod: &str) -> Result<(), DraError> {
-        for uid in self.with_table(|table| table.leave(pod)).await? {
+    pub async fn release(&self, model: &PodModel) -> Result<(), DraError> {
+        let pod = &model.uid;
+        let unused = match self.with_table(|table| table.leave(pod)).await {
+            // An orphan's spec is unknown, but `pods` returns it again once the table can be used.
+            Err(DraError::Checkpoint(CheckpointError::Read { .. } | CheckpointError::Damaged { .. }))
+                if !has_claims(model) =>
+            {
+                return Ok(());
+            }
+            unused => unused?,
+        };
+        for uid in unused {
             let _guard = self.locks.lock(&uid).await;
             // Another pod may have started to use the claim in the meantime.
             let unused = self.with_table(|table| {
@@ -153,7 +164,7 @@ impl DeviceClaims {
         Ok(())
     }
 
-    /// Returns the UIDs of the pods that have prepared claims on this node.
+    /// Returns the UIDs of the pods that are known to have prepared claims on this node.
     pub async fn pods(&self) -> Vec<String> {
         let pods = |table: &mut ClaimTable| table.pods().into_iter().map(str::to_owned).collect();
         self.with_table(pods).await.unwrap_or_default()
@@ -164,6 +175,9 @@ impl DeviceClaims {
     /// # Errors
     /// When a claim isn't prepared.
     pub async fn cdi_ids(&self, model: &PodModel, container: &PodContainer) -> Result<Vec<String>, DraError> {
+        if !has_claims(model) {
+            return Ok(Vec::new());
+        }
         let ids = |table: &mut ClaimTable| table.cdi_ids(&model.pod, &container.spec);
         Ok(self.with_table(ids).await??)
     }
@@ -177,7 +191,14 @@ impl DeviceClaims {
         model: &PodModel,
         container: &PodContainer,
     ) -> Result<Vec<ClaimedDevice>, DraError> {
+        if !has_claims(model) {
+            return Ok(Vec::new());
+        }
         let devices = |table: &mut ClaimTable| table.devices(&model.pod, &container.spec);
         Ok(self.with_table(devices).await??)
     }
+}
+
+fn has_claims(model: &PodModel) -> bool {
+    !pod_claims(&model.pod).is_ok_and(|claims| claims.is_empty())
 }

@@ -5,7 +5,8 @@
 //!   register again.
 //! - Devices of a plugin that is gone count as unhealthy. After five minutes, they are removed from the node's
 //!   capacity.
-//! - Allocations are checkpointed before containers are created, so they survive a restart of the agent.
+//! - Allocations are checkpointed before containers are created, so they survive a restart of the agent. If the
+//!   checkpoint can't be loaded, it stays as it is, and no container gets a device.
 //!
 //! Follows kubelet `pkg/kubelet/cm/devicemanager` (1.36). Unlike the kubelet, the agent makes a pod wait for an absent
 //! plugin instead of failing the pod. After a reboot, pods often start before the plugins of their devices.
@@ -19,22 +20,23 @@ pub(crate) use offers::ContainerDevices;
 use crate::grpc_client::DriverError;
 use crate::host::NodeHost;
 use crate::locks::NamedLocks;
+use disk::{Checkpoint, CheckpointError};
 use k8s_openapi::api::core::v1::ResourceStatus;
 use nodeagent_core::{
     AllocatedDevices, ContainerConfig, DeviceChoiceError, DeviceRequest, DeviceTable, PodContainer, PodModel,
-    device_requests,
+    device_requests, is_extended_resource,
 };
 use offers::State;
 use parking_lot::Mutex;
 use plugin::Plugin;
 use registration::Registered;
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use tokio::sync::{Notify, mpsc};
 
 const FILE: &str = "device-plugins.json";
+const REMEDY: &str = "delete this node's pods that have devices, remove the file, and restart the agent";
 /// The capacity of the queue of registered plugins whose devices aren't watched yet.
 const BACKLOG: usize = 16;
 
@@ -53,15 +55,17 @@ pub(crate) enum AllocationError {
     Allocate(DriverError),
     #[error("no containers return in allocation response")]
     EmptyResponse,
-    #[error("failed to write the device checkpoint: {0}")]
-    Checkpoint(io::Error),
+    #[error(transparent)]
+    Checkpoint(CheckpointError),
+    #[error("the devices in use are unknown: {0}")]
+    Unknown(Arc<CheckpointError>),
 }
 
 impl AllocationError {
     /// Whether the allocation may succeed later. Otherwise the pod can't run on this node.
     pub fn is_retryable(&self) -> bool {
         match self {
-            Self::PluginGone(_) | Self::Checkpoint(_) => true,
+            Self::PluginGone(_) | Self::Checkpoint(_) | Self::Unknown(_) => true,
             Self::Preference(error) | Self::Allocate(error) => matches!(error, DriverError::Unavailable(_)),
             Self::UnknownResource(_) | Self::Choice(_) | Self::EmptyResponse => false,
         }
@@ -70,7 +74,9 @@ impl AllocationError {
 
 pub(crate) struct DevicePlugins {
     host: Arc<dyn NodeHost>,
-    path: PathBuf,
+    file: Checkpoint<DeviceTable>,
+    /// Why the checkpoint couldn't be loaded.
+    damage: Option<Arc<CheckpointError>>,
     /// Notified when the number of devices may have changed.
     status_due: Arc<Notify>,
     state: Mutex<State>,
@@ -86,20 +92,19 @@ pub(crate) struct DevicePlugins {
 impl DevicePlugins {
     /// Restores the allocations of an earlier agent from the checkpoint.
     pub async fn load(host: Arc<dyn NodeHost>, data_dir: &Path, status_due: Arc<Notify>) -> Self {
-        let path = data_dir.join(FILE);
-        let text = host.read_file(&path).await;
-        let table = text.ok().map(|text| {
-            DeviceTable::from_json(&text).unwrap_or_else(|| {
-                tracing::error!(
-                    "failed to parse {FILE}; devices that are in use may be allocated to other pods"
-                );
-                DeviceTable::default()
-            })
-        });
+        let file = Checkpoint::new(data_dir.join(FILE), REMEDY);
+        let (table, damage) = match host.load_state(&file).await {
+            Ok(table) => (table, None),
+            Err(error) => {
+                tracing::error!(%error, "failed to load the devices in use; pods that need devices can't start");
+                (None, Some(Arc::new(error)))
+            }
+        };
         let (registrations, registered) = mpsc::channel(BACKLOG);
         Self {
             host,
-            path,
+            file,
+            damage,
             status_due,
             state: Mutex::new(State::new(table.unwrap_or_default())),
             writing: tokio::sync::Mutex::default(),
@@ -109,10 +114,24 @@ impl DevicePlugins {
         }
     }
 
-    async fn write(&self) -> io::Result<()> {
+    async fn write(&self) -> Result<(), CheckpointError> {
+        if self.damage.is_some() {
+            // Nothing was allocated, and an empty table would hide the damage from the next agent.
+            return Ok(());
+        }
         let _writing = self.writing.lock().await;
-        let text = self.state.lock().table.to_json();
-        self.host.replace_file(&self.path, &text).await
+        let table = self.state.lock().table.clone();
+        self.host.save_state(&self.file, &table).await
+    }
+
+    /// Fails if the pod may need devices, and it is unknown which are in use.
+    pub fn check(&self, model: &PodModel) -> Result<(), AllocationError> {
+        match &self.damage {
+            Some(damage) if !device_requests(model, is_extended_resource).is_empty() => {
+                Err(AllocationError::Unknown(Arc::clone(damage)))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Returns the total and the healthy number of devices for each resource.
@@ -125,6 +144,7 @@ impl DevicePlugins {
     /// # Errors
     /// When too few devices are available, or the plugin fails.
     pub async fn allocate(&self, model: &PodModel) -> Result<(), AllocationError> {
+        self.check(model)?;
         let needs = {
             let state = self.state.lock();
             device_requests(model, |resource| state.offers.has(resource))
@@ -180,7 +200,7 @@ impl DevicePlugins {
     ///
     /// # Errors
     /// When the checkpoint can't be written.
-    pub async fn release(&self, pod: &str) -> io::Result<()> {
+    pub async fn release(&self, pod: &str) -> Result<(), CheckpointError> {
         let had_some = self.state.lock().table.release(pod);
         if had_some {
             self.write().await?;

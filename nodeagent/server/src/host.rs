@@ -4,6 +4,7 @@
 
 mod atomic_files;
 mod cgroups;
+mod checkpoints;
 pub(crate) mod command;
 mod directories;
 mod disks;
@@ -16,14 +17,12 @@ mod nfs;
 mod ownership;
 mod pod_dialer;
 mod sub_path;
-mod tree;
 
 pub use cgroups::CgroupStatistics;
 pub use fake::FakeHost;
 pub use linux::LinuxHost;
 pub use network::{RouteTable, RoutesSet, remove_network};
 
-pub(crate) use atomic_files::replace_durably;
 pub(crate) use cgroups::{Cgroups, DeviceIo, Traffic};
 pub(crate) use directories::protect_directories;
 
@@ -183,7 +182,7 @@ pub trait NodeHost: Send + Sync + 'static {
     async fn configure_pod_network(&self, ranges: &[IpNet], mtu: u32) -> io::Result<()>;
     fn route_table(&self) -> &dyn RouteTable;
 
-    /// Writes a file in place, and creates its parent directories.
+    /// Writes a file that containers mount in place, and creates its parent directories. This isn't for state.
     async fn write_file(&self, path: &Path, data: &[u8], mode: u32) -> io::Result<()>;
     /// Replaces a file atomically and durably. Only the agent can read it.
     async fn replace_file(&self, path: &Path, data: &[u8]) -> io::Result<()>;
@@ -233,15 +232,22 @@ pub trait NodeHost: Send + Sync + 'static {
     async fn list_directory(&self, path: &Path) -> io::Result<Vec<String>>;
     /// The sockets in a directory, each with a number that changes when the socket is created again.
     async fn sockets(&self, directory: &Path) -> io::Result<BTreeMap<String, u64>>;
-    /// Creates a directory for sockets, and removes any sockets in it. Returns false on a fake host without sockets.
-    async fn clear_sockets(&self, directory: &Path) -> io::Result<bool>;
+    /// Creates a directory for sockets, and removes the sockets in it, or `only` that one. Returns false on a fake host
+    /// without sockets.
+    async fn clear_sockets(&self, directory: &Path, only: Option<&str>) -> io::Result<bool>;
     /// Checks that `path` has the hostPath type `kind`, and creates it for the `OrCreate` types.
     async fn check_host_path(&self, path: &Path, kind: &str) -> io::Result<()>;
     /// Bind-mounts `sub_path` of `volume` at `target`. Symbolic links can't escape the volume.
     async fn bind_sub_path(&self, volume: &Path, sub_path: &str, target: &Path) -> io::Result<PathBuf>;
     /// Reads a file of at most `max` bytes in `volume`. Symbolic links can't escape the volume.
     async fn read_in_volume(&self, volume: &Path, path: &str, max: usize) -> io::Result<Vec<u8>>;
-    /// Unmounts and removes a directory with everything below it. Succeeds if it doesn't exist.
+    async fn is_mount_point(&self, path: &Path) -> io::Result<bool>;
+    /// Unmounts everything at and below `path`.
+    async fn unmount(&self, path: &Path) -> io::Result<()>;
+    /// Removes a directory or file, unless it has contents. Returns whether it is gone.
+    async fn remove_if_empty(&self, path: &Path) -> io::Result<bool>;
+    /// Unmounts and removes a tree of the agent's own, in which no persistent volume has its mount point. Succeeds if
+    /// it doesn't exist.
     async fn remove_tree(&self, path: &Path) -> io::Result<()>;
 
     async fn create_pod_cgroup(&self, cgroups: &PodCgroups, resources: &LinuxResources) -> io::Result<()>;

@@ -2,14 +2,15 @@
 
 use crate::host::NodeHost;
 use crate::runtime::{ImageInfo, Result, Runtime, RuntimeError};
+use disk::{Checkpoint, CheckpointError};
 use nodeagent_core::{CredentialId, ImageAccess, NamedImage, PullId, RegistryAuth};
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::ErrorKind;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::{Arc, Weak};
 use tokio::sync::{Mutex, MutexGuard};
 
 const FILE: &str = "image-access.json";
+const REMEDY: &str = "the agent rebuilds it by asking the registries again who may use their images";
 
 /// Credentials from a pod's pull secret.
 pub(crate) struct PullCredentials {
@@ -20,7 +21,7 @@ pub(crate) struct PullCredentials {
 pub(crate) struct ImageRecords {
     runtime: Arc<dyn Runtime>,
     host: Arc<dyn NodeHost>,
-    path: PathBuf,
+    file: Checkpoint<ImageAccess>,
     state: Mutex<State>,
 }
 
@@ -39,7 +40,7 @@ impl ImageRecords {
         Self {
             runtime,
             host,
-            path: data_dir.join(FILE),
+            file: Checkpoint::new(data_dir.join(FILE), REMEDY),
             state: Mutex::default(),
         }
     }
@@ -117,15 +118,13 @@ impl ImageRecords {
     async fn state(&self) -> Result<MutexGuard<'_, State>> {
         let mut state = self.state.lock().await;
         if !state.is_loaded {
-            state.access = match self.host.read_file(&self.path).await {
-                Ok(text) => serde_json::from_slice(&text).unwrap_or_else(|_| {
-                    tracing::error!(
-                        "failed to parse {FILE}; images from registries are pulled again to check access"
-                    );
+            state.access = match self.host.load_state(&self.file).await {
+                Ok(access) => access.unwrap_or_default(),
+                Err(error @ CheckpointError::Damaged { .. }) => {
+                    tracing::error!(%error, "failed to load the records of private images");
                     ImageAccess::unknown()
-                }),
-                Err(error) if error.kind() == ErrorKind::NotFound => ImageAccess::default(),
-                Err(error) => return Err(RuntimeError::Failed(format!("failed to read {FILE}: {error}"))),
+                }
+                Err(error) => return Err(RuntimeError::Failed(error.to_string())),
             };
             state.saved = Some(state.access.clone());
             state.is_loaded = true;
@@ -138,9 +137,8 @@ impl ImageRecords {
             return Ok(());
         }
         state.saved = None;
-        let text = serde_json::to_vec(&state.access).expect("keys are strings and numbers");
-        let written = self.host.replace_file(&self.path, &text).await;
-        written.map_err(|error| RuntimeError::Failed(format!("failed to write {FILE}: {error}")))?;
+        let written = self.host.save_state(&self.file, &state.access).await;
+        written.map_err(|error| RuntimeError::Failed(error.to_string()))?;
         state.saved = Some(state.access.clone());
         Ok(())
     }

@@ -1,6 +1,7 @@
 //! Runs this node's pods. Each pod has a worker task that reacts to the API server, the runtime and probe results.
 
 mod credentials;
+mod directory;
 mod handlers;
 mod images;
 mod log_files;

@@ -36,7 +36,7 @@ pub(crate) async fn serve(context: Arc<Context>, pods: Arc<PodManager>) {
         }
         lister.clone().call(request)
     });
-    unix_server::serve(&context, &dir, service).await;
+    unix_server::serve(&context, &dir, unix_server::OtherSockets::Keep, service).await;
 }
 
 struct Lister {

@@ -20,17 +20,27 @@ use tower::ServiceExt as _;
 const MAX_HEADER_BYTES: u32 = 8 << 10;
 const RETRY: Duration = Duration::from_secs(1);
 
-/// Serves `kubelet.sock` in `dir` until dropped. Other sockets there are removed first, which tells their plugins to
-/// register again.
-pub(crate) async fn serve<S>(context: &Context, dir: &Path, service: S)
+const SOCKET: &str = "kubelet.sock";
+
+/// What happens to the other sockets in a server's directory.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum OtherSockets {
+    Keep,
+    /// This is how the device plugin protocol tells plugins to register again.
+    Remove,
+}
+
+/// Serves `kubelet.sock` in `dir` until dropped.
+pub(crate) async fn serve<S>(context: &Context, dir: &Path, others: OtherSockets, service: S)
 where
     S: Service<http::Request<Body>, Response = http::Response<Body>, Error = Infallible>,
     S: Clone + Send + 'static,
     S::Future: Send,
 {
+    let only = (others == OtherSockets::Keep).then_some(SOCKET);
     loop {
-        let served = match context.host.clear_sockets(dir).await {
-            Ok(true) => listen(context, &dir.join("kubelet.sock"), service.clone()).await,
+        let served = match context.host.clear_sockets(dir, only).await {
+            Ok(true) => listen(context, &dir.join(SOCKET), service.clone()).await,
             Ok(false) => return std::future::pending().await,
             Err(error) => Err(error),
         };

@@ -7,6 +7,9 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
+/// The first line of each file, by which the agent knows it as its own.
+const HEADER: &str = "# Trireme's agent generates this file.\n";
+const HOSTS: &str = "hosts.toml";
 const RUNTIMES: &str = r#"plugins."io.containerd.grpc.v1.cri".containerd.runtimes"#;
 
 /// Generates containerd's configuration. `may_lower_scores` tells whether the agent may lower OOM scores.
@@ -110,23 +113,46 @@ pub(super) fn hosts_dir(config: &NodeAgentConfig) -> PathBuf {
     config.run_dir.join("certs.d")
 }
 
-/// Writes a `hosts.toml` for each registry and removes those of other registries. containerd reads them at each pull.
+pub(super) fn write(path: &Path, text: &str) -> io::Result<()> {
+    disk::write(path, format!("{HEADER}{text}").as_bytes(), 0o644)
+}
+
+/// Writes a `hosts.toml` for each registry and removes ours for other registries. containerd reads them at each pull.
 pub(super) fn write_hosts(dir: &Path, registries: &Registries) -> io::Result<()> {
     let files = registries.hosts_files();
     fs::create_dir_all(dir)?;
     for (host, text) in &files {
         let directory = dir.join(host);
         fs::create_dir_all(&directory)?;
-        fs::write(directory.join("hosts.next"), text)?;
-        fs::rename(directory.join("hosts.next"), directory.join("hosts.toml"))?;
+        write(&directory.join(HOSTS), text)?;
     }
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
-        if !files.contains_key(&*entry.file_name().to_string_lossy()) {
-            fs::remove_dir_all(entry.path())?;
+        if files.contains_key(&*entry.file_name().to_string_lossy()) || !entry.file_type()?.is_dir() {
+            continue;
+        }
+        let file = entry.path().join(HOSTS);
+        if fs::read_to_string(&file).is_ok_and(|text| is_generated(&text)) {
+            disk::remove_file(&file)?;
+            match fs::remove_dir(entry.path()) {
+                Err(error) if error.kind() == io::ErrorKind::DirectoryNotEmpty => {}
+                removed => removed?,
+            }
         }
     }
     Ok(())
+}
+
+/// Whether an agent has written this `hosts.toml`. Earlier releases wrote no header, but had one of two fixed forms.
+fn is_generated(text: &str) -> bool {
+    const PULLS: &str = "capabilities = [\"pull\", \"resolve\"]\n";
+    let first = text
+        .strip_prefix("server = ")
+        .and_then(|rest| rest.split_once('\n'));
+    let (server, rest) = first.unwrap_or(("", text));
+    text.starts_with(HEADER)
+        || (rest.starts_with(PULLS) && rest.contains("\n\n[host]\n"))
+        || rest == format!("\n[host.{server}]\n  {PULLS}")
 }
 
 fn quoted(path: &Path) -> String {
@@ -135,7 +161,36 @@ fn quoted(path: &Path) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{NodeAgentConfig, RuntimeHandler, text};
+    use super::{HEADER, NodeAgentConfig, Registries, RuntimeHandler, fs, text, write_hosts};
+
+    #[test]
+    fn only_hosts_files_that_some_release_has_generated_are_removed() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let pulls = r#"capabilities = ["pull", "resolve"]"#;
+        let mirror = |server: &str| format!("server = \"{server}\"\n\n[host.\"http://m\"]\n  {pulls}\n");
+        let files = [
+            ("a/hosts.toml", HEADER.to_owned(), false),
+            ("a/ca.crt", String::new(), true),
+            ("b/hosts.toml", mirror("http://m"), false),
+            (
+                "c/hosts.toml",
+                format!("server = \"https://c\"\n{pulls}\n\n[host]\n"),
+                false,
+            ),
+            ("d/hosts.toml", mirror("https://d"), true),
+            ("notes", String::new(), true),
+        ];
+        for (name, text, _) in &files {
+            let path = dir.path().join(name);
+            fs::create_dir_all(path.parent().expect("a parent")).expect("a directory");
+            fs::write(path, text).expect("a file");
+        }
+        write_hosts(dir.path(), &Registries::default()).expect("written");
+        for (name, _, stays) in files {
+            assert_eq!(dir.path().join(name).exists(), stays, "{name}");
+        }
+        assert!(!dir.path().join("b").exists());
+    }
 
     #[test]
     fn a_handler_is_a_runtime_under_runcs_shim_or_a_shim_of_its_own() {

@@ -33,8 +33,8 @@ pub(super) async fn import(endpoints: &Endpoints, body: Incoming) -> Response {
     };
     // Number each upload, so that concurrent uploads use different temporary files.
     let upload = UPLOADS.fetch_add(1, Ordering::Relaxed);
-    let archive = match receive(&config.images_dir(), upload, body).await {
-        Ok(archive) => archive,
+    let (archive, is_new) = match receive(&config.images_dir(), upload, body).await {
+        Ok(received) => received,
         Err(error) => {
             let text = format!("failed to save the image archive: {error}");
             return response::text(StatusCode::INTERNAL_SERVER_ERROR, text);
@@ -46,8 +46,11 @@ pub(super) async fn import(endpoints: &Endpoints, body: Incoming) -> Response {
             Err(error) => response::text(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
         },
         Err(error) => {
-            // Don't keep an invalid archive, because its import would fail again at each start.
-            let _ = fs::remove_file(&archive).await;
+            // Don't keep an invalid archive, because its import would fail again at each start. One that was
+            // there before may be the only copy of its images.
+            if is_new {
+                let _ = fs::remove_file(&archive).await;
+            }
             response::text(StatusCode::BAD_REQUEST, error.to_string())
         }
     }
@@ -80,8 +83,8 @@ pub(super) async fn archives(endpoints: &Endpoints) -> Response {
     response::json(&names)
 }
 
-/// Saves an upload under its digest, so that identical archives are stored once.
-async fn receive(dir: &Path, upload: u64, mut body: Incoming) -> io::Result<PathBuf> {
+/// Saves an upload under its digest, so that identical archives are stored once. Returns the file, and whether it is new.
+async fn receive(dir: &Path, upload: u64, mut body: Incoming) -> io::Result<(PathBuf, bool)> {
     fs::create_dir_all(dir).await?;
     let fresh = dir.join(format!(".upload-{upload}"));
     let received = async {
@@ -94,8 +97,10 @@ async fn receive(dir: &Path, upload: u64, mut body: Incoming) -> io::Result<Path
         }
         file.sync_all().await?;
         let archive = dir.join(format!("{}.tar", hex::encode(digest.finalize())));
-        fs::rename(&fresh, &archive).await?;
-        Ok(archive)
+        let is_new = !fs::try_exists(&archive).await?;
+        let (from, to) = (fresh.clone(), archive.clone());
+        crate::tasks::blocking(move || disk::rename(&from, &to)).await?;
+        Ok((archive, is_new))
     };
     let result = received.await;
     if result.is_err() {

@@ -99,13 +99,16 @@ pub(super) async fn handle(
 }
 
 async fn remove_volume(endpoints: &Endpoints, name: &str) -> Response {
-    let Err(error) = remove_provisioned(&endpoints.context, name).await else {
+    let Err(error) = remove_provisioned(&endpoints.context, &endpoints.pods, name).await else {
         return response::text(StatusCode::OK, "removed");
     };
     let status = match error {
         RemovalError::Name(_) => StatusCode::BAD_REQUEST,
-        RemovalError::InUse { .. } => StatusCode::CONFLICT,
-        RemovalError::Io(_) => StatusCode::INTERNAL_SERVER_ERROR,
+        RemovalError::InUse { .. }
+        | RemovalError::Foreign(_)
+        | RemovalError::Unrecorded(_)
+        | RemovalError::Record(_) => StatusCode::CONFLICT,
+        RemovalError::Io(_) | RemovalError::Runtime(_) => StatusCode::INTERNAL_SERVER_ERROR,
     };
     response::text(status, error.to_string())
 }

@@ -19,7 +19,9 @@ pub(super) fn swap(
 ) -> io::Result<()> {
     fs::create_dir_all(directory)?;
     set_directory(directory, group)?;
-    let old = fs::read_link(directory.join(DATA)).ok();
+    let old = fs::read_link(directory.join(DATA))
+        .ok()
+        .filter(|old| is_version(old));
     if let Some(old) = &old
         && holds_exactly(&directory.join(old), files)
     {
@@ -34,25 +36,15 @@ pub(super) fn swap(
     fs::rename(directory.join(NEXT), directory.join(DATA))?;
     link_names(directory, files)?;
     if let Some(old) = old.filter(|old| *old != Path::new(&name)) {
-        fs::remove_dir_all(directory.join(old))?;
+        disk::remove_tree(&directory.join(old))?;
     }
     Ok(())
 }
 
-/// Replaces one file atomically, and makes the change survive a power loss. Only the agent can read the file.
-pub(crate) fn replace_durably(path: &Path, data: &[u8]) -> io::Result<()> {
-    let next = path.with_extension("next");
-    if let Some(parent) = path.parent() {
-        fs::create_dir_all(parent)?;
-    }
-    let mut options = fs::OpenOptions::new();
-    options.write(true).create(true).truncate(true).mode(0o600);
-    let mut file = options.open(&next)?;
-    io::Write::write_all(&mut file, data)?;
-    file.sync_all()?;
-    fs::rename(next, path)?;
-    path.parent()
-        .map_or(Ok(()), |parent| fs::File::open(parent)?.sync_all())
+/// Whether the target of `..data` is a directory of this module. Under early releases, containers could change the link.
+fn is_version(target: &Path) -> bool {
+    let version = target.to_str().and_then(|name| name.strip_prefix(".."));
+    version.is_some_and(|version| !version.is_empty() && !version.contains('/'))
 }
 
 /// Whether a version of the files has already been written to `directory`.
@@ -91,7 +83,7 @@ fn count(directory: &Path) -> io::Result<usize> {
 }
 
 fn write_all(fresh: &Path, files: &BTreeMap<String, FileEntry>, group: Option<i64>) -> io::Result<()> {
-    let _ = fs::remove_dir_all(fresh);
+    disk::remove_tree(fresh)?;
     fs::create_dir(fresh)?;
     set_directory(fresh, group)?;
     for (path, file) in files {
@@ -161,6 +153,18 @@ mod tests {
             owner: None,
         };
         list.iter().map(|(p, t)| ((*p).to_owned(), entry(t))).collect()
+    }
+
+    #[test]
+    fn a_data_link_that_leads_out_of_the_volume_is_replaced_and_its_target_stays() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = |name: &str| directory.path().join(name);
+        for name in ["volume", "other"] {
+            fs::create_dir(path(name)).expect("a directory");
+        }
+        std::os::unix::fs::symlink("../other", path("volume/..data")).expect("a link");
+        swap(&path("volume"), &files(&[("a", "1")]), None, "v1").expect("a swap");
+        assert!(path("volume/a").exists() && path("other").exists());
     }
 
     #[test]

@@ -1,7 +1,8 @@
 //! The file systems that hold pods and images.
 
-use super::DiskLoad;
+use super::{DiskLoad, DiskUsage};
 use nodeagent_core::Headroom;
+use rustix::fs::{AtFlags, statat};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
@@ -28,5 +29,22 @@ pub(super) fn load(dir: &Path) -> DiskLoad {
             available: count(disk.f_ffree),
             capacity: count(disk.f_files),
         },
+    }
+}
+
+/// The disk usage of everything below `root`, as far as it can be read.
+pub(super) fn usage(root: &Path) -> DiskUsage {
+    let (mut blocks, mut inodes) = (0_i128, 0);
+    let walked = disk::walk(root, |directory, name| {
+        blocks += i128::from(statat(directory, name, AtFlags::SYMLINK_NOFOLLOW)?.st_blocks);
+        inodes += 1;
+        Ok(())
+    });
+    if let Err(error) = walked {
+        tracing::debug!(path = %root.display(), %error, "failed to measure a directory");
+    }
+    DiskUsage {
+        bytes: i64::try_from(blocks * 512).unwrap_or(i64::MAX),
+        inodes,
     }
 }

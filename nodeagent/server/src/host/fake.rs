@@ -26,6 +26,7 @@ struct State {
     /// The simulated disk usage of pods, by directory.
     filled: BTreeMap<PathBuf, DiskUsage>,
     cgroups: BTreeMap<String, GroupUsage>,
+    unreadable: Option<PathBuf>,
     has_lost_address: bool,
     #[cfg_attr(not(feature = "simulation"), allow(dead_code, reason = "only tests read it"))]
     routes: BTreeMap<String, String>,
@@ -88,6 +89,11 @@ impl FakeHost {
     /// Returns the paths of all files and directories that currently exist.
     pub fn paths(&self) -> Vec<PathBuf> {
         self.state.lock().files.keys().cloned().collect()
+    }
+
+    /// Makes reads of one file fail, as on a bad disk.
+    pub fn fail_reads(&self, file: Option<&Path>) {
+        self.state.lock().unreadable = file.map(Path::to_owned);
     }
 
     /// Sets the simulated disk usage of a directory. The disk has 100 GiB and a million inodes.
@@ -210,6 +216,9 @@ impl NodeHost for FakeHost {
 
     async fn read_file(&self, path: &Path) -> io::Result<Vec<u8>> {
         let state = self.state.lock();
+        if state.unreadable.as_deref() == Some(path) {
+            return Err(rustix::io::Errno::IO.into());
+        }
         let file = state.files.get(path).cloned();
         file.ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, path.display().to_string()))
     }
@@ -296,7 +305,7 @@ impl NodeHost for FakeHost {
         Ok(names.into_iter().map(|name| (name, 0)).collect())
     }
 
-    async fn clear_sockets(&self, directory: &Path) -> io::Result<bool> {
+    async fn clear_sockets(&self, directory: &Path, _only: Option<&str>) -> io::Result<bool> {
         if self.state.lock().has_sockets {
             std::fs::create_dir_all(directory)?;
         }
@@ -317,6 +326,20 @@ impl NodeHost for FakeHost {
 
     async fn read_in_volume(&self, volume: &Path, path: &str, _max: usize) -> io::Result<Vec<u8>> {
         self.read_file(&volume.join(path)).await
+    }
+
+    /// A file stands for what is mounted.
+    async fn is_mount_point(&self, path: &Path) -> io::Result<bool> {
+        Ok(self.state.lock().files.contains_key(path))
+    }
+
+    async fn unmount(&self, path: &Path) -> io::Result<()> {
+        self.state.lock().files.remove(path);
+        Ok(())
+    }
+
+    async fn remove_if_empty(&self, path: &Path) -> io::Result<bool> {
+        Ok(self.list_directory(path).await?.is_empty())
     }
 
     async fn remove_tree(&self, path: &Path) -> io::Result<()> {

@@ -4,9 +4,10 @@ use super::network::{KernelRoutes, PodNetworkFiles, RouteTable};
 use super::{
     CgroupStatistics, Cgroups, DiskLoad, DiskUsage, EmptyDirOptions, FilePart, GroupUsage, HostFacts,
     HostLoad, NodeHost, Ownership, PodNetwork, atomic_files, cgroups, disks, empty_dir, mounts, network, nfs,
-    ownership, pod_dialer, rotated, sub_path, tree,
+    ownership, pod_dialer, rotated, sub_path,
 };
 use crate::NodeAgentConfig;
+use crate::locks::NamedLocks;
 use crate::tasks::blocking;
 use async_trait::async_trait;
 use ipnet::IpNet;
@@ -17,7 +18,6 @@ use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::net::{IpAddr, UdpSocket};
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use support::{BoxedIo, Env};
 
 /// The directories that a kubelet creates at startup (`setupDataDirs` in `pkg/kubelet/kubelet.go`).
@@ -33,8 +33,8 @@ pub struct LinuxHost {
     cgroups: Cgroups,
     network: PodNetworkFiles,
     env: Env,
-    /// Serializes file replacements. The lock is held until the replacement ends, even if the caller is cancelled.
-    replacing: Arc<tokio::sync::Mutex<()>>,
+    /// One lock for each file that is replaced. It is held until the replacement ends, even if the caller is cancelled.
+    replacing: NamedLocks,
 }
 
 impl LinuxHost {
@@ -52,7 +52,7 @@ impl LinuxHost {
                 leases_dir: config.run_dir.join("cni/leases"),
             },
             env: env.clone(),
-            replacing: Arc::default(),
+            replacing: NamedLocks::default(),
         }
     }
 
@@ -174,17 +174,18 @@ impl NodeHost for LinuxHost {
 
     async fn replace_file(&self, path: &Path, data: &[u8]) -> io::Result<()> {
         let (path, data) = (path.to_owned(), data.to_owned());
-        let guard = Arc::clone(&self.replacing).lock_owned().await;
+        let guard = self.replacing.lock(&path.to_string_lossy()).await;
         blocking(move || {
             let _guard = guard;
-            atomic_files::replace_durably(&path, &data)
+            path.parent().map_or(Ok(()), fs::create_dir_all)?;
+            disk::write(&path, &data, 0o600)
         })
         .await
     }
 
     async fn read_file(&self, path: &Path) -> io::Result<Vec<u8>> {
         let path = path.to_owned();
-        blocking(move || fs::read(path)).await
+        blocking(move || disk::read(&path)?.ok_or_else(|| rustix::io::Errno::NOENT.into())).await
     }
 
     async fn read_part(&self, path: &Path, offset: usize, max: usize) -> io::Result<FilePart> {
@@ -251,7 +252,7 @@ impl NodeHost for LinuxHost {
     }
 
     async fn mount_nfs(&self, share: &NfsShare, path: &Path) -> io::Result<()> {
-        if mounts::is_mount_point(path)? {
+        if self.is_mount_point(path).await? {
             return Ok(());
         }
         fs::create_dir_all(path)?;
@@ -261,7 +262,7 @@ impl NodeHost for LinuxHost {
     async fn mount_memory(&self, path: &Path) -> io::Result<bool> {
         let path = path.to_owned();
         blocking(move || {
-            if !mounts::is_mount_point(&path)? {
+            if !disk::is_mount_point(&path)? {
                 // Running containers wouldn't see a new mount, so keep using the plain directory.
                 if atomic_files::is_in_use(&path) {
                     return Ok(false);
@@ -277,7 +278,7 @@ impl NodeHost for LinuxHost {
     async fn volume_exists(&self, path: &Path, in_memory: bool) -> bool {
         // Check on a blocking thread, because the volume may be on an NFS server that doesn't respond.
         let path = path.to_owned();
-        let found = blocking(move || Ok(path.exists() && (!in_memory || mounts::is_mount_point(&path)?)));
+        let found = blocking(move || Ok(path.exists() && (!in_memory || disk::is_mount_point(&path)?)));
         found.await.unwrap_or(false)
     }
 
@@ -300,7 +301,9 @@ impl NodeHost for LinuxHost {
 
     async fn directory_usage(&self, path: &Path) -> DiskUsage {
         let path = path.to_owned();
-        blocking(move || Ok(tree::usage(&path))).await.unwrap_or_default()
+        blocking(move || Ok(disks::usage(&path)))
+            .await
+            .unwrap_or_default()
     }
 
     async fn file_system(&self, directory: &Path) -> Option<DiskLoad> {
@@ -333,22 +336,25 @@ impl NodeHost for LinuxHost {
         Ok(found)
     }
 
-    async fn clear_sockets(&self, directory: &Path) -> io::Result<bool> {
+    async fn clear_sockets(&self, directory: &Path, only: Option<&str>) -> io::Result<bool> {
         fs::create_dir_all(directory)?;
         for name in self.sockets(directory).await?.into_keys() {
-            fs::remove_file(directory.join(name))?;
+            if only.is_none_or(|only| only == name) {
+                fs::remove_file(directory.join(name))?;
+            }
         }
         Ok(true)
     }
 
     async fn check_host_path(&self, path: &Path, kind: &str) -> io::Result<()> {
         match kind {
-            "DirectoryOrCreate" if !path.exists() => {
+            "DirectoryOrCreate" if !path.try_exists()? => {
                 fs::create_dir_all(path)?;
                 fs::set_permissions(path, fs::Permissions::from_mode(0o755))?;
             }
-            "FileOrCreate" if !path.exists() => {
-                fs::File::create(path)?;
+            "FileOrCreate" if !path.try_exists()? => {
+                // Never truncate: somebody may have created the file since the check.
+                fs::File::options().append(true).create(true).open(path)?;
                 fs::set_permissions(path, fs::Permissions::from_mode(0o644))?;
             }
             _ => {}
@@ -378,6 +384,21 @@ impl NodeHost for LinuxHost {
     async fn read_in_volume(&self, volume: &Path, path: &str, max: usize) -> io::Result<Vec<u8>> {
         let (volume, path) = (volume.to_owned(), path.to_owned());
         blocking(move || sub_path::read(&volume, &path, max)).await
+    }
+
+    async fn is_mount_point(&self, path: &Path) -> io::Result<bool> {
+        let path = path.to_owned();
+        blocking(move || disk::is_mount_point(&path)).await
+    }
+
+    async fn unmount(&self, path: &Path) -> io::Result<()> {
+        let path = path.to_owned();
+        blocking(move || mounts::unmount(&path)).await
+    }
+
+    async fn remove_if_empty(&self, path: &Path) -> io::Result<bool> {
+        let path = path.to_owned();
+        blocking(move || mounts::remove_if_empty(&path)).await
     }
 
     async fn remove_tree(&self, path: &Path) -> io::Result<()> {

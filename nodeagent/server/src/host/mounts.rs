@@ -1,18 +1,18 @@
 //! Sets up shared mount propagation and tmpfs mounts, and unmounts whole directory trees.
 
-use rustix::io::Errno;
-use rustix::mount::{
-    MountFlags, MountPropagationFlags, UnmountFlags, mount, mount_bind_recursive, mount_change, unmount,
-};
+use disk::is_mount_point;
+use rustix::mount::{MountFlags, MountPropagationFlags, mount, mount_bind_recursive, mount_change};
 use std::ffi::CString;
 use std::fs;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 /// Bind-mounts a directory onto itself with shared propagation, regardless of the propagation of `/`.
 pub(super) fn share(directory: &Path) -> io::Result<()> {
     fs::create_dir_all(directory)?;
-    if !mount_points(directory)?.iter().any(|m| m == directory) {
+    // The directory may be a link, which is never a mount point itself.
+    let directory = &directory.canonicalize()?;
+    if !is_mount_point(directory)? {
         mount_bind_recursive(directory, directory)?;
     }
     mount_change(
@@ -40,67 +40,39 @@ pub(super) fn tmpfs(path: &Path, size_bytes: Option<i64>, options: &str) -> io::
     }
 }
 
-pub(super) fn is_mount_point(path: &Path) -> io::Result<bool> {
-    Ok(mount_points(path)?.iter().any(|m| m == path))
+/// Unmounts everything at and below `path`.
+pub(super) fn unmount(path: &Path) -> io::Result<()> {
+    // The table of mounts is long, so it is read only if needed. `readlink` doesn't wait for a file system's server.
+    match fs::read_link(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        _ => disk::mounts::unmount_below(path),
+    }
 }
 
-/// Unmounts everything at and below the path, then removes the directory. Removes nothing while something is still
-/// mounted, because that could be a user's data.
 pub(super) fn remove_tree(path: &Path) -> io::Result<()> {
-    if fs::symlink_metadata(path).is_err() {
-        return Ok(());
-    }
-    let mut points = mount_points(path)?;
-    points.sort_by_key(|p| std::cmp::Reverse(p.components().count()));
-    for point in points {
-        match unmount(&point, UnmountFlags::NOFOLLOW) {
-            // With shared propagation a mount can be listed twice, and the first unmount removes both.
-            Ok(()) | Err(Errno::INVAL) => {}
-            // The mount is busy, so detach it lazily.
-            Err(_) => unmount(&point, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW)?,
-        }
-    }
-    if !mount_points(path)?.is_empty() {
-        let text = format!("{} still contains mount points", path.display());
-        return Err(io::Error::new(io::ErrorKind::ResourceBusy, text));
-    }
-    let removed = if fs::symlink_metadata(path)?.is_dir() {
-        super::tree::remove(path)
-    } else {
-        fs::remove_file(path)
+    unmount(path)?;
+    disk::remove_tree(path)
+}
+
+/// Removes a directory or file, unless it has contents. Returns whether it is gone.
+pub(super) fn remove_if_empty(path: &Path) -> io::Result<bool> {
+    let removed = match fs::symlink_metadata(path) {
+        Ok(found) if found.is_dir() => fs::remove_dir(path),
+        Ok(found) if found.is_file() && found.len() > 0 => return Ok(false),
+        Ok(_) => fs::remove_file(path),
+        Err(error) => Err(error),
     };
     match removed {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        result => result,
+        Err(error) if error.kind() == io::ErrorKind::DirectoryNotEmpty => Ok(false),
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        _ => Ok(true),
     }
-}
-
-/// Mount points at and below `path`.
-fn mount_points(path: &Path) -> io::Result<Vec<PathBuf>> {
-    let table = fs::read("/proc/self/mountinfo")?;
-    Ok(points_in(&table, path))
-}
-
-/// Finds the mount points at and below `path` in mountinfo. `table` may be invalid UTF-8, because it contains the names
-/// of `subPath` files, which pods choose.
-fn points_in(table: &[u8], path: &Path) -> Vec<PathBuf> {
-    let table = String::from_utf8_lossy(table);
-    let points = table.lines().filter_map(|line| line.split(' ').nth(4));
-    let points = points.map(|point| PathBuf::from(unescape(point)));
-    points.filter(|point| point.starts_with(path)).collect()
-}
-
-/// Decodes the octal escapes with which mountinfo writes whitespace and backslashes.
-fn unescape(text: &str) -> String {
-    text.replace("\\040", " ")
-        .replace("\\011", "\t")
-        .replace("\\012", "\n")
-        .replace("\\134", "\\")
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{mount_points, remove_tree, share, tmpfs};
+    use super::{remove_tree, share, tmpfs};
+    use disk::mounts::below as mount_points;
     use std::fs;
 
     /// As under systemd, where `/` is shared: a mount in the pods' directory is visible through two mounts.
@@ -119,11 +91,5 @@ mod tests {
         remove_tree(&machine).expect("cleaned up");
         assert_eq!((twice, left), (2, 0));
         removed.expect("taken down");
-    }
-
-    #[test]
-    fn a_name_that_is_not_utf_8_does_not_hide_the_mounts() {
-        let path = std::path::Path::new("/pods/a");
-        assert_eq!(super::points_in(b"2 1 0:1 /\xff /pods/a rw\n", path), [path]);
     }
 }

@@ -1,6 +1,6 @@
 //! `fsGroup`: changes the group of a volume's files, as kubelet `pkg/volume/volume_linux.go` does.
 
-use super::{Ownership, tree};
+use super::Ownership;
 use rustix::fs::{AtFlags, CWD, Gid, Mode, OFlags, chownat, openat};
 use std::fs::{self, File};
 use std::io;
@@ -25,7 +25,7 @@ pub(super) fn apply(path: &Path, ownership: Ownership) -> io::Result<()> {
     }
     // Change the volume's root directory last, because `OnRootMismatch` skips the whole volume if its root is correct.
     if root.is_dir() {
-        tree::walk(path, |directory, name| {
+        disk::walk(path, |directory, name| {
             apply_to_file(&pin(directory, name)?, group)
         })?;
     }

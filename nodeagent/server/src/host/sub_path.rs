@@ -24,14 +24,15 @@ pub(super) fn bind(volume: &Path, sub_path: &str, target: &Path) -> io::Result<P
     };
     let through = PathBuf::from(format!("/proc/self/fd/{}", opened.as_raw_fd()));
     // Remove an earlier bind mount, so that a restarted container sees the current version of the file.
-    mounts::remove_tree(target)?;
+    mounts::unmount(target)?;
+    mounts::remove_if_empty(target)?;
     if let Some(parent) = target.parent() {
         fs::create_dir_all(parent)?;
     }
     if fs::metadata(&through)?.is_dir() {
-        fs::create_dir(target)?;
+        fs::create_dir_all(target)?;
     } else {
-        fs::File::create(target)?;
+        fs::File::options().append(true).create(true).open(target)?;
     }
     rustix::mount::mount_bind(&through, target)?;
     Ok(target.to_owned())

@@ -1,13 +1,15 @@
 //! Saves to disk which pods the NetworkPolicies select. Static pods need this to start while no API server responds.
 
 use crate::context::Context;
+use disk::Checkpoint;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use kubeclient::Store;
 use nodeagent_core::PolicyScope;
-use std::io;
 
 const FILE: &str = "policy-scopes.json";
+const REMEDY: &str =
+    "the agent rebuilds it when an API server responds; remove it to start static pods before that";
 
 #[derive(Default)]
 pub(super) struct Scopes {
@@ -28,13 +30,13 @@ impl Scopes {
         if context.config.static_pods.is_none() {
             return;
         }
-        let path = context.config.data_dir.join(FILE);
+        let file = Checkpoint::<Vec<PolicyScope>>::new(context.config.data_dir.join(FILE), REMEDY);
         if !policies.is_synced() {
             if self.known.is_none() {
-                self.known = match context.host.read_file(&path).await {
-                    Ok(file) => serde_json::from_slice(&file).ok(),
-                    Err(error) => (error.kind() == io::ErrorKind::NotFound).then(Vec::new),
-                };
+                match context.host.load_state(&file).await {
+                    Ok(scopes) => self.known = Some(scopes.unwrap_or_default()),
+                    Err(error) => tracing::warn!(%error, "failed to load the scopes of NetworkPolicies"),
+                }
             }
             return;
         }
@@ -46,15 +48,9 @@ impl Scopes {
         if self.is_saved && self.known.as_ref() == Some(&scopes) {
             return;
         }
-        let saved = async {
-            context
-                .host
-                .replace_file(&path, &serde_json::to_vec(&scopes)?)
-                .await
-        }
-        .await;
+        let saved = context.host.save_state(&file, &scopes).await;
         if let Err(error) = &saved {
-            tracing::warn!(%error, "failed to write {}", path.display());
+            tracing::warn!(%error, "failed to save the scopes of NetworkPolicies");
         }
         *self = Self {
             known: Some(scopes),

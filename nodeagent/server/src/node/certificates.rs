@@ -1,13 +1,15 @@
 //! The node's certificates: requested from the cluster, stored on disk, and renewed before they expire.
 //!
 //! Follows kubelet `pkg/kubelet/certificate`: keys are generated on the node and never leave it; renewal starts at a
-//! random point between 70 and 90 % of a certificate's life, or at once when the cluster has a new CA.
+//! random point between 70 and 90 % of a certificate's life, or at once when the cluster has a new CA. A
+//! damaged file is replaced only when the cluster has issued a new certificate.
 //!
 //! The wall clock may be wrong for a while, so decisions that depend on it are checked again later.
 
 use crate::NodeAgentConfig;
 use crate::metrics::METRICS;
 use anyhow::{Context as _, bail};
+use disk::CheckpointError;
 use jiff::Timestamp;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::certificates::v1::{CertificateSigningRequest, CertificateSigningRequestSpec};
@@ -16,13 +18,15 @@ use kube::Client;
 use kube::api::{Api, PostParams};
 use kubeclient::Credentials;
 use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair};
+use rustls_pki_types::pem::PemObject as _;
+use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use std::net::IpAddr;
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use support::tls::Identity;
+use support::tls::{Identity, is_outdated};
 use support::{Backoff, Env};
 use tokio::time::{Instant, sleep, timeout};
+use x509_parser::error::X509Error;
 use x509_parser::extensions::GeneralName;
 
 const POLL: Duration = Duration::from_millis(250);
@@ -54,6 +58,13 @@ impl Purpose {
         })
     }
 
+    fn remedy(self) -> &'static str {
+        match self {
+            Self::Client => "restore it, or remove it and run `trireme join` with a new token",
+            Self::Serving => "the agent requests a new one",
+        }
+    }
+
     fn signer(self) -> &'static str {
         match self {
             Self::Client => "kubernetes.io/kube-apiserver-client-kubelet",
@@ -78,6 +89,7 @@ pub(crate) struct Certificates {
     node_ip: IpAddr,
     /// The subject of the CA that should issue certificates, which is the first in the trust bundle.
     ca_subject: Option<Vec<u8>>,
+    ca_pem: String,
     env: Env,
 }
 
@@ -98,14 +110,18 @@ impl Certificates {
                 .ca_pem
                 .as_deref()
                 .and_then(|pem| name_in(pem, Name::Subject)),
+            ca_pem: config.ca_pem.clone().unwrap_or_default(),
             env: env.clone(),
         }
     }
 
-    /// Loads the stored certificate. Returns `None` if it has expired or is for another address. A certificate that
+    /// Loads the stored certificate. Returns `None` if it is damaged, expired or for another address. One that
     /// isn't valid yet is accepted, because the clock must be behind (`isClientConfigStillValid` in the kubelet).
     pub fn load(&self) -> Option<Identity> {
-        let (identity, valid) = self.read()?;
+        let read = self
+            .read()
+            .inspect_err(|error| tracing::warn!(%error, "failed to load the node's certificate"));
+        let (identity, valid) = read.ok()??;
         let now = self.env.clock.now();
         if now < valid.from {
             tracing::warn!(%now, valid_from = %valid.from, "the node's certificate isn't valid yet; check the clock");
@@ -114,26 +130,48 @@ impl Certificates {
         (fits && now < valid.until).then_some(identity)
     }
 
-    fn read(&self) -> Option<(Identity, Validity)> {
-        let (cert_pem, key_pem) = split(&std::fs::read_to_string(&self.path).ok()?)?;
-        let valid = validity(&cert_pem)?;
-        Some((Identity { cert_pem, key_pem }, valid))
+    fn read(&self) -> Result<Option<(Identity, Validity)>, CheckpointError> {
+        let path = || self.path.clone();
+        let read = disk::read(&self.path).map_err(|error| CheckpointError::Read { path: path(), error });
+        let Some(bytes) = read? else {
+            return Ok(None);
+        };
+        let damaged = |reason: &str| CheckpointError::Damaged {
+            path: path(),
+            reason: reason.to_owned(),
+            remedy: self.purpose.remedy().to_owned(),
+        };
+        let (cert_pem, key_pem) =
+            split(&String::from_utf8_lossy(&bytes)).ok_or_else(|| damaged("it has no key"))?;
+        let valid = validity(&cert_pem).ok_or_else(|| damaged("it has no certificate"))?;
+        let identity = Identity { cert_pem, key_pem };
+        if !has_matching_key(&identity) {
+            return Err(damaged("its key doesn't match its certificate"));
+        }
+        if has_wrong_signature(&identity.cert_pem, &self.ca_pem) {
+            return Err(damaged("its signature isn't that of the cluster's CA"));
+        }
+        Ok(Some((identity, valid)))
     }
 
     /// Returns when the stored certificate expires.
     pub fn expiry(&self) -> Option<Timestamp> {
-        self.read().map(|(_, valid)| valid.until)
+        self.read().ok()?.map(|(_, valid)| valid.until)
     }
 
     /// Explains why [`Self::load`] found no client certificate.
     fn missing_reason(&self) -> String {
         match self.read() {
-            Some((_, valid)) => format!(
+            Err(error) => error.to_string(),
+            Ok(Some((_, valid))) => format!(
                 "its certificate expired at {}, and the clock says {}",
                 valid.until,
                 self.env.clock.now()
             ),
-            None => format!("it has no certificate in {}", self.path.display()),
+            Ok(None) => format!(
+                "it has no certificate in {}; run `trireme join` with a new token",
+                self.path.display()
+            ),
         }
     }
 
@@ -201,12 +239,9 @@ impl Certificates {
     }
 
     fn keep(&self, identity: &Identity) -> anyhow::Result<()> {
-        if let Some(parent) = self.path.parent() {
-            std::fs::create_dir_all(parent)?;
-            std::fs::set_permissions(parent, std::fs::Permissions::from_mode(0o700))?;
-        }
+        self.path.parent().map_or(Ok(()), support::private_directory)?;
         let text = format!("{}{}", identity.cert_pem, identity.key_pem);
-        Ok(crate::host::replace_durably(&self.path, text.as_bytes())?)
+        Ok(disk::write(&self.path, text.as_bytes(), 0o600)?)
     }
 
     /// Renews the certificate before it expires and calls `use_it` with each new one. If `current` is `None`, one is
@@ -219,7 +254,11 @@ impl Certificates {
     ) {
         let mut backoff = Backoff::new(RETRY_INITIAL, RETRY_MAX, self.env.random.fork());
         let mut again = REISSUE;
-        if let Some(current) = current.filter(|current| self.is_from_current_ca(current)) {
+        // An outdated certificate is replaced once at each start. Its successor is kept even if it is outdated too,
+        // because the signer may not be upgraded yet.
+        let is_current =
+            |current: &Identity| self.is_from_current_ca(current) && !is_outdated(&current.cert_pem);
+        if let Some(current) = current.filter(is_current) {
             self.until_due(&current).await;
         }
         loop {
@@ -341,6 +380,36 @@ fn split(text: &str) -> Option<(String, String)> {
         .or_else(|| text.find("-----BEGIN EC PRIVATE KEY-----"))?;
     let (cert, key) = text.split_at(at);
     Some((cert.to_owned(), key.to_owned()))
+}
+
+fn has_matching_key(identity: &Identity) -> bool {
+    let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(identity.cert_pem.as_bytes()).collect();
+    let (Ok(chain), Ok(key)) = (chain, PrivateKeyDer::from_pem_slice(identity.key_pem.as_bytes())) else {
+        return false;
+    };
+    rustls::sign::CertifiedKey::from_der(chain, key, &rustls::crypto::ring::default_provider()).is_ok()
+}
+
+/// Whether the certificate names a CA in `ca_pem` as its issuer, but no such CA has signed it. The certificates of
+/// external signers can't be checked.
+fn has_wrong_signature(cert_pem: &str, ca_pem: &str) -> bool {
+    let check = || {
+        let (_, pem) = x509_parser::pem::parse_x509_pem(cert_pem.as_bytes()).ok()?;
+        let certificate = pem.parse_x509().ok()?;
+        let bundle = x509_parser::pem::Pem::iter_from_buffer(ca_pem.as_bytes()).map_while(Result::ok);
+        let verdicts = bundle.filter_map(|ca| {
+            let ca = ca
+                .parse_x509()
+                .ok()
+                .filter(|ca| ca.subject().as_raw() == certificate.issuer().as_raw())?;
+            Some(
+                certificate.verify_signature(Some(ca.public_key()))
+                    == Err(X509Error::SignatureVerificationError),
+            )
+        });
+        verdicts.reduce(|all, next| all && next)
+    };
+    check().unwrap_or(false)
 }
 
 #[derive(Clone, Copy)]

@@ -16,7 +16,7 @@ pub(crate) async fn serve_device_plugins(context: Arc<Context>) {
         dir: dir.clone(),
     });
     tokio::join!(
-        unix_server::serve(&context, &dir, service),
+        unix_server::serve(&context, &dir, unix_server::OtherSockets::Remove, service),
         context.device_plugins.watch()
     );
 }

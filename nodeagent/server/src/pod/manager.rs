@@ -3,6 +3,7 @@
 //! Each pod that is bound to this node gets a worker. So does each orphan, which is a leftover in the runtime whose pod
 //! no longer exists and which the worker removes. Orphans can only be recognized after the first complete list of pods.
 
+use super::directory;
 use super::mirrors::is_mirror;
 use super::worker::{Command, PodView, Worker};
 use crate::context::Context;
@@ -385,12 +386,15 @@ impl PodManager {
     async fn sweep(&self, tasks: &mut JoinSet<String>) {
         let (host, config) = (&self.context.host, &self.context.config);
         let mut uids = host.pod_cgroups(&config.cgroup_root).await;
-        uids.extend(host.list_directory(&config.pods_dir()).await.unwrap_or_default());
+        for name in host.list_directory(&config.pods_dir()).await.unwrap_or_default() {
+            let has_worker = self.workers.lock().contains_key(&name);
+            if !has_worker && directory::is_own(&self.context, &name).await {
+                uids.insert(name);
+            }
+        }
         {
             let workers = self.workers.lock();
-            let is_uid =
-                |name: &str| !name.is_empty() && name.chars().all(|c| c.is_ascii_hexdigit() || c == '-');
-            uids.retain(|uid| is_uid(uid) && !workers.contains_key(uid));
+            uids.retain(|uid| directory::is_uid(uid) && !workers.contains_key(uid));
         }
         if uids.is_empty() {
             return;

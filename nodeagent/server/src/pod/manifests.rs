@@ -47,11 +47,12 @@ pub(crate) async fn watch_manifests(
     };
     let pods = statics.store();
     let mut problems = BTreeSet::new();
+    let mut texts = BTreeMap::new();
     let mut ticks = interval(CHECK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        let read = match read(&context, &dir, &existing).await {
+        let read = match read(&context, &dir, &existing, &texts).await {
             Ok(read) => read,
             Err(error) if error.kind() == io::ErrorKind::NotFound => Manifests::default(),
             Err(error) => {
@@ -62,7 +63,7 @@ pub(crate) async fn watch_manifests(
         for problem in read.problems.difference(&problems) {
             tracing::warn!("{problem}");
         }
-        problems = read.problems;
+        (problems, texts) = (read.problems, read.texts);
         if !pods.is_synced() {
             statics.replace(read.pods.into_values().collect());
             continue;
@@ -90,18 +91,42 @@ struct Manifests {
     pods: BTreeMap<String, Pod>,
     /// The errors of invalid manifests, and the ignored parts of valid ones.
     problems: BTreeSet<String>,
+    /// The contents of the files, by name.
+    texts: BTreeMap<String, Vec<u8>>,
 }
 
-async fn read(context: &Context, dir: &Path, existing: &BTreeSet<String>) -> io::Result<Manifests> {
+/// A file that can't be read keeps its `last` contents, because ending its pod would delete the pod's volumes.
+async fn read(
+    context: &Context,
+    dir: &Path,
+    existing: &BTreeSet<String>,
+    last: &BTreeMap<String, Vec<u8>>,
+) -> io::Result<Manifests> {
     let mut found = Manifests::default();
     let mut names = context.host.list_directory(dir).await?;
     names.sort();
     for name in names.iter().filter(|name| !name.starts_with('.')) {
         let path = dir.join(name);
-        // Skip subdirectories, and files that have just been removed.
-        let Ok(text) = context.host.read_file(&path).await else {
-            continue;
+        let text = match context.host.read_file(&path).await {
+            Ok(text) => text,
+            // Skip subdirectories, and files that have just been removed.
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    io::ErrorKind::IsADirectory | io::ErrorKind::NotFound
+                ) =>
+            {
+                continue;
+            }
+            Err(error) => {
+                found
+                    .problems
+                    .insert(format!("failed to read {}: {error}", path.display()));
+                let Some(text) = last.get(name) else { continue };
+                text.clone()
+            }
         };
+        found.texts.insert(name.clone(), text.clone());
         match pod(&text, &path, &context.config.node_name, existing) {
             Ok(yaml::Object { value: pod, ignored }) => {
                 let ignored = ignored

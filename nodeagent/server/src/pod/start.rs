@@ -1,5 +1,6 @@
 //! Starts one container: pulls its image, builds its configuration, creates and starts it, and runs its postStart hook.
 
+use super::directory;
 use super::images;
 use super::log_files;
 use super::sources;
@@ -152,7 +153,9 @@ async fn create(
         .map_err(|error| config_error(&error))?;
     let attempt = observed.latest_sandbox().map_or(0, |s| s.attempt);
     let mut sandbox = sandbox_of(context, model, attempt);
-    config.namespaces.users = users::range_of(context, &model.uid).await;
+    config.namespaces.users = users::of_sandbox(context, model)
+        .await
+        .map_err(|error| config_error(&error))?;
     sandbox.namespaces.users = config.namespaces.users;
     // The pod may have been resized since its cgroup was last set. On cgroup v1, the kernel rejects a container whose
     // CPU limit exceeds the pod's. A failure is left to the pod's resize, which reports it.
@@ -177,6 +180,7 @@ async fn add_devices(
     config: &mut ContainerConfig,
 ) -> anyhow::Result<()> {
     let mut ids = context.device_claims.cdi_ids(model, container).await?;
+    context.device_plugins.check(model)?;
     ids.extend(context.device_plugins.add_to(&model.uid, config));
     cdi::add(context, ids, config).await?;
     let started = context.device_plugins.pre_start(model, container).await;
@@ -191,7 +195,7 @@ async fn prepare_files(
     ips: &[String],
     paths: &mut VolumePaths,
 ) -> std::io::Result<()> {
-    let hosts = context.pod_dir(&model.uid).join("etc-hosts");
+    let hosts = context.pod_dir(&model.uid).join(directory::HOSTS);
     let node_hosts = if model.host_network() {
         let text = context.host.read_file(Path::new("/etc/hosts")).await;
         String::from_utf8_lossy(&text.unwrap_or_default()).into_owned()
@@ -233,7 +237,7 @@ async fn sub_paths(
         };
         let target = context
             .pod_dir(&model.uid)
-            .join("volume-subpaths")
+            .join(directory::SUB_PATHS)
             .join(&mount.name)
             .join(container.name())
             .join(index.to_string());

@@ -1,5 +1,6 @@
 //! Implements the actions of a plan, except for starting containers.
 
+use super::directory;
 use super::handlers;
 use super::images::Pulls;
 use super::log_files;
@@ -260,8 +261,7 @@ pub(super) async fn create_sandbox(
 /// would ignore.
 async fn isolation(context: &Context, model: &PodModel) -> anyhow::Result<(String, Option<UserRange>)> {
     let handler = handler_of(context, model).await?;
-    let spec = model.pod.spec.as_ref();
-    let wants_users = spec.and_then(|spec| spec.host_users) == Some(false);
+    let wants_users = users::are_wanted(model);
     if !wants_users && !has_strict_groups(model) {
         return Ok((handler, None));
     }
@@ -470,7 +470,7 @@ pub(super) fn termination_log(
     let file = format!("{attempt}.termination");
     context
         .pod_dir(&model.uid)
-        .join("containers")
+        .join(directory::CONTAINERS)
         .join(name)
         .join(file)
 }
@@ -483,9 +483,8 @@ fn tail(data: &[u8], max: usize) -> String {
 /// Releases the devices of a terminated pod. Returns false if that isn't possible now.
 pub(super) async fn release_devices(context: &Context, model: &PodModel) -> bool {
     let released = async {
-        let written = context.device_plugins.release(&model.uid).await;
-        written.context("failed to write the device checkpoint")?;
-        anyhow::Ok(context.device_claims.release(&model.uid).await?)
+        context.device_plugins.release(&model.uid).await?;
+        anyhow::Ok(context.device_claims.release(model).await?)
     };
     let released = released.await;
     if let Err(error) = &released {
@@ -507,7 +506,7 @@ pub(super) async fn release_volumes(
     if !release_devices(context, model).await {
         return Err(RETRY);
     }
-    let Err(error) = shared.volumes.release(context, &model.uid).await else {
+    let Err(error) = shared.volumes.release(context, model).await else {
         shared.succeeded(VOLUME_TEARDOWN);
         return Ok(());
     };
@@ -529,7 +528,7 @@ pub(super) async fn finalize(
 ) -> Result<(), Duration> {
     release_volumes(context, model, shared).await?;
     let host = &context.host;
-    if let Err(error) = host.remove_tree(&context.pod_dir(&model.uid)).await {
+    if let Err(error) = directory::remove(context, &model.uid).await {
         tracing::warn!( %error, "failed to remove a pod's directory; retrying");
         return Err(RETRY);
     }

@@ -1,18 +1,20 @@
 //! The volumes of one pod. Each is set up and updated independently, as planned by `nodeagent_core::VolumeTable`.
 //!
 //! `volumes.json` in the pod's directory lists the volumes that are set up. The agent reads this file after a restart,
-//! and when it checks whether a volume is in use.
+//! and when it checks whether a volume is in use. If it is damaged, the volumes are set up again, which is idempotent.
 
 mod claims;
 mod csi;
+mod csi_records;
 mod files;
 mod maintenance;
 mod provisioned;
 mod tokens;
 
-pub(crate) use csi::in_use;
+pub(crate) use csi_records::in_use;
 pub(crate) use provisioned::{RemovalError, remove as remove_provisioned};
 
+use super::directory;
 use super::images::{self, Pulls};
 use super::sources::{self, SourceError};
 use super::steps::ActionError;
@@ -21,6 +23,7 @@ use crate::grpc_client::DriverError;
 use crate::host::{EmptyDirOptions, Ownership};
 use crate::metrics::{METRICS, observe_since};
 use crate::runtime::RuntimeError;
+use disk::{Checkpoint, CheckpointError};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Volume;
 use nodeagent_core::{
@@ -32,9 +35,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use tokens::Tokens;
 use tokio::time::Instant;
-
-/// The file in a pod's directory that lists its mounted volumes.
-const RECORD: &str = "volumes.json";
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum MountError {
@@ -48,6 +48,8 @@ pub(super) enum MountError {
     Io(#[from] std::io::Error),
     #[error(transparent)]
     Json(#[from] serde_json::Error),
+    #[error(transparent)]
+    Record(#[from] CheckpointError),
     #[error(transparent)]
     Driver(#[from] DriverError),
     #[error(transparent)]
@@ -171,13 +173,12 @@ impl PodVolumes {
     }
 
     /// Unmounts all volumes of the pod. A volume that other pods use stays staged.
-    pub async fn release(&self, context: &Context, uid: &str) -> Result<(), MountError> {
+    pub async fn release(&self, context: &Context, model: &PodModel) -> Result<(), MountError> {
         let _round = self.round.lock().await;
-        csi::release(context, uid).await?;
-        let dir = context.pod_dir(uid);
-        for part in ["volume-subpaths", "volumes", RECORD] {
-            context.host.remove_tree(&dir.join(part)).await?;
-        }
+        // The mount of a subPath keeps its volume's file system busy, so it goes before the driver is called.
+        directory::remove_sub_paths(context, &model.uid).await?;
+        csi::release(context, model).await?;
+        directory::remove_volumes(context, &model.uid).await?;
         *self.table.lock() = VolumeTable::default();
         Ok(())
     }
@@ -190,7 +191,7 @@ impl PodVolumes {
         pulls: &Pulls,
     ) -> Vec<String> {
         let due = self.table.lock().to_set_up(model, context.env.clock.now());
-        if due.is_empty() {
+        if model.volumes().next().is_none() {
             return Vec::new();
         }
         let problems = self.set_up_all(context, model, due, pod_ips, pulls).await;
@@ -256,12 +257,11 @@ impl PodVolumes {
     }
 
     async fn record(&self, context: &Context, model: &PodModel) {
-        let path = context.pod_dir(&model.uid).join(RECORD);
-        let text = match serde_json::to_vec(&self.table.lock().mounted()) {
-            Ok(text) => text,
-            Err(error) => return tracing::error!(%error, "failed to write the record of a pod's volumes"),
-        };
-        if let Err(error) = context.host.write_file(&path, &text, 0o600).await {
+        let (file, mounted) = (
+            record_in(&context.pod_dir(&model.uid)),
+            self.table.lock().mounted(),
+        );
+        if let Err(error) = context.host.sync_state(&file, &mounted).await {
             tracing::warn!( %error, "failed to write the record of a pod's volumes");
         }
     }
@@ -303,13 +303,15 @@ fn ownership(model: &PodModel) -> Option<Ownership> {
     })
 }
 
-/// Reads the mounted volumes from `volumes.json` in a pod's directory.
+fn record_in(pod_dir: &Path) -> Checkpoint<BTreeMap<String, MountedVolume>> {
+    let remedy = "the agent rebuilds it while the pod runs; otherwise delete the pod with this UID";
+    Checkpoint::new(pod_dir.join(directory::VOLUMES_RECORD), remedy)
+}
+
+/// Returns the volumes that are known to be mounted. Others may be mounted too, if the record is damaged.
 pub(crate) async fn recorded(context: &Context, pod_dir: &Path) -> BTreeMap<String, MountedVolume> {
-    let text = context.host.read_file(&pod_dir.join(RECORD)).await;
-    // The file may be missing, or truncated by a power loss. All volumes are then set up again, which is idempotent.
-    text.ok()
-        .and_then(|text| serde_json::from_slice(&text).ok())
-        .unwrap_or_default()
+    let loaded = context.host.load_state(&record_in(pod_dir)).await;
+    loaded.ok().flatten().unwrap_or_default()
 }
 
 /// Sets up or updates one volume according to the pod's spec. This is idempotent.
@@ -330,7 +332,7 @@ async fn set_up(
     let sources = sources::of_volume(context, model, pod_ips, volume).await?;
     let group = model.fs_group();
     let own = |kind: &str| -> PathBuf {
-        let dir = context.pod_dir(&model.uid).join("volumes");
+        let dir = context.pod_dir(&model.uid).join(directory::VOLUMES);
         dir.join(format!("kubernetes.io~{kind}")).join(&volume.name)
     };
     let there = |path: &Path, in_memory| MountedVolume {
@@ -380,7 +382,10 @@ async fn set_up(
                         context.host.mount_nfs(&share, &path).await?;
                         Ok(there(&path, true))
                     }
-                    None => Ok(there(&claims::set_up(context, model, found).await?, false)),
+                    None => Ok(there(
+                        &claims::set_up(context, model, volume, found).await?,
+                        false,
+                    )),
                 },
             }
         }
@@ -406,7 +411,9 @@ async fn set_up(
             let image = image.map_err(MountError::Image)?;
             let path = own("image");
             context.host.create_directory(&path).await?;
-            context.runtime.mount_image(&image.id, &path).await?;
+            if !context.host.is_mount_point(&path).await? {
+                context.runtime.mount_image(&image.id, &path).await?;
+            }
             Ok(there(&path, true))
         }
     }

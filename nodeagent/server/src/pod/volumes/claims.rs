@@ -31,6 +31,7 @@ pub(super) fn share(volume: &PersistentVolume) -> Option<NfsShare> {
 pub(super) async fn set_up(
     context: &Context,
     model: &PodModel,
+    source: &Volume,
     volume: PersistentVolume,
 ) -> Result<PathBuf, MountError> {
     let spec = volume.spec.unwrap_or_default();
@@ -42,7 +43,14 @@ pub(super) async fn set_up(
     }
     let is_provisioned = provisioned::make(context, &path, &volume.metadata).await?;
     context.host.check_host_path(&path, kind).await?;
-    if let Some(ownership) = ownership(model).filter(|_| is_provisioned || spec.local.is_some()) {
+    // A reader changes no owners (`SetUpAt` in kubelet `pkg/volume/local`).
+    let is_read_only = source
+        .persistent_volume_claim
+        .as_ref()
+        .is_some_and(|claim| claim.read_only == Some(true));
+    if let Some(ownership) =
+        ownership(model).filter(|_| !is_read_only && (is_provisioned || spec.local.is_some()))
+    {
         context.host.apply_fs_group(Path::new(&path), ownership).await?;
     }
     Ok(path)

@@ -5,9 +5,12 @@
 //!
 //! Directories and files follow kubelet `pkg/volume/csi` (1.36).
 
+use super::csi_records::{self, MOUNT};
 use super::{MountError, ownership, tokens};
 use crate::context::Context;
 use crate::csi::Driver;
+use crate::pod::directory;
+use k8s_openapi::api::core::v1::PersistentVolume;
 use k8s_openapi::api::storage::v1::{CSIDriver, CSIDriverSpec, VolumeAttachment, VolumeAttachmentStatus};
 use kube::api::Api;
 use nodeagent_core::{CsiRecord, CsiVolume, PodModel};
@@ -17,9 +20,6 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
-const VOLUMES: &str = "volumes/kubernetes.io~csi";
-const RECORD: &str = "vol_data.json";
-const MOUNT: &str = "mount";
 const TOKENS: &str = "csi.storage.k8s.io/serviceAccount.tokens";
 const STAGED: &str = "plugins/kubernetes.io/csi";
 /// How long the first mount attempt waits for the volume to be attached, which takes several seconds. After that, the
@@ -35,15 +35,9 @@ pub(super) async fn set_up(
 ) -> Result<PathBuf, MountError> {
     let driver = find(context, &volume.driver)?;
     let driver_spec = driver_spec(context, volume).await?;
-    let attachment = if volume.ephemeral || driver_spec.attach_required == Some(false) {
-        String::new()
-    } else {
-        volume.attachment(&context.config.node_name)
-    };
-    let record = volume.record(attachment);
-    let dir = pods(context).join(&model.uid).join(VOLUMES).join(&volume.name);
-    let text = serde_json::to_vec(&record)?;
-    context.host.write_file(&dir.join(RECORD), &text, 0o600).await?;
+    let record = record_of(context, volume, &driver_spec);
+    let dir = csi_records::dir(context, &model.uid).join(&volume.name);
+    csi_records::save(context, &dir, &record).await?;
     let publish_context = if record.attachment.is_empty() {
         HashMap::new()
     } else {
@@ -103,13 +97,19 @@ pub(super) async fn set_up(
 }
 
 /// Publishes the volume again if its driver sets `requiresRepublish`, which refreshes the pod's tokens and information.
+/// In any case, this repairs the volume's record.
 pub(super) async fn republish(
     context: &Context,
     model: &PodModel,
     volume: &CsiVolume,
 ) -> Result<(), MountError> {
-    if driver_spec(context, volume).await?.requires_republish == Some(true) {
-        set_up(context, model, volume).await?;
+    let driver_spec = driver_spec(context, volume).await?;
+    if driver_spec.requires_republish == Some(true) {
+        return set_up(context, model, volume).await.map(drop);
+    }
+    let dir = csi_records::dir(context, &model.uid).join(&volume.name);
+    if !csi_records::is_intact(context, &dir).await {
+        csi_records::save(context, &dir, &record_of(context, volume, &driver_spec)).await?;
     }
     Ok(())
 }
@@ -127,7 +127,7 @@ pub(super) async fn expand(
     }
     let record = volume.record(String::new());
     let _guard = context.csi_drivers.locks.lock(&record.unique_name()).await;
-    let dir = pods(context).join(&model.uid).join(VOLUMES).join(&volume.name);
+    let dir = csi_records::dir(context, &model.uid).join(&volume.name);
     let staging = if driver.stages() {
         staging_of(context, &record).to_string_lossy().into_owned()
     } else {
@@ -149,81 +149,98 @@ pub(super) async fn expand(
 }
 
 /// Unpublishes all CSI volumes of a pod, and unstages those that no other pod uses.
-pub(super) async fn release(context: &Context, uid: &str) -> Result<(), MountError> {
-    let pod = pods(context).join(uid);
-    let records = recorded(context, uid).await?;
-    let was_attached = records.iter().any(|(_, record)| !record.attachment.is_empty());
-    for (volume, record) in records {
-        let driver = find(context, &record.driver)?;
-        let _guard = context.csi_drivers.locks.lock(&record.unique_name()).await;
-        driver.unpublish(&record.handle, &volume.join(MOUNT)).await?;
-        let staging = staging_of(context, &record);
-        if driver.stages() && record.is_staged() && !is_used_beside(context, uid, &record).await? {
-            driver.unstage(&record.handle, &staging).await?;
-            // Also remove the parent directory, which belongs to this volume alone.
-            let dir = staging.parent().unwrap_or(&staging);
-            context.host.remove_tree(dir).await?;
+pub(super) async fn release(context: &Context, model: &PodModel) -> Result<(), MountError> {
+    let all = csi_records::dir(context, &model.uid);
+    for name in directory::entries(context, &all).await? {
+        let dir = all.join(&name);
+        let record = match csi_records::load(context, &dir).await {
+            Ok(record) => record,
+            Err(damage) => {
+                let inline = model
+                    .volumes()
+                    .filter(|volume| volume.name == name)
+                    .find_map(|volume| CsiVolume::of_pod(model, volume));
+                let volume = match inline {
+                    Some(volume) => volume,
+                    None => persistent(context, &name).await.ok_or(damage)?,
+                };
+                let record = record_of(context, &volume, &driver_spec(context, &volume).await?);
+                csi_records::save(context, &dir, &record).await?;
+                Some(record)
+            }
+        };
+        match record {
+            Some(record) => tear_down(context, &dir, &record).await?,
+            None => csi_records::remove(context, &dir).await?,
         }
-        context.host.remove_tree(&volume).await?;
     }
-    if was_attached {
+    // These are the directories up to the pod's own.
+    for dir in all.ancestors().take(3) {
+        context.host.remove_if_empty(dir).await?;
+    }
+    Ok(())
+}
+
+async fn tear_down(context: &Context, dir: &Path, record: &CsiRecord) -> Result<(), MountError> {
+    let driver = find(context, &record.driver)?;
+    let _guard = context.csi_drivers.locks.lock(&record.unique_name()).await;
+    driver.unpublish(&record.handle, &dir.join(MOUNT)).await?;
+    let is_last = record.is_staged() && !is_used_beside(context, dir, record).await?;
+    if is_last && driver.stages() {
+        let staging = staging_of(context, record);
+        driver.unstage(&record.handle, &staging).await?;
+        directory::remove_mount_point(context, &staging).await?;
+        // The parent directory belongs to this volume alone.
+        context
+            .host
+            .remove_if_empty(staging.parent().unwrap_or(&staging))
+            .await?;
+    }
+    csi_records::remove(context, dir).await?;
+    if is_last && !record.attachment.is_empty() {
         // Update `volumesInUse`, so that the volume can be detached.
+        context.csi_drivers.released.lock().insert(record.unique_name());
         context.status_due.notify_one();
     }
-    Ok(context.host.remove_tree(&pod).await?)
+    Ok(())
 }
 
-/// Returns the node's `volumesInUse`: the attached volumes that must not be detached.
-pub(crate) async fn in_use(context: &Context) -> Vec<String> {
-    let mut names = Vec::new();
-    for uid in context
-        .host
-        .list_directory(&pods(context))
-        .await
-        .unwrap_or_default()
-    {
-        let records = recorded(context, &uid).await.unwrap_or_default();
-        let attached = records.iter().filter(|(_, record)| !record.attachment.is_empty());
-        names.extend(attached.map(|(_, record)| record.unique_name()));
-    }
-    names.sort();
-    names.dedup();
-    names
-}
-
-async fn is_used_beside(context: &Context, uid: &str, record: &CsiRecord) -> Result<bool, MountError> {
-    for other in context.host.list_directory(&pods(context)).await? {
-        if other == uid {
-            continue;
-        }
-        let records = recorded(context, &other).await?;
-        if records
-            .iter()
-            .any(|(_, used)| used.unique_name() == record.unique_name())
-        {
+/// Whether the volume in `own` is also published elsewhere.
+async fn is_used_beside(context: &Context, own: &Path, record: &CsiRecord) -> Result<bool, MountError> {
+    for dir in csi_records::all_dirs(context).await? {
+        let other = match csi_records::load(context, &dir).await {
+            _ if dir == own => None,
+            Ok(other) => other,
+            // A directory is named after its PersistentVolume.
+            Err(_) if dir.file_name() == own.file_name() => return Ok(true),
+            Err(_) => {
+                let name = dir.file_name().unwrap_or_default().to_string_lossy();
+                persistent(context, &name)
+                    .await
+                    .map(|volume| volume.record(String::new()))
+            }
+        };
+        if other.is_some_and(|other| other.unique_name() == record.unique_name()) {
             return Ok(true);
         }
     }
     Ok(false)
 }
 
-/// Returns the directory and record of each CSI volume of a pod.
-async fn recorded(context: &Context, uid: &str) -> Result<Vec<(PathBuf, CsiRecord)>, MountError> {
-    let dir = pods(context).join(uid).join(VOLUMES);
-    let mut found = Vec::new();
-    for name in context.host.list_directory(&dir).await? {
-        let volume = dir.join(name);
-        // A volume without a record was never passed to its driver.
-        let text = context.host.read_file(&volume.join(RECORD)).await;
-        if let Some(record) = text.ok().and_then(|text| serde_json::from_slice(&text).ok()) {
-            found.push((volume, record));
-        }
-    }
-    Ok(found)
+/// Fetches a PersistentVolume in place of a damaged record. A node may read it as long as the pod exists.
+async fn persistent(context: &Context, name: &str) -> Option<CsiVolume> {
+    let found = Api::<PersistentVolume>::all(context.client.clone())
+        .get(name)
+        .await;
+    let found = found.inspect_err(|error| tracing::warn!(%error, "failed to fetch PersistentVolume {name}"));
+    CsiVolume::persistent(&found.ok()?)
 }
 
-fn pods(context: &Context) -> PathBuf {
-    context.config.kubelet_dir.join("pods")
+fn record_of(context: &Context, volume: &CsiVolume, driver_spec: &CSIDriverSpec) -> CsiRecord {
+    if volume.ephemeral || driver_spec.attach_required == Some(false) {
+        return volume.record(String::new());
+    }
+    volume.record(volume.attachment(&context.config.node_name))
 }
 
 fn staging_of(context: &Context, record: &CsiRecord) -> PathBuf {
