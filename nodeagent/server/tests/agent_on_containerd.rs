@@ -10,6 +10,12 @@ mod streams;
 #[path = "node/wait.rs"]
 mod wait;
 
+#[path = "on_containerd/damage.rs"]
+mod damage;
+#[path = "node/faults.rs"]
+mod faults;
+#[path = "on_containerd/layouts.rs"]
+mod layouts;
 #[path = "on_containerd/limits.rs"]
 mod limits;
 #[path = "on_containerd/privacy.rs"]
@@ -18,6 +24,9 @@ mod privacy;
 mod registry;
 #[path = "on_containerd/runtimes.rs"]
 mod runtimes;
+#[path = "node/storage_driver.rs"]
+#[allow(dead_code, reason = "other test programs use the rest")]
+mod storage_driver;
 
 use nodeagent_server::{NodeAgentConfig, run_on_linux};
 use serde_json::{Value, json};
@@ -29,6 +38,7 @@ use test_api::{Api, Faults, Server};
 use tokio_util::sync::CancellationToken;
 use wait::eventually;
 
+const VOLUME: &str = "pvc-0a000000-0000-0000-0000-000000000009";
 const INSIDE: &str = "TRIREME_TEST_INSIDE_NAMESPACE";
 
 /// Runs this same test again inside a fresh network namespace. True in the outer process, when all is done.
@@ -418,7 +428,7 @@ async fn volumes_are_set_up_and_kept_current_each_by_itself() {
         let image = log.lines().find(|line| line.contains(" /image "));
         assert!(image.is_some_and(|line| line.contains(" ro,")), "{image:?}");
     }
-    let data = world.config.volumes_dir().join("pv-1/file");
+    let data = world.config.volumes_dir().join(VOLUME).join("file");
     assert_eq!(std::fs::read_to_string(&data).expect("data"), "more\nmore\n");
 
     // The agent starts again; a ConfigMap goes, another changes.
@@ -454,7 +464,7 @@ async fn volumes_are_set_up_and_kept_current_each_by_itself() {
 
     // A directory with data is removed only when it isn't in use.
     let node = "127.0.0.1:10250";
-    let rejected = streams::delete(node, "/volumes/pv-1").await;
+    let rejected = streams::delete(node, &format!("/volumes/{VOLUME}")).await;
     assert!(rejected.starts_with("HTTP/1.1 409"), "{rejected}");
     assert!(
         streams::delete(node, "/volumes/..%2fpods")
@@ -463,7 +473,7 @@ async fn volumes_are_set_up_and_kept_current_each_by_itself() {
     );
     world.delete_pod(2).await;
     assert!(data.exists());
-    let removed = streams::delete(node, "/volumes/pv-1").await;
+    let removed = streams::delete(node, &format!("/volumes/{VOLUME}")).await;
     assert!(removed.starts_with("HTTP/1.1 200"), "{removed}");
     assert!(!data.exists());
     world.cancel.cancel();
@@ -473,14 +483,14 @@ async fn volumes_are_set_up_and_kept_current_each_by_itself() {
 /// Creates a bound PVC and its volume as the provisioner would. The volume's directory doesn't exist yet.
 fn provisioned_claim(world: &World) {
     let claim = json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim",
-        "metadata": {"name": "data", "namespace": "default", "uid": "claim"}, "spec": {"volumeName": "pv-1"},
+        "metadata": {"name": "data", "namespace": "default", "uid": "claim"}, "spec": {"volumeName": VOLUME},
         "status": {"phase": "Bound"}});
     world.api.put("persistentvolumeclaims", "default", "data", claim);
-    let dir = world.config.volumes_dir().join("pv-1");
-    let volume = json!({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": "pv-1"},
+    let dir = world.config.volumes_dir().join(VOLUME);
+    let volume = json!({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": VOLUME},
         "spec": {"local": {"path": dir}, "accessModes": ["ReadWriteOnce"], "capacity": {"storage": "1Gi"},
             "claimRef": {"uid": "claim"}}});
-    world.api.put("persistentvolumes", "", "pv-1", volume);
+    world.api.put("persistentvolumes", "", VOLUME, volume);
 }
 
 /// Whether the runtime on this machine can give a pod users of its own: containerd 2 with runc 1.2.

@@ -5,6 +5,20 @@ mod gate;
 #[path = "node/wait.rs"]
 mod wait;
 
+#[path = "node/device_driver.rs"]
+#[allow(dead_code, reason = "other test programs use the rest")]
+mod device_driver;
+#[path = "node/device_plugin.rs"]
+#[allow(dead_code, reason = "other test programs use the rest")]
+mod device_plugin;
+#[path = "node/faults.rs"]
+mod faults;
+#[path = "node/storage_driver.rs"]
+#[allow(dead_code, reason = "other test programs use the rest")]
+mod storage_driver;
+
+#[path = "on_fakes/damage.rs"]
+mod damage;
 #[path = "on_fakes/guards.rs"]
 mod guards;
 #[path = "on_fakes/machine.rs"]

@@ -49,6 +49,11 @@ macro_rules! delegate {
                 Ok(health)
             }
 
+            /// All sandboxes share one process, whose files in `/proc` a test can write.
+            async fn sandbox_pid(&self, _id: &str) -> Result<u32, RuntimeError> {
+                Ok(7)
+            }
+
             $(async fn $method(&self, $($name: $type),*) -> Result<$output, RuntimeError> {
                 self.enter(stringify!($method));
                 self.inner.$method($($name),*).await
@@ -63,7 +68,6 @@ delegate! {
     run_sandbox(config: &SandboxConfig) -> String;
     stop_sandbox(id: &str) -> ();
     remove_sandbox(id: &str) -> ();
-    sandbox_pid(id: &str) -> u32;
     create_container(sandbox_id: &str, config: &ContainerConfig, sandbox: &SandboxConfig) -> String;
     start_container(id: &str) -> ();
     stop_container(id: &str, grace_seconds: i64) -> ();

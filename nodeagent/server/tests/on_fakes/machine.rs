@@ -200,8 +200,11 @@ async fn directories_logs_and_cgroups_without_a_pod_are_removed() {
     let mut world = World::new().await;
     let logs = world.config.logs_dir.join("pods");
     let left = [
-        world.config.pods_dir().join("0a-1/x"),
-        logs.join("default_old_0a-1/c/0.log"),
+        world
+            .config
+            .pods_dir()
+            .join("0a000000-0000-0000-0000-000000000001/etc-hosts"),
+        logs.join("default_old_0a000000-0000-0000-0000-000000000001/c/0.log"),
     ];
     let foreign = [
         world.config.pods_dir().join("lost+found/x"),
@@ -210,9 +213,10 @@ async fn directories_logs_and_cgroups_without_a_pod_are_removed() {
     for file in left.iter().chain(&foreign) {
         world.host.write_file(file, b"", 0o600).await.expect("a file");
     }
-    world
-        .host
-        .occupy("/trireme-n1/kubepods/pod0b-2", GroupUsage::default());
+    world.host.occupy(
+        "/trireme-n1/kubepods/pod0a000000-0000-0000-0000-000000000002",
+        GroupUsage::default(),
+    );
     let _agent = world.start();
     eventually("only what belongs to others to be left", || {
         let cgroups = futures::FutureExt::now_or_never(world.host.pod_cgroups("/trireme-n1"));

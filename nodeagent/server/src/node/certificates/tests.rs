@@ -91,9 +91,9 @@ fn a_serving_certificate_for_another_address_is_not_used() {
 }
 
 /// A client whose API server signs every CSR at once.
-fn signing_client() -> kube::Client {
+fn signing_client(certificate: &str) -> kube::Client {
     let signed = serde_json::json!({"metadata": {"name": "csr-1"}, "spec": {"request": "", "signerName": ""},
-        "status": {"certificate": k8s_openapi::ByteString(b"issued\n".to_vec())}});
+        "status": {"certificate": k8s_openapi::ByteString(certificate.into())}});
     let respond = move |_| {
         let body = kube::client::Body::from(signed.to_string().into_bytes());
         std::future::ready(Ok::<_, std::convert::Infallible>(http::Response::new(body)))
@@ -110,7 +110,7 @@ async fn a_certificate_that_cannot_be_stored_is_used_and_requested_again() {
     std::fs::create_dir(&file).expect("a directory");
     let (certificates, client) = (
         Certificates::new(&config, &env, Purpose::Serving),
-        signing_client(),
+        signing_client("issued\n"),
     );
     let (used, mut in_use) = tokio::sync::mpsc::unbounded_channel();
     let rotation = certificates.rotate(&client, None, |identity| {
@@ -130,4 +130,71 @@ async fn a_certificate_that_cannot_be_stored_is_used_and_requested_again() {
         std::fs::read_to_string(&file).expect("a file"),
         format!("issued\n{key}")
     );
+}
+
+/// Makes a CA for the node, and returns a certificate of it.
+fn issue(config: &mut NodeAgentConfig, has_key_identifier: bool) -> support::tls::Identity {
+    let [ca_key, key] = [(); 2].map(|()| rcgen::KeyPair::generate().expect("a key"));
+    let (ca, mut own) = (
+        rcgen::CertificateParams::default(),
+        rcgen::CertificateParams::default(),
+    );
+    config.ca_pem = Some(ca.self_signed(&ca_key).expect("a CA").pem());
+    own.distinguished_name
+        .push(rcgen::DnType::CommonName, "system:node:n");
+    own.use_authority_key_identifier_extension = has_key_identifier;
+    support::tls::Identity {
+        cert_pem: own
+            .signed_by(&key, &rcgen::Issuer::new(ca, ca_key))
+            .expect("signed")
+            .pem(),
+        key_pem: key.serialize_pem(),
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_outdated_certificate_is_renewed_once_even_if_the_signer_is_old() {
+    for (has_key_identifier, expected) in [(false, 1), (true, 0)] {
+        let dir = tempfile::tempdir().expect("a directory");
+        let (mut config, env, _) = node(&dir, Purpose::Client);
+        let identity = issue(&mut config, has_key_identifier);
+        let (client, mut renewals) = (signing_client(&identity.cert_pem), 0);
+        let certificates = Certificates::new(&config, &env, Purpose::Client);
+        let rotation = certificates.rotate(&client, Some(identity), |_| renewals += 1);
+        let _elapsed = tokio::time::timeout(Duration::from_secs(3600), rotation).await;
+        assert_eq!(renewals, expected);
+    }
+}
+
+#[tokio::test]
+async fn a_damaged_certificate_is_refused_with_its_file_and_remedy_and_stays() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (mut config, env, _) = node(&dir, Purpose::Client);
+    let identity = issue(&mut config, true);
+    let file = Purpose::Client.file(dir.path());
+    let whole = format!("{}{}", identity.cert_pem, identity.key_pem);
+    std::fs::write(&file, &whole).expect("a file");
+    client_identity(&config, &env).await.expect("the whole one");
+    let flipped = |text: &str| {
+        let block = pem::parse(text).expect("PEM");
+        let mut bytes = block.contents().to_vec();
+        *bytes.last_mut().expect("a byte") ^= 1;
+        whole.replace(text, &pem::encode(&pem::Pem::new(block.tag(), bytes)))
+    };
+    let cuts = [0, 100, identity.cert_pem.len(), whole.len() - 60].map(|end| whole[..end].to_owned());
+    for text in cuts
+        .into_iter()
+        .chain([flipped(&identity.cert_pem), flipped(&identity.key_pem)])
+    {
+        std::fs::write(&file, &text).expect("a file");
+        let error = client_identity(&config, &env)
+            .await
+            .expect_err("damaged")
+            .to_string();
+        assert!(
+            error.contains("kubelet-client.pem is damaged") && error.contains("trireme join"),
+            "{error}"
+        );
+        assert_eq!(std::fs::read_to_string(&file).expect("a file"), text);
+    }
 }
