@@ -67,13 +67,16 @@ impl Objects {
         namespace: &str,
         name: &str,
     ) -> kube::Result<Option<(PersistentVolumeClaim, Option<PersistentVolume>)>> {
+        if !may_exist(name) {
+            return Ok(None);
+        }
         let claims: Api<PersistentVolumeClaim> = Api::namespaced(self.client.clone(), namespace);
         let Some(claim) = claims.get_opt(name).await? else {
             return Ok(None);
         };
         let bound = claim.status.as_ref().and_then(|s| s.phase.as_deref()) == Some("Bound");
         let volume = match claim.spec.as_ref().and_then(|s| s.volume_name.clone()) {
-            Some(volume) if bound => {
+            Some(volume) if bound && may_exist(&volume) => {
                 let volumes: Api<PersistentVolume> = Api::all(self.client.clone());
                 volumes.get_opt(&volume).await?
             }
@@ -92,5 +95,24 @@ impl Objects {
         accounts
             .create_subresource("token", account, &PostParams::default(), request)
             .await
+    }
+}
+
+/// Whether an object can have this name. The references in a pod aren't validated, and go into URLs as they are.
+fn may_exist(name: &str) -> bool {
+    name.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && name
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || "-.".contains(c))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_reference_never_changes_the_url_of_its_request() {
+        assert!(super::may_exist("kube-root-ca.crt"));
+        for name in ["", "..", "a/b", "x?watch=1", "a%2fb", "a,b=c"] {
+            assert!(!super::may_exist(name), "{name}");
+        }
     }
 }

@@ -106,6 +106,9 @@ impl<K: Source> ByName<K> {
 
     /// Returns the object, or `None` if it doesn't exist.
     pub async fn get(&self, namespace: &str, name: &str) -> kube::Result<Option<Arc<K>>> {
+        if !super::may_exist(name) {
+            return Ok(None);
+        }
         let key = (namespace.to_owned(), name.to_owned());
         let pinned = self.pinned.lock().get(&key).and_then(Weak::upgrade);
         let Some(pinned) = pinned else {
