@@ -91,16 +91,19 @@ async fn a_pod_keeps_running_with_its_data_and_the_records_are_rebuilt() {
                 .map_or_else(|| fs::remove_file(&path), |bytes| fs::write(&path, bytes))
                 .expect("damaged");
         }
-        // The first agent doesn't get to refresh volumes, so it acts on the damaged records.
-        for (start, refresh) in [
-            Duration::from_secs(3600),
-            config.volume_refresh,
-            config.volume_refresh,
-        ]
-        .into_iter()
-        .enumerate()
-        {
-            world.config.volume_refresh = refresh;
+        // The first two agents don't get to refresh volumes, so they act on the damaged records.
+        world.config.volume_refresh = Duration::from_secs(3600);
+        let agent = world.start();
+        let ended = tokio::time::timeout(Duration::from_secs(60), left.wait()).await;
+        ended
+            .expect("the end of the earlier containerd")
+            .expect("a status");
+        world.cancel.cancel();
+        agent.await.expect("a task").expect("a clean end");
+        for rebuilds in [false, true] {
+            if rebuilds {
+                world.config.volume_refresh = config.volume_refresh;
+            }
             world.api.change(
                 "nodes",
                 "",
@@ -115,7 +118,7 @@ async fn a_pod_keeps_running_with_its_data_and_the_records_are_rebuilt() {
             .await;
             let refused = streams::delete(&config.listen, &format!("/volumes/{VOLUME}")).await;
             assert!(refused.starts_with("HTTP/1.1 409"), "{refused}");
-            if start == 0 {
+            if !rebuilds {
                 assert!(refused.contains("volumes.json"), "{refused}");
             } else {
                 eventually("the records", || {
@@ -130,7 +133,6 @@ async fn a_pod_keeps_running_with_its_data_and_the_records_are_rebuilt() {
             world.cancel.cancel();
             agent.await.expect("a task").expect("a clean end");
         }
-        assert!(left.try_wait().expect("a status").is_some());
     }
     let agent = world.start();
     world.delete_pod(1).await;

@@ -158,6 +158,11 @@ async fn check(layout: Layout) {
     markers.extend([shares.join("unmounted/file"), export.join("file")]);
     markers.iter().for_each(|file| mark(file));
     mark(&orphan.join("etc-hosts"));
+    let modes = || {
+        dirs.clone()
+            .map(|dir| dir.metadata().expect("a directory").mode())
+    };
+    let modes_before = modes();
     world.images();
     let agent = world.start();
     world.node_is_ready().await;
@@ -200,4 +205,5 @@ async fn check(layout: Layout) {
     world.cancel.cancel();
     agent.await.expect("a task").expect("a clean end");
     assert_marked(&markers);
+    assert_eq!(modes(), modes_before);
 }
