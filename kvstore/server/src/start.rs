@@ -169,8 +169,7 @@ fn check_contents(config: &MemberConfig, contents: &StoreContents) -> Result<Ide
             check_no_orphan_log(log).map_err(|error| contents.outdated(&error.to_string()))?
         }
         (Standing::Founder | Standing::Admitted, Some(log)) => {
-            check_vote_present(engine, log, InjectedBug::NONE)?;
-            check_vote_current(engine, log)?;
+            check_vote(engine, log, InjectedBug::NONE)?;
             if !config.force_new_cluster {
                 check_own_data(config, engine, log, &identity)?;
             }
@@ -221,7 +220,7 @@ fn open(
             identity_store.intend(initial_ids(&config)?);
         }
         Standing::Founder | Standing::Admitted => {
-            check_vote_present(&**store.engine(), &log, env.injected_bug)?;
+            check_vote(&**store.engine(), &log, env.injected_bug)?;
             if config.force_new_cluster {
                 force_new_cluster(&**store.engine(), &log, MemberId(identity.member))?;
             }
@@ -262,33 +261,19 @@ fn check_no_orphan_log(log: &RaftLog) -> Result<(), MemberError> {
     Ok(())
 }
 
-/// Fails if entries were applied but the log has no vote, because a member votes before it applies anything. This
-/// detects a lost log in a data directory of an earlier release, which didn't record the newest log file.
-fn check_vote_present(
-    engine: &dyn Engine,
-    log: &RaftLog,
-    injected_bug: InjectedBug,
-) -> Result<(), StorageError> {
+/// Fails if the vote is missing or older than an applied entry, because a member syncs its vote before it accepts the
+/// entries of a term. The log is lost or an older copy then, and the member could vote twice.
+fn check_vote(engine: &dyn Engine, log: &RaftLog, injected_bug: InjectedBug) -> Result<(), StorageError> {
     let is_checked = !injected_bug.is(Bug::LostLogIgnored) && !injected_bug.is(Bug::VoteNotPersisted);
-    if is_checked && log.vote().is_none() && applied_state::read(&*engine.view())?.log_id.is_some() {
-        return Err(StorageError::LostLog {
-            missing: "the log has no vote, although entries were applied".to_owned(),
-        });
-    }
-    Ok(())
-}
-
-/// Fails if the vote is older than an applied entry. The log is an older copy then, and the member could vote twice.
-fn check_vote_current(engine: &dyn Engine, log: &RaftLog) -> Result<(), StorageError> {
-    let voted = log.vote().and_then(|vote| vote.leader).unwrap_or_default().term;
-    let applied = applied_state::read(&*engine.view())?
-        .log_id
-        .unwrap_or_default()
-        .term;
-    if voted < applied {
+    let voted = log.vote().map(|vote| vote.leader.unwrap_or_default().term);
+    if is_checked
+        && let Some(applied) = applied_state::read(&*engine.view())?.log_id
+        && voted < Some(applied.term)
+    {
+        let term = applied.term;
         return Err(StorageError::LostLog {
             missing: format!(
-                "the newest .raft file ends in term {voted}, but an entry of term {applied} was applied"
+                "the .raft files have no vote of term {term}, although its entries were applied"
             ),
         });
     }

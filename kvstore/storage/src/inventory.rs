@@ -4,7 +4,7 @@ use crate::directory::{DirectoryLock, store_directory};
 use crate::error::StorageError;
 use std::ffi::OsStr;
 use std::fs::{self, DirEntry};
-use std::io;
+use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
 /// A directory with this name inside the data directory marks an unfinished restore.
@@ -147,9 +147,25 @@ pub fn endangered_file(dir: &Path) -> io::Result<Option<PathBuf>> {
         let mut forms = NUMBERED.into_iter().chain([("", ".ldb"), ("", ".blob")]);
         name.ends_with(".trash") || forms.any(|form| digits(name, form).is_some())
     };
-    let mut names = entries(dir)?.into_iter().map(|entry| entry.file_name());
-    let found = names.find(|name| !is_store_entry(name) && name.to_str().is_some_and(is_claimed));
-    Ok(found.map(|name| dir.join(name)))
+    let is_endangered =
+        |entry: &DirEntry| entry.file_name().to_str().is_some_and(is_claimed) && !is_own(entry);
+    Ok(entries(dir)?
+        .into_iter()
+        .find(is_endangered)
+        .map(|entry| entry.path()))
+}
+
+/// Like [`is_store_entry`], but also tells RocksDB's write-ahead logs from other logs, such as `20261228.log`. They
+/// are empty, or their seventh byte is the type of a first record, which no text contains.
+fn is_own(entry: &DirEntry) -> bool {
+    let is_other_log = |path: PathBuf| {
+        let mut header = [u8::MAX; 7];
+        let mut read = || fs::File::open(&path)?.read(&mut header);
+        path.extension().is_some_and(|ending| ending == "log")
+            && read().is_ok_and(|length| length > 0)
+            && header[6] > 2
+    };
+    is_store_entry(&entry.file_name()) && !is_other_log(entry.path())
 }
 
 /// The files of the store in `dir` and in its default log directory. The first is `CURRENT`, without which the others
@@ -157,8 +173,7 @@ pub fn endangered_file(dir: &Path) -> io::Result<Option<PathBuf>> {
 pub fn store_files(dir: &Path) -> io::Result<Vec<PathBuf>> {
     let mut files = log_files(&dir.join(LOG_DIR))?;
     for entry in entries(dir)? {
-        let name = entry.file_name();
-        if is_store_entry(&name) && name != LOG_DIR && !entry.file_type()?.is_dir() {
+        if is_own(&entry) && entry.file_name() != LOG_DIR && !entry.file_type()?.is_dir() {
             files.push(entry.path());
         }
     }

@@ -215,10 +215,10 @@ fn failed_starts_and_links_change_no_files() {
     is_refused(command, "failed to listen");
     is_refused(rejoin(&seat), "have no quorum");
 
-    fs::write(seat.data().join("1.log"), "foreign").expect("written");
-    is_refused(seat.command(), "1.log");
+    fs::write(seat.data().join("20261228.log"), "foreign").expect("written");
+    is_refused(seat.command(), "20261228.log");
     let foreign = dir.path().join("foreign");
-    fs::rename(seat.data().join("1.log"), &foreign).expect("moved");
+    fs::rename(seat.data().join("20261228.log"), &foreign).expect("moved");
     let link = seat.data().join("raft/0000000000000002.raft");
     std::os::unix::fs::symlink(foreign, &link).expect("a link");
     is_refused(seat.command(), "isn't a regular file");

@@ -184,3 +184,23 @@ fn a_member_without_room_falls_behind_and_catches_up() {
     assert!(wait(|| status(&third, "Revision") == revision));
     assert_eq!(member.terminate(), Some(0));
 }
+
+#[test]
+fn deletions_commit_although_all_three_disks_are_full() {
+    let disks = [400; 3].map(Disk::new);
+    let mut seats = Seat::cluster::<3>(&disks[0].path);
+    for (seat, disk) in seats.iter_mut().zip(&disks) {
+        seat.dir.clone_from(&disk.path);
+    }
+    let _members = start_all(&seats);
+    assert!((0..7).all(|number| put(&seats[0], &format!("large{number}"), LARGE)));
+    seats.iter().for_each(wait_for_reserve);
+    disks.iter().for_each(Disk::fill);
+    let mut keys = (0..).map(|number| format!("new{number}"));
+    assert!(wait(|| keys.next().is_some_and(|key| !put(&seats[0], &key, 10))));
+    assert!(put(&seats[0], "large0", LARGE));
+    delete_and_compact(&seats[0]);
+    for seat in &seats {
+        assert_eq!(seat.ctl(&["get", "large", "--prefix"]), "");
+    }
+}
