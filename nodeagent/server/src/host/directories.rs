@@ -70,7 +70,9 @@ fn is_shared(dir: &Path, own: &[&str]) -> io::Result<bool> {
     };
     for entry in entries {
         let name = entry?.file_name();
-        if name != "lost+found" && !own.iter().any(|own| name == *own) {
+        let name = name.to_string_lossy();
+        let name = name.trim_end_matches(".trireme.new");
+        if name != "lost+found" && !own.contains(&name) {
             return Ok(true);
         }
     }

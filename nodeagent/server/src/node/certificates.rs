@@ -60,7 +60,9 @@ impl Purpose {
 
     fn remedy(self) -> &'static str {
         match self {
-            Self::Client => "restore it, or remove it and run `trireme join` with a new token",
+            Self::Client => {
+                "restore it, or remove it and repeat this machine's `trireme init`, or its `trireme join` with a new token"
+            }
             Self::Serving => "the agent requests a new one",
         }
     }
