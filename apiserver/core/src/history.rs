@@ -48,7 +48,8 @@ impl Retention {
     }
 
     /// Lowers the budget to what a file system of `total` bytes can spare. `space` is what would be free without any
-    /// history. Within the reserve, the history takes a hundredth of that.
+    /// history. Within the reserve, the history takes a hundredth of that. It never takes more than a quarter of the
+    /// file system, which the store usually shares.
     #[must_use]
     pub fn on_disk(self, space: u64, total: u64) -> Self {
         let spare = match space {
@@ -58,7 +59,7 @@ impl Retention {
                 .max(space / 100),
         };
         Self {
-            bytes: self.bytes.min(spare),
+            bytes: self.bytes.min(spare).min(total / 4),
             ..self
         }
     }
@@ -141,6 +142,7 @@ mod tests {
         assert_eq!(budget(15 * GIB + GIB / 2), GIB / 2);
         assert_eq!(budget(10 * GIB), GIB / 10);
         assert_eq!(budget(GIB / 8), 0);
+        assert_eq!(retention.on_disk(GIB, GIB).bytes, GIB / 4);
     }
 
     #[test]

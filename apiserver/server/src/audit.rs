@@ -29,6 +29,10 @@ use support::Env;
 /// The size at which the log is rotated (upstream's `--audit-log-maxsize`), and the number of rotated files to keep.
 const LARGEST_FILE: u64 = 100 << 20;
 const KEPT_FILES: usize = 10;
+/// On a small file system, the log is rotated earlier, but not below this size.
+const SMALLEST_FILE: u64 = 1 << 20;
+/// The end of a rotated file's name.
+const ROTATED_AT: &str = "%Y-%m-%dT%H-%M-%S%.3f";
 
 /// An open audit log.
 pub struct AuditLog {
@@ -56,8 +60,13 @@ impl AuditLog {
         for part in ignored {
             tracing::warn!(%part, "a part of the audit policy is ignored");
         }
-        let file = LogFile::open(path, LARGEST_FILE)
+        let mut file = LogFile::open(path, LARGEST_FILE)
             .with_context(|| format!("failed to open the audit log {}", path.display()))?;
+        if path.is_file()
+            && let Ok(disk) = rustix::fs::fstatvfs(&file.file)
+        {
+            file.largest = largest_file(disk.f_blocks.saturating_mul(disk.f_frsize));
+        }
         Ok(Self {
             policy,
             file: Mutex::new(file),
@@ -111,15 +120,30 @@ impl LogFile {
             .to_string_lossy()
             .into_owned();
         let directory = self.path.parent().unwrap_or(Path::new(".")).to_owned();
-        let rotated = format!("{name}-{}", now.strftime("%Y-%m-%dT%H-%M-%S%.3f"));
+        let rotated = format!("{name}-{}", now.strftime(ROTATED_AT));
         std::fs::rename(&self.path, directory.join(rotated))?;
         *self = Self::open(&self.path, self.largest)?;
         let mut old = old_files(&self.path)?;
+        // Files such as `audit.log-copy` aren't ours to remove.
+        old.retain(|path| {
+            let time = path
+                .file_name()
+                .and_then(|file| file.to_str()?.get(name.len() + 1..));
+            time.is_some_and(|time| jiff::civil::DateTime::strptime(ROTATED_AT, time).is_ok())
+        });
         let surplus = old.len().saturating_sub(KEPT_FILES);
         for path in old.drain(..surplus) {
             std::fs::remove_file(path)?;
         }
         Ok(())
+    }
+}
+
+/// Returns the size of one file at which all files take an eighth of their file system. Some file systems report no size.
+fn largest_file(disk_bytes: u64) -> u64 {
+    match disk_bytes {
+        0 => LARGEST_FILE,
+        _ => (disk_bytes / 8 / (KEPT_FILES as u64 + 1)).clamp(SMALLEST_FILE, LARGEST_FILE),
     }
 }
 
@@ -362,7 +386,7 @@ fn time(env: &Env) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{KEPT_FILES, LogFile};
+    use super::{KEPT_FILES, LogFile, largest_file};
     use jiff::Timestamp;
     use std::fs::Permissions;
     use std::os::unix::fs::PermissionsExt as _;
@@ -371,14 +395,25 @@ mod tests {
     fn a_full_log_is_put_aside_and_the_oldest_go() {
         let directory = tempfile::tempdir().expect("a folder");
         let mut log = LogFile::open(&directory.path().join("audit.log"), 10).expect("a log");
+        let foreign = directory.path().join("audit.log-0-copy");
+        std::fs::write(&foreign, "").expect("written");
         for second in 0..20 {
             let now = Timestamp::from_second(second).expect("a time");
             log.append(&format!("line {second:02}\n"), now).expect("written");
         }
+        std::fs::remove_file(foreign).expect("still there");
         let files = std::fs::read_dir(directory.path()).expect("a folder").count();
         assert_eq!(files, KEPT_FILES + 1);
         let last = std::fs::read_to_string(directory.path().join("audit.log")).expect("a file");
         assert_eq!(last, "line 19\n");
+    }
+
+    #[test]
+    fn the_files_are_smaller_on_a_small_disk() {
+        assert_eq!(
+            [0, 1, 100].map(|gib| largest_file(gib << 30) >> 20),
+            [100, 11, 100]
+        );
     }
 
     #[test]

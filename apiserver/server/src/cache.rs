@@ -34,4 +34,4 @@ pub(crate) use reflector::prefix_end;
 pub(crate) use registry::Caches;
 pub(crate) use scan::Outline;
 pub(crate) use stored::{stored_bytes, with_resource_version};
-pub(crate) use watch_cache::{CacheError, Page, Start, Subscription, WatchCache};
+pub(crate) use watch_cache::{Accounting, CacheError, Page, Start, Subscription, WatchCache};

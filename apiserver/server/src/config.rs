@@ -127,6 +127,16 @@ pub struct ServingLimits {
     pub max_writes: usize,
 }
 
+/// What the server's process may use. The server divides it among namespaces and among clients.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Budgets {
+    pub memory_bytes: u64,
+    /// The store's quota. It applies if the store reports none, or a higher one.
+    pub store_quota_bytes: Option<u64>,
+    /// The limit on open files.
+    pub descriptors: u64,
+}
+
 impl Default for ServingLimits {
     fn default() -> Self {
         // Upstream's defaults: --max-requests-inflight 400, --max-mutating-requests-inflight 200.

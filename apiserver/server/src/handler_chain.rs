@@ -6,6 +6,7 @@
 
 mod dispatch;
 mod handler;
+mod load;
 mod preconditions;
 mod warnings;
 

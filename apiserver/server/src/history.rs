@@ -7,16 +7,19 @@
 mod journal;
 mod reader;
 mod recorder;
+mod shares;
 #[cfg(test)]
 mod tests;
 
 pub(crate) use reader::{Located, Reader};
 pub(crate) use recorder::{is_recorded, record};
+pub(crate) use shares::OMITTED;
 
 use crate::prometheus::{declare, gauge, sample};
 use apiserver_core::history::{Batch, Damaged, Retention};
 use journal::Journal;
 use parking_lot::Mutex;
+use shares::Shares;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -37,6 +40,10 @@ pub struct HistorySettings {
 pub(crate) enum HistoryError {
     #[error("the history isn't being recorded")]
     Closed,
+    #[error(
+        "this part of the history wasn't kept, because its namespace or resource was written too much; select another one"
+    )]
+    Omitted,
     #[error(transparent)]
     Damaged(#[from] Damaged),
     #[error(transparent)]
@@ -49,6 +56,7 @@ pub(crate) struct History {
     /// Only blocking threads take this lock, and before any other.
     journal: Mutex<Option<Journal>>,
     pending: Mutex<Batch>,
+    shares: Mutex<Shares>,
     figures: Mutex<Figures>,
     searches: Arc<Semaphore>,
 }
@@ -69,6 +77,7 @@ impl History {
             env,
             journal: Mutex::default(),
             pending: Mutex::default(),
+            shares: Mutex::default(),
             figures: Mutex::default(),
             searches: Arc::new(Semaphore::new(SEARCHES)),
         }
@@ -122,6 +131,9 @@ impl History {
             disk.f_blocks.saturating_mul(disk.f_frsize),
         );
         let written = journal.append(batch, retention, self.now())?;
+        self.shares
+            .lock()
+            .settle((recorded, written), retention, self.now());
         let mut figures = self.figures.lock();
         figures.bytes = journal.bytes();
         figures.reach_ms = journal.end().time - journal.oldest().time;

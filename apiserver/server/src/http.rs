@@ -5,6 +5,7 @@ mod gzip;
 mod listener;
 mod negotiation;
 mod response;
+mod socket;
 mod websocket;
 
 pub(crate) use body::read_body;

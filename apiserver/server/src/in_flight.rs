@@ -199,6 +199,13 @@ impl Charge {
         !self.transfer.exceeds_limit_by(0)
     }
 
+    /// Like [`Transfer::reserve`], for more bytes.
+    pub(crate) fn reserve(&mut self, bytes: usize) -> Result<(), ApiError> {
+        self.transfer.check()?;
+        self.add(bytes);
+        Ok(())
+    }
+
     fn add(&mut self, bytes: usize) {
         self.bytes += bytes;
         for counter in self.transfer.counters() {

@@ -9,6 +9,8 @@
 //! - `admission`, `ownership`, `services` and `escalation` are steps of a write, whose user and options are in `writer`.
 //! - `objects` reads objects and converts their versions. `backend` connects to nodes, pods, Services and webhooks.
 //! - `state` holds what all requests share, including `authenticators`, `authz` and the clients in `webhook`.
+//! - `budget` limits what is stored, by the figures that the caches and `metering` keep in the `ledger`. `clients` limits
+//!   what each client holds.
 //! - `history` keeps on disk what the store's compaction removes.
 //! - `cache` has one watch cache for each resource, `store` is the etcd v3 client, and `http` handles connections,
 //!   bodies and content negotiation.
@@ -25,8 +27,10 @@ mod authn;
 mod authz;
 mod backend;
 mod background;
+mod budget;
 mod cache;
 mod call;
+mod clients;
 mod component_statuses;
 mod config;
 mod console;
@@ -42,6 +46,8 @@ mod history;
 mod http;
 mod in_flight;
 mod leaders;
+mod ledger;
+mod metering;
 mod metrics;
 mod migration;
 mod objects;
@@ -76,7 +82,7 @@ pub use authenticators::is_verified_by;
 pub use authenticators::{Anonymous, OidcConfig, TokenWebhookConfig};
 pub use authz::{AuthorizationWebhookConfig, AuthorizerConfig};
 pub use config::{
-    ApiServerConfig, KubeletConfig, ServiceAccountConfig, ServingLimits, StaticUser, StoreConfig,
+    ApiServerConfig, Budgets, KubeletConfig, ServiceAccountConfig, ServingLimits, StaticUser, StoreConfig,
     TokenSettings,
 };
 pub use history::HistorySettings;

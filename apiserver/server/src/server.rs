@@ -6,7 +6,8 @@ use crate::authenticators::{
 };
 use crate::authz::{AuthorizerConfig, Authorizers};
 use crate::background::Background;
-use crate::config::{AdmissionSettings, ApiServerConfig, TokenSettings};
+use crate::clients::Clients;
+use crate::config::{AdmissionSettings, ApiServerConfig, Budgets, TokenSettings};
 use crate::handler_chain::HandlerChain;
 use crate::health::Health;
 use crate::history::{History, HistorySettings};
@@ -35,6 +36,7 @@ pub struct ApiServer {
     more_metrics: Option<MoreMetrics>,
     audit: Option<Arc<AuditLog>>,
     history: Option<HistorySettings>,
+    budgets: Option<Budgets>,
     syncs_members: bool,
     store_cluster: Option<u64>,
     more_encryption_keys: Vec<[u8; 32]>,
@@ -74,6 +76,7 @@ impl ApiServer {
             more_metrics: None,
             audit: None,
             history: None,
+            budgets: None,
             syncs_members: false,
             store_cluster: None,
             more_encryption_keys: Vec::new(),
@@ -140,6 +143,15 @@ impl ApiServer {
     pub fn with_history(self, settings: HistorySettings) -> Self {
         Self {
             history: Some(settings),
+            ..self
+        }
+    }
+
+    /// Limits what namespaces store and what clients hold, so that the server stays within `budgets`.
+    #[must_use]
+    pub fn with_budgets(self, budgets: Budgets) -> Self {
+        Self {
+            budgets: Some(budgets),
             ..self
         }
     }
@@ -305,7 +317,7 @@ impl BoundApiServer {
             server.env,
             Arc::new(store),
             server.tokens,
-            server.admission,
+            (server.admission, server.budgets),
             (server.authenticators, server.authorizers),
             work.clone(),
         ));
@@ -331,6 +343,7 @@ impl BoundApiServer {
             |chain| async move { chain.run().await },
         );
         let stop = CancellationToken::new();
+        let clients = server.budgets.map(Clients::new);
         for listener in listeners {
             let address = listener
                 .local_addr()
@@ -341,6 +354,7 @@ impl BoundApiServer {
                 listener,
                 server.tls.clone(),
                 Arc::clone(&chain),
+                clients.clone(),
                 Arc::clone(&state.env.clock),
                 stop.clone(),
             ));
@@ -355,6 +369,12 @@ impl BoundApiServer {
             background.run("history recorder", &state.store, move |store| {
                 let history = Arc::clone(&history);
                 async move { crate::history::record(&history, &store).await }
+            });
+        }
+        if let Some(budget) = state.budget.clone() {
+            background.run("metering loop", &state, move |state| {
+                let budget = Arc::clone(&budget);
+                async move { crate::metering::run(&state, &budget).await }
             });
         }
         if server.syncs_members {

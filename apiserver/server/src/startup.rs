@@ -16,6 +16,7 @@ pub(crate) use endpoints::earlier_release_runs;
 use crate::health::Health;
 use crate::services::repair;
 use crate::state::State;
+use crate::store::StoreError;
 use apiserver_core::ApiError;
 use apiserver_core::service_ip::first_ip;
 use ensure::ensure_all;
@@ -43,6 +44,10 @@ pub(crate) async fn run(state: Arc<State>, health: Arc<Health>) {
     let (mut suspects, mut repair_at) = (BTreeMap::new(), Instant::now());
     while let Err(error) = objects(&state).await {
         tracing::warn!(%error, "failed to create the start-up objects; retrying");
+        // Only deletions make room in a full store, and they need a ready server. The loop below tries again.
+        if error == StoreError::Full.into() {
+            break;
+        }
         // A replica may have reserved the IP of `default/kubernetes` and died before it wrote the Service. Without
         // a repair, no replica would ever become ready.
         if Instant::now() >= repair_at {

@@ -13,8 +13,9 @@ pub(crate) use readings::Pair;
 
 use crate::authenticators::{Authenticators, TokenKeys};
 use crate::authz::{Authorizer, Authorizers};
-use crate::cache::{Caches, Decoding, WatchCache};
-use crate::config::{AdmissionSettings, ApiServerConfig};
+use crate::budget::{Budget, Pool};
+use crate::cache::{Accounting, Caches, Decoding, WatchCache};
+use crate::config::{AdmissionSettings, ApiServerConfig, Budgets};
 use crate::store::{EventLeases, StoreClient};
 use absences::AbsenceCache;
 use aggregation::Aggregation;
@@ -43,6 +44,7 @@ pub(crate) struct State {
     pub env: Env,
     pub store: Arc<StoreClient>,
     pub caches: Arc<Caches>,
+    pub budget: Option<Arc<Budget>>,
     pub store_lists: Semaphore,
     pub event_leases: EventLeases,
     pub quotas: QuotaQueues,
@@ -84,12 +86,22 @@ impl State {
         env: Env,
         store: Arc<StoreClient>,
         tokens: TokenKeys,
-        admission: AdmissionSettings,
+        (admission, budgets): (AdmissionSettings, Option<Budgets>),
         (authenticators, authorizers): (Authenticators, Authorizers),
         cancel: CancellationToken,
     ) -> Self {
+        let budget = budgets.map(|budgets| Arc::new(Budget::new(budgets)));
+        let accounting = budget.as_ref().map_or_else(Accounting::default, |budget| {
+            Accounting::new(budget.ledger(Pool::Objects), budget.settings().memory_bytes)
+        });
         Self {
-            caches: Arc::new(Caches::new(Arc::clone(&store), env.clone(), cancel.clone())),
+            budget,
+            caches: Arc::new(Caches::new(
+                Arc::clone(&store),
+                accounting,
+                env.clone(),
+                cancel.clone(),
+            )),
             store,
             store_lists: Semaphore::new(STORE_LISTS),
             event_leases: EventLeases::default(),

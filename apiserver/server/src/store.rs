@@ -26,7 +26,9 @@ mod identity;
 pub(crate) mod layout;
 mod membership;
 mod outcome;
+mod pager;
 mod providers;
+mod space;
 mod watch;
 mod write;
 
@@ -40,6 +42,8 @@ pub(crate) use fence::{Fence, term_first};
 pub(crate) use format::{Defect, Unreadable, check_object, read_object};
 pub use identity::store_record;
 pub(crate) use membership::sync_members;
+pub(crate) use pager::Pager;
 pub use providers::{EncryptionProviders, ProvidersError};
+pub(crate) use space::{EarlyCompaction, Space};
 pub(crate) use watch::{Replacement, StoreEvent, StoreWatch, WatchMessage};
 pub(crate) use write::{Guard, Put};

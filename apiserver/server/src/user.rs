@@ -51,6 +51,13 @@ impl UserInfo {
         self.groups.iter().any(|known| known == group)
     }
 
+    /// Whether the user is a node, a part of the control plane, or a service account of `kube-system`.
+    pub(crate) fn is_component(&self) -> bool {
+        self.username.starts_with("system:kube-")
+            || self.username.starts_with("system:serviceaccount:kube-system:")
+            || self.in_group("system:nodes")
+    }
+
     pub(crate) fn subject(&self) -> apiserver_core::authorization::Subject<'_> {
         apiserver_core::authorization::Subject {
             name: &self.username,

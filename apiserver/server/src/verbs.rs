@@ -1,5 +1,6 @@
 //! The verbs of the API, one in each file. They work in the same way for all resources.
 
+mod charge;
 mod chunk;
 mod create;
 mod delete;
@@ -13,6 +14,7 @@ mod past;
 mod patch;
 mod quota;
 mod selection;
+mod store_list;
 mod unreadable;
 mod update;
 mod watch;

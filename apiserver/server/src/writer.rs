@@ -10,6 +10,8 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 use std::sync::Arc;
 
+const LOOPBACK_USER: &str = "system:apiserver";
+
 /// The store key of a Lease, and the term that the Lease must still have.
 pub(crate) type Term = Arc<(String, Fence)>;
 
@@ -63,7 +65,7 @@ impl Writer {
     pub(crate) fn loopback(now: Timestamp) -> Self {
         Self {
             user: UserInfo {
-                username: "system:apiserver".to_owned(),
+                username: LOOPBACK_USER.to_owned(),
                 groups: vec!["system:masters".to_owned(), "system:authenticated".to_owned()],
                 ..UserInfo::default()
             },
@@ -77,6 +79,10 @@ impl Writer {
             annotations: Annotations::default(),
             term: None,
         }
+    }
+
+    pub(crate) fn is_loopback(&self) -> bool {
+        self.user.username == LOOPBACK_USER
     }
 
     /// The conditions for writing a key that is at `revision`.

@@ -477,6 +477,10 @@ mod tests {
         let flags = tuned.store_flags(&[]).expect("good");
         assert_eq!(flags.last().expect("flags"), "--election-timeout=2500");
         tuned.timers.check().expect("good");
+        let flags = server(&format!("{line} --store-quota 1G"))
+            .store_flags(&[])
+            .expect("good");
+        assert_eq!(flags.last().expect("flags"), "--quota-backend-bytes=1000000000");
         let hasty = server(&format!("{line} --heartbeat-interval 500 --election-timeout 600"));
         let rejection = hasty.timers.check().expect_err("refused").to_string();
         assert!(rejection.contains("5 times"), "{rejection}");

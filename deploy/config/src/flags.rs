@@ -9,7 +9,7 @@ mod reviewers;
 mod runtime;
 mod timers;
 
-pub use api::ApiSettings;
+pub use api::{ApiSettings, BudgetFlags};
 pub use location::Location;
 pub use protection::Protection;
 pub(crate) use protection::encryption_providers;

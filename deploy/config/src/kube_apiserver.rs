@@ -108,7 +108,7 @@ pub struct KubeApiserver {
     #[command(flatten)]
     tolerations: Tolerations,
     #[command(flatten)]
-    api: ApiSettings,
+    pub api: ApiSettings,
     #[command(flatten)]
     pub protection: Protection,
     /// What to log about flags without effect.

@@ -4,6 +4,7 @@
 
 mod after_restore;
 pub mod balancer;
+mod budgets;
 mod certificate;
 pub mod components;
 pub mod member;

@@ -88,6 +88,11 @@ impl Head {
 }
 
 impl Record {
+    /// Returns the size of the replaced value.
+    pub fn value_bytes(&self) -> u64 {
+        self.end.saturating_sub(self.start)
+    }
+
     /// Cuts the replaced value out of the block's values.
     ///
     /// # Errors

@@ -4,6 +4,7 @@ use super::json::{Form, Json, Scanned, WITHOUT_MANAGED_FIELDS};
 use super::pool::{Labels, Pool};
 use super::scan::{Outline, Scanner};
 use super::stored_bytes;
+use crate::ledger::Cost;
 use crate::store::{Defect, read_object};
 use apiserver_core::custom::Crd;
 use apiserver_core::defaults;
@@ -143,6 +144,7 @@ pub(crate) struct Entry {
     pub labels: Labels,
     pub fields: Fields,
     pub revision: i64,
+    pub cost: Cost,
     json: Json,
     keeps_tree: bool,
     /// The decoded object. It is only set for objects that the server itself reads repeatedly.
@@ -191,6 +193,7 @@ impl Entry {
             labels: pool.labels(scanned.labels),
             fields: Fields { names, values },
             revision,
+            cost: scanned.extent.cost(object.kind()),
             json: Json::new(scanned, revision, &mut pool),
             keeps_tree: !NUMEROUS.contains(&object.kind()),
             decoded: OnceLock::new(),
@@ -227,6 +230,11 @@ impl Entry {
     /// The length of [`Self::json`].
     pub(crate) fn size(&self) -> usize {
         self.json.len()
+    }
+
+    /// The approximate memory of the JSON and the labels, for as long as an event holds the entry.
+    pub(super) fn held_bytes(&self) -> usize {
+        self.size() + self.labels.len() * 2 * size_of::<String>()
     }
 
     /// Returns the compact JSON with `metadata.resourceVersion`. It is a copy, unless the object is large.

@@ -4,6 +4,7 @@ use super::watchers::Topic;
 use super::{Event, Filter};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -15,6 +16,8 @@ const MAX_AGE: Duration = Duration::from_secs(75);
 /// The limit for the total size of old object versions. Above it, the oldest events are dropped, even below the minimum
 /// length.
 pub(super) const MAX_BYTES: usize = 128 << 20;
+/// A history may have this size even if the others have taken all room.
+const MIN_BYTES: usize = 2 << 20;
 /// The approximate size of an event and its entry, without the JSON.
 const EVENT_BYTES: usize = 768;
 /// For how many nodes the newest dropped event is remembered.
@@ -31,7 +34,7 @@ struct Record {
 
 impl Record {
     fn size(&self) -> usize {
-        EVENT_BYTES + self.event.previous.as_ref().map_or(0, |entry| entry.size())
+        EVENT_BYTES + self.event.previous.as_ref().map_or(0, |entry| entry.held_bytes())
     }
 }
 
@@ -39,8 +42,32 @@ fn namespace_topic(namespace: &str) -> u64 {
     Topic::All(Some(namespace)).id()
 }
 
+/// The memory that the histories of all resources share. Each may have as much as is still free.
+#[derive(Default)]
+pub(super) struct Room {
+    limit: Option<usize>,
+    used: AtomicUsize,
+}
+
+impl Room {
+    pub(super) fn new(limit: usize) -> Self {
+        Self {
+            limit: Some(limit),
+            used: AtomicUsize::new(0),
+        }
+    }
+
+    fn share(&self) -> usize {
+        let free = self
+            .limit
+            .map(|limit| limit.saturating_sub(self.used.load(Relaxed)));
+        free.map_or(MAX_BYTES, |free| free.clamp(MIN_BYTES, MAX_BYTES))
+    }
+}
+
 #[derive(Default)]
 pub(super) struct History {
+    room: Arc<Room>,
     records: VecDeque<Record>,
     bytes: usize,
     /// The history contains all changes after this revision.
@@ -51,7 +78,19 @@ pub(super) struct History {
     dropped_by_node: BTreeMap<u64, i64>,
 }
 
+impl Drop for History {
+    fn drop(&mut self) {
+        self.room.used.fetch_sub(self.bytes, Relaxed);
+    }
+}
+
 impl History {
+    pub(super) fn new(room: &Arc<Room>) -> Self {
+        let mut history = Self::default();
+        history.room = Arc::clone(room);
+        history
+    }
+
     pub(super) fn complete_after(&self) -> i64 {
         self.complete_after
     }
@@ -107,6 +146,7 @@ impl History {
             event,
         };
         self.bytes += record.size();
+        self.room.used.fetch_add(record.size(), Relaxed);
         self.records.push_back(record);
     }
 
@@ -114,7 +154,7 @@ impl History {
     pub(super) fn trim(&mut self, now: Instant) {
         while let Some(oldest) = self.records.front() {
             let revision = oldest.event.revision;
-            let is_full = self.records.len() > MAX_EVENTS || self.bytes > MAX_BYTES;
+            let is_full = self.records.len() > MAX_EVENTS || self.bytes > self.room.share();
             let is_old = self.records.len() > MIN_EVENTS && now.duration_since(oldest.at) >= MAX_AGE;
             // All events of a revision are dropped together. Otherwise a watch could start with only some of them.
             if !is_full && !is_old && revision > self.complete_after {
@@ -122,6 +162,7 @@ impl History {
             }
             self.complete_after = self.complete_after.max(revision);
             self.bytes -= oldest.size();
+            self.room.used.fetch_sub(oldest.size(), Relaxed);
             for node in oldest.nodes.into_iter().flatten() {
                 self.dropped_by_node.insert(node, revision);
             }

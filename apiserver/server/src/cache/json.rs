@@ -2,6 +2,7 @@
 
 use super::pool::Pool;
 use super::scan::{Outline, Scanner};
+use crate::ledger::Extent;
 use bytes::Bytes;
 use serde_json::{Map, Value};
 use std::ops::Range;
@@ -36,6 +37,7 @@ pub(super) struct Scanned<'a> {
     /// The text of `metadata.labels`.
     pub labels: &'a [u8],
     pub has_resource_version: bool,
+    pub extent: Extent,
     metadata: Range<usize>,
     /// The member `managedFields`, from after the `{` or `,` before it.
     managed_fields: Option<Range<usize>>,
@@ -57,6 +59,10 @@ impl<'a> Scanned<'a> {
             _ => scanner.member(outline, name, &mut object),
         })?;
         found.text = &text[..scanner.position()];
+        found.extent = Extent {
+            bytes: found.text.len() as u64,
+            items: scanner.seen,
+        };
         found.value = object.into();
         (scanner.peek().is_none() && found.value["metadata"]["name"].is_string()).then_some(found)
     }
@@ -70,7 +76,9 @@ impl<'a> Scanned<'a> {
                 }
                 "labels" => self.labels = scanner.skip()?,
                 "managedFields" if scanner.peek()? == b'[' => {
+                    let seen = scanner.seen;
                     scanner.items(|scanner| self.read_manager(scanner))?;
+                    scanner.seen = seen;
                     self.managed_fields = Some(before..scanner.position());
                 }
                 _ => {

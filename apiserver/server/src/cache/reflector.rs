@@ -4,7 +4,7 @@ use super::objects::Objects;
 use super::source::Source;
 use super::watch_cache::Update;
 use super::{Decoding, Entry, WatchCache};
-use crate::store::{Defect, StoreClient, StoreError, StoreEvent, StoreWatch, Stored, WatchMessage};
+use crate::store::{Defect, Pager, StoreClient, StoreError, StoreEvent, StoreWatch, Stored, WatchMessage};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -13,7 +13,7 @@ use support::{Backoff, Env, panics};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// The page size of the initial list. It shrinks after a timeout, so that a slow link still makes progress.
+/// The most keys in a page of the initial list. It shrinks after a timeout, so that a slow link still makes progress.
 const PAGE: i64 = 2000;
 const MIN_PAGE: i64 = 20;
 /// How many objects are decoded before other tasks get a turn.
@@ -43,12 +43,19 @@ pub(super) async fn reflect(
             Duration::from_secs(2),
             env.random.clone(),
         );
+        let mut rewinds = store.rewinds();
         loop {
             let revision = since.swap(0, Ordering::Relaxed);
+            let listed_after = *rewinds.borrow_and_update();
             let error = match fill(&cache, &store, &decoding, &source, revision).await {
                 Ok(()) => {
                     backoff.reset();
-                    watch_store(&cache, &store, &decoding, &env, &source).await
+                    cache.rewinds.send_replace(listed_after);
+                    tokio::select! {
+                        biased;
+                        _ = rewinds.changed() => continue,
+                        error = watch_store(&cache, &store, &decoding, &env, &source) => error,
+                    }
                 }
                 Err(error) => error,
             };
@@ -85,13 +92,13 @@ async fn fill(
 ) -> Result<(), StoreError> {
     let end = prefix_end(&cache.prefix);
     let mut start = cache.prefix.as_bytes().to_vec();
-    let (mut pinned, mut limit) = (revision, PAGE);
+    let (mut pinned, mut limit, mut pager) = (revision, PAGE, Pager::default());
     let (mut objects, mut unreadable) = (Objects::default(), BTreeMap::new());
     let (mut items, mut more): (Vec<Stored>, _) = (Vec::new(), true);
     while more || !items.is_empty() {
         let fetching = async {
             if more {
-                Some(store.list(&start, &end, limit, pinned).await)
+                Some(pager.read(store, &start, &end, limit, pinned).await)
             } else {
                 None
             }

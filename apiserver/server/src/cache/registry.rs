@@ -1,7 +1,7 @@
 //! All watch caches of a server, each started at its first use.
 
 use super::reflector::reflect;
-use super::{CacheError, Decoding, WatchCache};
+use super::{Accounting, CacheError, Decoding, WatchCache};
 use crate::store::StoreClient;
 use apiserver_core::ApiError;
 use parking_lot::Mutex;
@@ -20,8 +20,10 @@ const READY_TIMEOUT: Duration = Duration::from_secs(15);
 
 pub(crate) struct Caches {
     store: Arc<StoreClient>,
+    accounting: Accounting,
     env: Env,
     cancel: CancellationToken,
+    rewinds: watch::Receiver<u64>,
     tasks: TaskTracker,
     by_prefix: Mutex<BTreeMap<String, Running>>,
     /// The number of built-in resources whose caches are stale.
@@ -37,9 +39,16 @@ struct Running {
 }
 
 impl Caches {
-    pub(crate) fn new(store: Arc<StoreClient>, env: Env, cancel: CancellationToken) -> Self {
+    pub(crate) fn new(
+        store: Arc<StoreClient>,
+        accounting: Accounting,
+        env: Env,
+        cancel: CancellationToken,
+    ) -> Self {
         Self {
+            rewinds: store.rewinds(),
             store,
+            accounting,
             env,
             cancel,
             tasks: TaskTracker::new(),
@@ -65,7 +74,7 @@ impl Caches {
             None => {}
         }
         let cancel = self.cancel.child_token();
-        let cache = Arc::new(WatchCache::new(prefix.to_owned()));
+        let cache = Arc::new(WatchCache::new(prefix.to_owned(), self.accounting.clone()));
         let decoding = decoding();
         let counter = decoding.crd.is_none().then(|| self.stale.clone());
         let count = move |is_stale: bool| {
@@ -122,8 +131,21 @@ impl Caches {
     pub(crate) async fn ready(&self, cache: &WatchCache) -> Result<(), CacheError> {
         match cache.revision() {
             0 => cache.ready(READY_TIMEOUT).await,
-            _ => Ok(()),
+            _ => self.refilled(cache).await,
         }
+    }
+
+    /// Waits until `cache` has been listed since the store last went back.
+    async fn refilled(&self, cache: &WatchCache) -> Result<(), CacheError> {
+        let wanted = *self.rewinds.borrow();
+        if wanted == 0 {
+            return Ok(());
+        }
+        let mut rewinds = cache.rewinds.subscribe();
+        // `wait_for` can't fail, because the cache owns the sender.
+        let refilled = async { drop(rewinds.wait_for(|rewinds| *rewinds >= wanted).await) };
+        let refilled = Box::pin(tokio::time::timeout(READY_TIMEOUT, refilled));
+        refilled.await.map_err(|_| CacheError::NotReady)
     }
 
     /// Like [`Caches::ready`], but also requires that the cache isn't stale. Use this for reads that accept slightly
@@ -175,6 +197,7 @@ impl Caches {
         self.ready(cache).await?;
         if self.store.supports_progress().await {
             let revision = self.store.current_revision().await?;
+            self.refilled(cache).await?;
             return Ok(cache.wait_until(revision, self.wait_timeout()).await?);
         }
         // Without exact progress notifications (etcd before 3.5.13), the cache is up to date when it has the newest
@@ -184,6 +207,7 @@ impl Caches {
         let mut waited = Duration::ZERO;
         loop {
             let (newest, count, _) = self.store.newest(cache.prefix.as_bytes(), &end).await?;
+            self.refilled(cache).await?;
             cache.wait_until(newest, self.wait_timeout()).await?;
             if i64::try_from(cache.len()).is_ok_and(|cached| cached == count) {
                 return Ok(());

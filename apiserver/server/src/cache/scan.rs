@@ -3,6 +3,7 @@
 //! Whatever is accepted here is also accepted by `kubeschema::json::parse`. The reverse doesn't hold for very deep
 //! texts, so a caller that gets `None` asks that parser.
 
+use crate::ledger::Items;
 use serde_json::{Map, Value};
 
 /// Below the limit of `kubeschema::json::parse`.
@@ -49,6 +50,8 @@ pub(super) struct Scanner<'a> {
     at: usize,
     depth: usize,
     max_depth: usize,
+    /// What has been read so far.
+    pub seen: Items,
 }
 
 impl<'a> Scanner<'a> {
@@ -57,6 +60,7 @@ impl<'a> Scanner<'a> {
             text: std::str::from_utf8(text).ok()?,
             at: 0,
             depth: 0,
+            seen: Items::default(),
             max_depth: MAX_DEPTH,
         })
     }
@@ -110,6 +114,7 @@ impl<'a> Scanner<'a> {
         mut read: impl FnMut(&mut Self, usize) -> Option<()>,
     ) -> Option<()> {
         self.take(open)?;
+        self.seen.objects += u64::from(open == b'{');
         let mut start = self.at;
         if self.take(close).is_some() {
             return Some(());
@@ -119,6 +124,7 @@ impl<'a> Scanner<'a> {
         }
         self.depth += 1;
         loop {
+            self.seen.values += 1;
             read(self, start)?;
             if self.take(b',').is_none() {
                 self.depth -= 1;

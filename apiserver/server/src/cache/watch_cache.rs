@@ -1,9 +1,11 @@
 //! The objects of one resource and the recent changes to them.
 
-use super::history::History;
+use super::history::{History, Room};
 use super::objects::{KeyRange, Objects, Snapshot};
 use super::watchers::{Watcher, Watchers};
 use super::{Change, Entry, Event, Filter};
+use crate::ledger::{Accounts, Cost, Ledger, Tally, account_of};
+use crate::store::layout::EVENTS;
 use crate::store::{Defect, Unreadable};
 use apiserver_core::ApiError;
 use parking_lot::RwLock;
@@ -87,6 +89,24 @@ pub(crate) struct Page {
     pub remaining: usize,
 }
 
+/// Where the caches of a server count their objects and their past events.
+#[derive(Clone, Default)]
+pub(crate) struct Accounting {
+    ledger: Arc<Ledger>,
+    room: Arc<Room>,
+}
+
+impl Accounting {
+    pub(crate) fn new(ledger: &Arc<Ledger>, memory_bytes: u64) -> Self {
+        Self {
+            ledger: Arc::clone(ledger),
+            room: Arc::new(Room::new(
+                usize::try_from(memory_bytes / 16).unwrap_or(usize::MAX),
+            )),
+        }
+    }
+}
+
 pub(crate) struct WatchCache {
     /// The prefix of all store keys of the resource.
     pub(crate) prefix: String,
@@ -95,6 +115,9 @@ pub(crate) struct WatchCache {
     /// Changed only while `state` is locked for writing.
     is_stale: watch::Sender<bool>,
     pub(super) progress_wanted: Notify,
+    /// How often the store had gone back before the contents were listed.
+    pub(super) rewinds: watch::Sender<u64>,
+    accounting: Accounting,
 }
 
 #[derive(Default)]
@@ -105,11 +128,20 @@ struct State {
     history: History,
     revision: i64,
     watchers: Watchers,
+    tally: Tally,
+    /// The highest revision of former contents. It is above `revision` only if the store has gone back.
+    abandoned: i64,
 }
 
 impl WatchCache {
-    pub(super) fn new(prefix: String) -> Self {
+    pub(super) fn new(prefix: String, mut accounting: Accounting) -> Self {
+        if prefix == EVENTS {
+            // Events are counted whether or not they have a cache.
+            accounting.ledger = Arc::default();
+        }
         Self {
+            accounting,
+            rewinds: watch::Sender::new(0),
             prefix,
             state: RwLock::default(),
             revision: watch::Sender::new(0),
@@ -238,11 +270,9 @@ impl WatchCache {
             ),
             Start::After(revision) => (Snapshot::default(), state.events_after(revision, &filter)?),
         };
-        state.watchers.add(Watcher {
-            is_client,
-            filter: filter.clone(),
-            queue: sender,
-        });
+        state
+            .watchers
+            .add(Watcher::new(filter.clone(), sender, is_client));
         let revision = state.revision;
         drop(state);
 
@@ -288,7 +318,14 @@ impl WatchCache {
 
     /// Replaces the contents with a new list. The history is cleared and all watches end, so their clients list again.
     pub(super) fn fill(&self, objects: Objects, unreadable: BTreeMap<String, Defect>, revision: i64) {
+        let (mut accounts, all) = (Accounts::default(), Filter::default());
+        for entry in objects.snapshot(&all, &KeyRange::new(&all, "")).iter() {
+            accounts.change(account_of(&self.prefix, &entry.key), Cost::default(), entry.cost);
+        }
         let mut filled = State {
+            tally: Tally::new(&self.accounting.ledger, accounts),
+            history: History::new(&self.accounting.room),
+            abandoned: self.read(|state| state.abandoned.max(state.revision)),
             objects,
             unreadable,
             revision,
@@ -300,6 +337,7 @@ impl WatchCache {
         // The watches end before the revision is published. Otherwise one could send a bookmark with that revision, and
         // its client would resume after changes that it has never received.
         drop(std::mem::take(&mut former.watchers));
+        drop(std::mem::take(&mut former.tally));
         self.revision.send_replace(revision);
     }
 
@@ -329,6 +367,9 @@ impl WatchCache {
             if current.is_none() && previous.is_none() {
                 continue;
             }
+            let [old, new] = [&previous, &current]
+                .map(|entry| entry.as_ref().map_or_else(Cost::default, |entry| entry.cost));
+            state.tally.change(account_of(&self.prefix, &key), old, new);
             let event = Arc::new(Event::new(changed_at, current, previous));
             state.watchers.send(&event);
             state.history.push(now, event);
@@ -362,9 +403,10 @@ impl WatchCache {
         state.watchers.retain(|watcher| !(is_stale && watcher.is_client));
     }
 
-    /// Ends all watches, at shutdown.
+    /// Ends all watches and leaves the ledger, when the cache stops.
     pub(super) fn close(&self) {
-        self.state.write().watchers = Watchers::default();
+        let mut state = self.state.write();
+        (state.watchers, state.tally) = Default::default();
     }
 
     fn read<T>(&self, look: impl FnOnce(&State) -> T) -> T {
@@ -387,6 +429,10 @@ impl State {
 
     /// Returns the events after `revision` that may concern `filter`.
     fn events_after(&self, revision: i64, filter: &Filter) -> Result<Vec<Arc<Event>>, CacheError> {
+        // The client has seen changes that a restore has undone, so it must list again.
+        if revision > self.revision && revision <= self.abandoned {
+            return Err(self.too_old(revision));
+        }
         // The watch of one object needs no history if that object hasn't changed.
         let only = filter.key().and_then(|key| self.objects.get(&key));
         if revision >= self.history.seen_after() && only.is_some_and(|entry| entry.revision <= revision) {

@@ -1,16 +1,52 @@
 //! The open watches of a cache, indexed so that an event visits only those that it may concern.
 
+use super::json::LARGE_BYTES;
 use super::{Change, Event, Filter};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use tokio::sync::mpsc;
+
+/// A client's watcher is dropped when the objects in its queue have this size, as when the queue is full.
+const MAX_QUEUED_BYTES: usize = 64 << 20;
 
 pub(super) struct Watcher {
     /// Whether a client opened the watch. The server's own watchers stay open while the cache is stale.
     pub is_client: bool,
     pub filter: Filter,
     pub queue: mpsc::Sender<(Change, Arc<Event>)>,
+    /// The numbers and sizes of the large events that may still be queued, oldest first.
+    large: VecDeque<(usize, usize)>,
+    large_bytes: usize,
+    sent: usize,
+}
+
+impl Watcher {
+    pub(super) fn new(filter: Filter, queue: mpsc::Sender<(Change, Arc<Event>)>, is_client: bool) -> Self {
+        Self {
+            is_client,
+            filter,
+            queue,
+            large: VecDeque::new(),
+            large_bytes: 0,
+            sent: 0,
+        }
+    }
+
+    /// Queues an event that holds `bytes`. Returns whether the watcher keeps up.
+    fn offer(&mut self, change: Change, event: &Arc<Event>, bytes: usize) -> bool {
+        if self.is_client && bytes >= LARGE_BYTES {
+            let received = self
+                .sent
+                .saturating_sub(self.queue.max_capacity() - self.queue.capacity());
+            let gone = self.large.partition_point(|(number, _)| *number < received);
+            self.large_bytes -= self.large.drain(..gone).map(|(_, bytes)| bytes).sum::<usize>();
+            self.large.push_back((self.sent, bytes));
+            self.large_bytes += bytes;
+        }
+        self.sent += 1;
+        self.large_bytes <= MAX_QUEUED_BYTES && self.queue.try_send((change, Arc::clone(event))).is_ok()
+    }
 }
 
 /// What all objects have in common that a watcher can match. The options are the namespace.
@@ -75,12 +111,13 @@ impl Watchers {
         let topics = self.topics(event);
         let watchers = topics.iter().filter_map(|topic| self.by_topic.get(topic));
         event.set_audience(watchers.map(Vec::len).sum());
+        let bytes = event.entries().map(|entry| entry.held_bytes()).max().unwrap_or(0);
         for topic in topics {
             let Some(watchers) = self.by_topic.get_mut(&topic) else {
                 continue;
             };
-            watchers.retain(|watcher| match event.change_for(&watcher.filter) {
-                Some(change) => watcher.queue.try_send((change, Arc::clone(event))).is_ok(),
+            watchers.retain_mut(|watcher| match event.change_for(&watcher.filter) {
+                Some(change) => watcher.offer(change, event, bytes),
                 None => !watcher.queue.is_closed(),
             });
             if watchers.is_empty() {

@@ -1,8 +1,10 @@
 //! Dispatches a request to the handler of its verb.
 
 use super::handler::HandlerChain;
+use super::load::object_bytes;
 use super::warnings::add_warnings;
 use crate::call::{Call, error_response};
+use crate::clients::Client;
 use crate::http::{MEDIA_TYPES, Offer, Protobuf, Response, negotiate, websocket_upgrade};
 use crate::state::State;
 use crate::verbs;
@@ -46,6 +48,11 @@ pub(super) async fn dispatch(
         let count = if offer.protobuf == Protobuf::Never { 2 } else { 3 };
         ApiError::not_acceptable(&MEDIA_TYPES[..count])
     })?;
+    let client = Client::of(&call.parts.extensions);
+    let _turn = match &client {
+        Some(client) => client.work_on(object_bytes(state, &resource, &call)).await,
+        None => None,
+    };
     let response = if call.info.subresource.is_empty() {
         main_resource(chain, &resource, verb, &mut call).await
     } else {

@@ -1,11 +1,13 @@
 //! The steps that every request passes, in their order.
 
 use super::dispatch::{dispatch, find_route};
+use super::load;
 use super::preconditions::{FENCE, require_store, term_of};
 use crate::access::authorize;
 use crate::audit::{AuditLog, AuditedRequest, Record};
 use crate::authn::{authenticate, impersonated};
 use crate::call::{Call, PLAIN, api_error_response, error_response};
+use crate::clients::{Claim, Load};
 use crate::flow_control::{FlowController, Seat};
 use crate::health::Health;
 use crate::heartbeats::Heartbeats;
@@ -42,6 +44,7 @@ struct RequestState {
     audit_id: String,
     record: Option<Record>,
     seat: Option<Seat>,
+    claim: Option<Claim>,
     transfer: Option<Arc<Transfer>>,
 }
 
@@ -105,7 +108,7 @@ impl HandlerChain {
 
     async fn respond(&self, peer: Peer, request: Request<Incoming>) -> Response {
         let started = Instant::now();
-        let remote = peer.remote;
+        let (remote, connection) = (peer.remote, peer.connection.clone());
         if let Some(identity) = &peer.identity {
             let left = identity.expires_at.duration_since(self.state.now());
             self.metrics.observe_certificate(left);
@@ -172,6 +175,13 @@ impl HandlerChain {
         if method == Method::HEAD {
             *response.body_mut() = crate::http::empty();
         }
+        if let Some((claim, connection)) = request_state
+            .claim
+            .zip(connection)
+            .filter(|_| request_state.long_running)
+        {
+            response = load::keep(claim, &connection, response);
+        }
         match request_state.transfer {
             Some(transfer) => transfer.send(response, request_state.seat),
             None => response,
@@ -209,6 +219,16 @@ impl HandlerChain {
                 record.decided(None);
             }
             return crate::console::sign_in(state, &peer, &user);
+        }
+        if let Some(connection) = &peer.connection
+            && let Some(client) = connection.identify(&user).inspect_err(|_| peer.retire.cancel())?
+        {
+            let load = match long_running {
+                true => load::of_long_running(&info, &parts),
+                false => Load::default(),
+            };
+            request_state.claim = Some(client.claim(load)?);
+            parts.extensions.insert(client);
         }
         let _in_flight = self.metrics.begin(&info, long_running);
         let timeout = match long_running {
@@ -255,7 +275,10 @@ impl HandlerChain {
         // would limit the memory of these bodies.
         let body = match long_running {
             true => Bytes::new(),
-            false => within(timeout, read_body(body, state.config.limits.body_bytes)).await?,
+            false => {
+                let claim = request_state.claim.as_mut();
+                within(timeout, read_body(body, state.config.limits.body_bytes, claim)).await?
+            }
         };
         if let Some(record) = &mut request_state.record {
             record.sent(&body);
@@ -347,6 +370,9 @@ impl HandlerChain {
                 self.flow_controller.write_metrics(&mut text);
                 self.state.webhooks.metrics.render(&mut text);
                 text.push_str(&self.state.caches.metrics());
+                if let Some(budget) = &self.state.budget {
+                    budget.write_metrics(&mut text);
+                }
                 text.push_str(&self.in_flight.metrics());
                 text.extend(self.history.as_ref().map(|history| history.metrics()));
                 text.push_str(&panics::metrics());

@@ -6,6 +6,7 @@
 use super::journal::{Journal, erase};
 use super::{History, HistoryError, blocking};
 use crate::cache::prefix_end;
+use crate::ledger::account_of;
 use crate::store::layout::{REGISTRY, split_key};
 use crate::store::{Replacement, StoreClient, StoreError, StoreWatch};
 use apiserver_core::history::{Batch, Moment, without_secret_copies};
@@ -16,6 +17,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use support::Backoff;
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 /// Changes with the format of the files, so that a release drops the files that it can't read.
@@ -33,6 +35,8 @@ enum Interruption {
     History(#[from] HistoryError),
     #[error("the clock was set back by more than the history's retention")]
     Clock,
+    #[error("the store's revision went back")]
+    Rewind,
 }
 
 /// Whether the objects below a resource's key prefix have a history. The files aren't encrypted, so nothing that the
@@ -49,9 +53,10 @@ pub(crate) async fn record(history: &Arc<History>, store: &StoreClient) {
     }
     let random = history.env.random.clone();
     let mut backoff = Backoff::new(Duration::from_millis(100), FLUSH_INTERVAL, random);
+    let mut rewinds = store.rewinds();
     loop {
         let began = Instant::now();
-        let Err(error) = follow(history, store).await;
+        let Err(error) = follow(history, store, &mut rewinds).await;
         let is_lost = match &error {
             Interruption::Store(error) => matches!(error, StoreError::Compacted),
             // The files are gone, or the disk is full.
@@ -60,7 +65,7 @@ pub(crate) async fn record(history: &Arc<History>, store: &StoreClient) {
                 matches!(error.kind(), NotFound | QuotaExceeded | StorageFull)
             }
             Interruption::History(_) => false,
-            Interruption::Clock => true,
+            Interruption::Clock | Interruption::Rewind => true,
         };
         if is_lost {
             tracing::warn!(%error, "failed to continue the history; it begins again");
@@ -115,7 +120,11 @@ async fn open(history: &Arc<History>, store: &StoreClient, present: Moment) -> R
     .await
 }
 
-async fn follow(history: &Arc<History>, store: &StoreClient) -> Result<Infallible, Interruption> {
+async fn follow(
+    history: &Arc<History>,
+    store: &StoreClient,
+    rewinds: &mut watch::Receiver<u64>,
+) -> Result<Infallible, Interruption> {
     let present = Moment {
         revision: store.current_revision().await?,
         time: history.now(),
@@ -129,6 +138,9 @@ async fn follow(history: &Arc<History>, store: &StoreClient) -> Result<Infallibl
     }
     let mut flush_at = Instant::now() + FLUSH_INTERVAL;
     loop {
+        if rewinds.borrow_and_update().has_changed() {
+            return Err(Interruption::Rewind);
+        }
         if let Ok(writes) = tokio::time::timeout_at(flush_at, watch.next_replacements(store)).await {
             reached = add(history, store, &writes?, reached, present);
         }
@@ -167,6 +179,7 @@ fn add(
         if let Some((directory, key)) = key.filter(|(directory, _)| is_recorded(store, directory)) {
             match &write.previous {
                 Some((revision, value)) => {
+                    let value = history.shares.lock().charge(account_of(directory, key), value);
                     batch.record(
                         directory,
                         key,

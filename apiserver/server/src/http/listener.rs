@@ -2,12 +2,13 @@
 //! client's certificate expires.
 
 use super::Response;
-use http::Request;
+use super::socket::Socket;
+use crate::clients::{Clients, Connection};
+use http::{Request, Version};
 use hyper::body::Incoming as IncomingBody;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
-use std::convert::Infallible;
 use std::future::Future;
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -27,7 +28,7 @@ const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(15);
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The client of the connection.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub(crate) struct Peer {
     pub remote: SocketAddr,
     pub identity: Option<Arc<PeerIdentity>>,
@@ -36,6 +37,8 @@ pub(crate) struct Peer {
     /// Closes the connection after the requests in progress have completed.
     pub retire: CancellationToken,
     pub connected_at: tokio::time::Instant,
+    /// `None` if the server has no budgets.
+    pub connection: Option<Arc<Connection>>,
 }
 
 /// Handles HTTP requests. It never fails, because errors become responses.
@@ -52,6 +55,7 @@ pub(crate) async fn serve<H: Handler>(
     listener: Box<dyn Listener>,
     tls: Option<ServerTls>,
     handler: Arc<H>,
+    clients: Option<Arc<Clients>>,
     clock: Arc<dyn WallClock>,
     cancel: CancellationToken,
 ) {
@@ -63,8 +67,7 @@ pub(crate) async fn serve<H: Handler>(
         .timer(TokioTimer::new())
         // The handler sets the `Date` header itself, from the injected clock.
         .auto_date_header(false)
-        .header_read_timeout(Duration::from_secs(60))
-        .half_close(true);
+        .header_read_timeout(Duration::from_secs(60));
     builder
         .http2()
         .timer(TokioTimer::new())
@@ -91,6 +94,7 @@ pub(crate) async fn serve<H: Handler>(
         };
         let hang_up = CancellationToken::new();
         let peer = Peer {
+            connection: clients.as_ref().map(|clients| clients.accept(hang_up.clone())),
             hang_up: hang_up.clone(),
             retire: cancel.child_token(),
             connected_at: tokio::time::Instant::now(),
@@ -98,13 +102,24 @@ pub(crate) async fn serve<H: Handler>(
             identity: connection.info().identity.clone(),
         };
         let ends = last_request(&*clock, peer.identity.as_deref(), peer.retire.clone());
-        let handler = Arc::clone(&handler);
-        let service = service_fn(move |request| {
-            let (handler, peer) = (Arc::clone(&handler), peer.clone());
-            async move { Ok::<_, Infallible>(handler.handle(peer, request).await) }
+        let socket = Socket {
+            stream: connection,
+            _connection: peer.connection.clone(),
+        };
+        let (handler, requests) = (Arc::clone(&handler), connections.clone());
+        let service = service_fn(move |request: Request<IncomingBody>| {
+            let (handler, peer, requests) = (Arc::clone(&handler), peer.clone(), requests.clone());
+            async move {
+                // hyper drops a request whose HTTP/1 client has left. A write must still reach the audit log.
+                if request.version() < Version::HTTP_2 && !request.method().is_safe() {
+                    requests.spawn(handler.handle(peer, request)).await
+                } else {
+                    Ok(handler.handle(peer, request).await)
+                }
+            }
         });
         let connection = builder
-            .serve_connection_with_upgrades(TokioIo::new(connection), service)
+            .serve_connection_with_upgrades(TokioIo::new(socket), service)
             .into_owned();
         let serving = async move {
             let mut connection = pin!(connection);

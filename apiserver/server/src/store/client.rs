@@ -20,12 +20,12 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 use support::traces::{self, Span};
 use support::{Env, InjectedBug};
-use tokio::sync::OnceCell;
+use tokio::sync::{OnceCell, watch};
 use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 
 /// The gRPC message limit. It is large, because a range response holds a whole page of objects of up to 1.5 MiB each.
-const MAX_MESSAGE_BYTES: usize = 1 << 30;
+pub(super) const MAX_MESSAGE_BYTES: usize = 1 << 30;
 
 /// A key with its decrypted value and the revision that wrote it.
 #[derive(Debug, Clone)]
@@ -85,6 +85,12 @@ impl StoreClient {
         self.endpoints.cluster()
     }
 
+    /// Subscribes to the number of times that the store's revision has gone back, as after a restore that kept the
+    /// cluster ID. What was read before such a time may never have happened.
+    pub(crate) fn rewinds(&self) -> watch::Receiver<u64> {
+        self.endpoints.rewinds.subscribe()
+    }
+
     pub(crate) fn codec(&self) -> &Codec {
         &self.endpoints.codec
     }
@@ -117,9 +123,22 @@ impl StoreClient {
     }
 
     async fn range(&self, request: RangeRequest) -> Result<RangeResponse, StoreError> {
+        self.range_within(request, MAX_MESSAGE_BYTES).await
+    }
+
+    async fn range_within(
+        &self,
+        request: RangeRequest,
+        max_bytes: usize,
+    ) -> Result<RangeResponse, StoreError> {
         let call = self.endpoints.attempt(|channel, _| {
             let request = requiring_leader(request.clone());
-            async move { kv(channel).range(request).await }
+            async move {
+                kv(channel)
+                    .max_decoding_message_size(max_bytes)
+                    .range(request)
+                    .await
+            }
         });
         let response = traced("etcdserverpb.KV/Range", Box::pin(call)).await?;
         self.connectivity().confirmed();
@@ -161,15 +180,27 @@ impl StoreClient {
         limit: i64,
         revision: i64,
     ) -> Result<Page, StoreError> {
-        let response = self
-            .range(RangeRequest {
-                key: Bytes::copy_from_slice(start),
-                range_end: Bytes::copy_from_slice(end),
-                limit,
-                revision,
-                ..Default::default()
-            })
-            .await?;
+        self.list_within(start, end, limit, revision, MAX_MESSAGE_BYTES)
+            .await
+    }
+
+    /// Like [`Self::list`], but fails with [`StoreError::TooLarge`] instead of receiving more than `max_bytes`.
+    pub(super) async fn list_within(
+        &self,
+        start: &[u8],
+        end: &[u8],
+        limit: i64,
+        revision: i64,
+        max_bytes: usize,
+    ) -> Result<Page, StoreError> {
+        let request = RangeRequest {
+            key: Bytes::copy_from_slice(start),
+            range_end: Bytes::copy_from_slice(end),
+            limit,
+            revision,
+            ..Default::default()
+        };
+        let response = self.range_within(request, max_bytes).await?;
         let items = response
             .kvs
             .into_iter()
@@ -218,6 +249,10 @@ impl StoreClient {
 
     pub(super) fn is_compacted_to(&self, revision: i64) {
         self.compacted.fetch_max(revision, Ordering::Relaxed);
+    }
+
+    pub(super) fn forget_compaction(&self) {
+        self.compacted.store(0, Ordering::Relaxed);
     }
 
     pub(crate) async fn compact(&self, revision: i64) -> Result<(), StoreError> {

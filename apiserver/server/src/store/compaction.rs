@@ -16,8 +16,13 @@ const CHECK: Duration = Duration::from_secs(5);
 pub(crate) async fn run_compaction(store: &StoreClient) {
     let mut round = Round::default();
     let mut next_round = Instant::now() + INTERVAL;
+    let mut rewinds = store.rewinds();
     loop {
         tokio::time::sleep(CHECK).await;
+        if rewinds.borrow_and_update().has_changed() {
+            round = Round::default();
+            store.forget_compaction();
+        }
         if Instant::now() >= next_round {
             next_round = Instant::now() + INTERVAL;
             if let Err(error) = round.advance(store).await {
@@ -27,6 +32,20 @@ pub(crate) async fn run_compaction(store: &StoreClient) {
         if let Ok((Some(stored), _)) = store.get(KEY).await {
             let text = String::from_utf8_lossy(&stored.value);
             store.is_compacted_to(text.parse().unwrap_or(0));
+        }
+    }
+}
+
+impl StoreClient {
+    /// Compacts between the rounds. The other replicas are told afterwards, because a full store may take no write.
+    pub(crate) async fn compact_early(&self, revision: i64) -> Result<(), StoreError> {
+        self.compact(revision).await?;
+        self.is_compacted_to(revision);
+        tracing::debug!(revision, "compacted the store early");
+        let seen = self.get(KEY).await?.0.map_or(0, |stored| stored.mod_revision);
+        match self.put(KEY, revision.to_string().as_bytes(), seen, 0).await {
+            Ok(_) | Err(StoreError::Full) => Ok(()),
+            Err(error) => Err(error),
         }
     }
 }
@@ -42,7 +61,13 @@ struct Round {
 impl Round {
     async fn advance(&mut self, store: &StoreClient) -> Result<(), StoreError> {
         let text = self.previous.to_string();
-        match store.put(KEY, text.as_bytes(), self.seen, 0).await? {
+        let put = store.put(KEY, text.as_bytes(), self.seen, 0).await;
+        if matches!(put, Err(StoreError::Full)) {
+            // No replica can win this round, and only a compaction makes room.
+            let compact_to = std::mem::replace(&mut self.previous, store.current_revision().await?);
+            return store.compact(compact_to.max(1)).await;
+        }
+        match put? {
             Put::Done { revision } => {
                 let compact_to = std::mem::replace(&mut self.previous, revision);
                 self.seen = revision;

@@ -26,7 +26,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use support::Env;
 use support::tls::ClientTls;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, watch};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
@@ -124,6 +124,7 @@ pub(crate) struct Endpoints {
     late_probes: AtomicU32,
     /// The highest revision in any response of the store in use.
     newest_revision: AtomicI64,
+    pub(super) rewinds: watch::Sender<u64>,
     pub(super) connectivity: Connectivity,
     tls: Option<ClientTls>,
     env: Env,
@@ -173,6 +174,7 @@ impl Endpoints {
             codec,
             late_probes: AtomicU32::new(0),
             newest_revision: AtomicI64::new(0),
+            rewinds: watch::Sender::new(0),
             connectivity: Connectivity::new(),
             tls: config.tls.clone(),
             env: env.clone(),
@@ -230,6 +232,24 @@ impl Endpoints {
     /// Returns the highest revision that the store is known to have reached.
     pub(super) fn newest_revision(&self) -> i64 {
         self.newest_revision.load(Ordering::Relaxed)
+    }
+
+    /// Records that the store is back at `revision`. `known` is the number of rewinds before the call that has found
+    /// that out, so that concurrent calls count one rewind only once.
+    fn rewound(&self, known: u64, revision: i64) {
+        self.rewinds.send_if_modified(|rewinds| {
+            let is_new = *rewinds == known;
+            if is_new {
+                *rewinds += 1;
+                let from = self.newest_revision.swap(revision, Ordering::Relaxed);
+                tracing::warn!(
+                    from,
+                    to = revision,
+                    "the store's revision went back, as after a restore; refilling all caches"
+                );
+            }
+            is_new
+        });
     }
 
     /// Describes the endpoints that belong to another cluster's store. Empty if there are none.

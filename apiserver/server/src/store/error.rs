@@ -14,6 +14,10 @@ pub(crate) enum StoreError {
     Future,
     #[error("the value is too large for the store")]
     TooLarge,
+    #[error(
+        "the store is full (database space exceeded); delete objects, or give the store more disk space or a higher --store-quota"
+    )]
+    Full,
     /// No member responded in time. A write with this error wasn't applied.
     #[error("the store is unavailable: {0}")]
     Unavailable(String),
@@ -47,6 +51,8 @@ impl From<Status> for StoreError {
             Code::OutOfRange if text.contains("compacted") => Self::Compacted,
             Code::OutOfRange if text.contains("future revision") => Self::Future,
             Code::InvalidArgument if text.contains("request is too large") => Self::TooLarge,
+            Code::OutOfRange if text.contains("message length too large") => Self::TooLarge,
+            Code::ResourceExhausted if text.contains("database space exceeded") => Self::Full,
             _ if is_transient(&status) => Self::Unavailable(text.to_owned()),
             _ => Self::Rejected(text.to_owned()),
         }
@@ -68,7 +74,7 @@ impl From<StoreError> for ApiError {
             }
             StoreError::Fenced => Self::new(409, Reason::Conflict, error.to_string()),
             // These errors have no `Retry-After`, because clients would repeat a write that may have succeeded.
-            StoreError::Unknown(_) | StoreError::Rejected(_) => Self::internal(error),
+            StoreError::Unknown(_) | StoreError::Rejected(_) | StoreError::Full => Self::internal(error),
         }
     }
 }

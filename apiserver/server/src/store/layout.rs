@@ -3,6 +3,7 @@
 use apiserver_core::GroupResource;
 
 pub(crate) const REGISTRY: &str = "/registry/";
+pub(crate) const EVENTS: &str = "/registry/events/";
 /// The directories below [`REGISTRY`] that hold state of API servers instead of objects: ours, and kube-apiserver's.
 const SERVER_STATE: [&str; 5] = ["trireme", "masterleases", "peerserverleases", "ranges", "health"];
 /// The API groups whose names have no dot. The group of a CRD always has one.

@@ -135,12 +135,13 @@ fn ours(found: &Stored, uid: &str) -> Option<Value> {
     parse(found).ok().filter(|object| tree::uid(object) == uid)
 }
 
-/// Runs all checks on the final object: size limits, validation, escalation, validating admission and quota.
+/// Runs all checks on the final object: size limits, validation, escalation, validating admission, budget and quota.
 async fn check(state: &State, resource: &Resource, writer: &mut Writer, new: &Value) -> Result<(), ApiError> {
     limits::check(new, None, resource)?;
     metadata::validate_create(new, resource)?;
     crate::escalation::check(state, resource, writer, new, None).await?;
     admission::validate(state, resource, writer, Operation::Create, Some(new), None).await?;
+    super::charge::charge(state, resource, writer, new, None).await?;
     super::quota::charge(state, resource, writer, new, None).await
 }
 

@@ -25,7 +25,7 @@ pub(crate) async fn delete_collection(
         dry_run: options.dry_run,
         ..WriteOptions::default()
     };
-    let listed = list_entries(state, resource, &call.info.namespace, &call.info.name, &selected).await?;
+    let listed = list_entries(state, resource, call, &selected).await?;
     let writer = Writer::from_call(call, &write_options);
     let (writer, options) = (&writer, &options);
     let deletions = futures::stream::iter(listed.entries).map(|entry| async move {

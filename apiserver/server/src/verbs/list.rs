@@ -2,12 +2,13 @@
 //! history. Events are listed from the store unless a watch has filled their cache.
 
 use super::selection::{after_conversion, filter};
+use super::store_list::StoreList;
 use crate::cache::{Entry, Filter, Page, WatchCache};
 use crate::call::Call;
 use crate::http::Response;
 use crate::objects::all_to_served_version;
 use crate::state::State;
-use crate::store::StoreError;
+use crate::store::{Pager, StoreError};
 use apiserver_core::continue_token::ContinueToken;
 use apiserver_core::options::ListOptions;
 use apiserver_core::resource_version::{ReadAt, for_list};
@@ -17,7 +18,7 @@ use kubeview::meta_v1::ListMeta;
 use serde_json::{Value, json};
 use std::sync::Arc;
 
-/// The number of keys in one store read. With selectors, many keys may have to be read for a few matches.
+/// The most keys in one store read. With selectors, many keys may have to be read for a few matches.
 const STORE_PAGE: i64 = 500;
 
 /// The result of a list.
@@ -43,18 +44,17 @@ impl Listed {
 
 pub(crate) async fn list(state: &State, resource: &Arc<Resource>, call: &Call) -> Result<Response, ApiError> {
     let options = ListOptions::from_query(call.query())?;
-    let listed = list_entries(state, resource, &call.info.namespace, &call.info.name, &options).await?;
+    let listed = list_entries(state, resource, call, &options).await?;
     super::list_body::respond(state, call, resource, listed).await
 }
 
 pub(super) async fn list_entries(
     state: &State,
     resource: &Resource,
-    namespace: &str,
-    name: &str,
+    call: &Call,
     options: &ListOptions,
 ) -> Result<Listed, ApiError> {
-    let mut listed = select_entries(state, resource, namespace, name, options).await?;
+    let mut listed = select_entries(state, resource, call, options).await?;
     let selector = after_conversion(resource, options);
     if !selector.is_empty() {
         // These selectors are applied after pagination, so a page may have fewer objects than the limit.
@@ -73,10 +73,10 @@ pub(super) async fn list_entries(
 async fn select_entries(
     state: &State,
     resource: &Resource,
-    namespace: &str,
-    name: &str,
+    call: &Call,
     options: &ListOptions,
 ) -> Result<Listed, ApiError> {
+    let (namespace, name) = (&call.info.namespace, &call.info.name);
     let filter = filter(resource, namespace, name, options)?;
     let limit = usize::try_from(options.limit).unwrap_or(usize::MAX);
     let prefix = resource.key_prefix(namespace);
@@ -85,21 +85,12 @@ async fn select_entries(
         // A resourceVersion of -1 in the token means that the first page's revision was compacted. The list then
         // continues at the current revision.
         let revision = token.resource_version.max(0);
-        return at_revision(
-            state,
-            resource,
-            &filter,
-            &prefix,
-            &token.start_key,
-            revision,
-            limit,
-        )
-        .await;
+        return at_revision(state, resource, call, &filter, &token.start_key, revision, limit).await;
     }
     match (for_list(options)?, cache_for_lists(state, resource)) {
         (ReadAt::Exact(revision), _) => {
             let revision = i64::try_from(revision).unwrap_or(i64::MAX);
-            at_revision(state, resource, &filter, &prefix, "", revision, limit).await
+            at_revision(state, resource, call, &filter, "", revision, limit).await
         }
         (ReadAt::MostRecent, Some(cache)) => {
             state.caches.fresh(&cache).await?;
@@ -116,7 +107,7 @@ async fn select_entries(
             from_cache(&cache, &filter, &prefix, limit)
         }
         (at, None) => {
-            let listed = from_store(state, resource, &filter, &prefix, "", 0, limit).await?;
+            let listed = from_store(state, resource, call, &filter, "", 0, limit).await?;
             let current = u64::try_from(listed.revision).unwrap_or(0);
             match at {
                 ReadAt::NotOlderThan(wanted) if wanted > current => {
@@ -169,12 +160,13 @@ fn listed(cache: &WatchCache, filter: &Filter, prefix: &str, page: Page) -> List
 async fn at_revision(
     state: &State,
     resource: &Resource,
+    call: &Call,
     filter: &Filter,
-    prefix: &str,
     start: &str,
     revision: i64,
     limit: usize,
 ) -> Result<Listed, ApiError> {
+    let prefix = &resource.key_prefix(&call.info.namespace);
     if revision > 0
         && revision >= state.store.compacted()
         && let Some(cache) = cache_for_lists(state, resource)
@@ -191,7 +183,7 @@ async fn at_revision(
             return Ok(listed(&cache, filter, prefix, page));
         }
     }
-    from_store(state, resource, filter, prefix, start, revision, limit).await
+    from_store(state, resource, call, filter, start, revision, limit).await
 }
 
 /// Returns the first key after `key`, relative to the listed prefix.
@@ -203,13 +195,14 @@ fn after(cache_prefix: &str, prefix: &str, key: &str) -> String {
 async fn from_store(
     state: &State,
     resource: &Resource,
+    call: &Call,
     filter: &Filter,
-    prefix: &str,
     start: &str,
     revision: i64,
     limit: usize,
 ) -> Result<Listed, ApiError> {
-    let _turn = state.store_lists.acquire().await.map_err(ApiError::internal)?;
+    let (mut list, mut pager) = (StoreList::begin(state, call, limit).await?, Pager::default());
+    let prefix = &resource.key_prefix(&call.info.namespace);
     let all = resource.key_prefix("");
     let decoding = state.decoding_of(resource);
     let end = crate::cache::prefix_end(prefix);
@@ -223,9 +216,8 @@ async fn from_store(
                 .unwrap_or(STORE_PAGE)
                 .min(STORE_PAGE),
         };
-        let page = state
-            .store
-            .list(&next, &end, want, pinned)
+        let page = pager
+            .read(&state.store, &next, &end, want, pinned)
             .await
             .map_err(|error| list_error(error, pinned, start))?;
         if pinned == 0 {
@@ -243,14 +235,14 @@ async fn from_store(
             let entry = Entry::decode(key, &stored.value, stored.mod_revision, &decoding)
                 .map_err(|defect| defect.at(&stored.key))?;
             if filter.matches(&entry) {
+                list.add(&entry)?;
                 entries.push(Arc::new(entry));
             }
-            if limit > 0 && entries.len() == limit {
+            if list.is_full() {
                 left += i64::try_from(count - index - 1).unwrap_or(0);
                 break;
             }
         }
-        let full = limit > 0 && entries.len() >= limit;
         if left <= 0 || count == 0 {
             return Ok(Listed {
                 entries,
@@ -259,7 +251,7 @@ async fn from_store(
                 remaining: None,
             });
         }
-        if full {
+        if list.is_full() {
             let start_key = String::from_utf8_lossy(&next);
             let start_key = start_key.strip_prefix(prefix).unwrap_or(&start_key).to_owned();
             return Ok(Listed {

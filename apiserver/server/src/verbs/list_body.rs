@@ -5,6 +5,7 @@ use super::list::Listed;
 use super::selection::form;
 use crate::cache::{Entry, Form};
 use crate::call::{Call, table, table_options};
+use crate::clients::Client;
 use crate::http::{Compressible, Encoding, Response, View, bytes_response, encode, full, stream_body};
 use crate::in_flight::{Charge, Transfer};
 use crate::objects::{all_to_served_version, convert};
@@ -68,8 +69,10 @@ pub(super) async fn respond(
         ),
     };
     let charge = reserve(STREAM_BYTES + size_of_val(&*items) + copies)?;
+    let client = Client::of(&call.parts.extensions);
     if format.encoding == Encoding::Protobuf {
-        match format.protobuf(&head, &items).await {
+        let _message = reserve(size)?;
+        match format.protobuf(&head, &items, client.as_deref()).await {
             Some(message) => {
                 return Ok(bytes_response(
                     StatusCode::OK,
@@ -85,14 +88,22 @@ pub(super) async fn respond(
     if size < STREAM_FROM_BYTES {
         *response.body_mut() = full(body.collect::<Vec<_>>().concat());
     } else {
-        // Other tasks get a turn after each chunk, however fast the client reads.
-        *response.body_mut() = stream_body(futures::stream::iter(body).then(|chunk| async {
-            tokio::task::yield_now().await;
-            Ok(chunk)
-        }));
+        // Other tasks get a turn before each chunk, however fast the client reads.
+        let chunks = futures::stream::unfold((body, client), |(mut body, client)| async {
+            give_way(client.as_deref()).await;
+            Some((Ok(body.next()?), (body, client)))
+        });
+        *response.body_mut() = stream_body(chunks.fuse());
         response.extensions_mut().insert(Compressible);
     }
     Ok(response)
+}
+
+async fn give_way(client: Option<&Client>) {
+    match client {
+        Some(client) => client.give_way().await,
+        None => tokio::task::yield_now().await,
+    }
 }
 
 enum Item {
@@ -272,7 +283,7 @@ impl Format {
 
     /// Encodes the whole list as protobuf, which can't be streamed because its length comes first. Returns `None` for a
     /// kind without a protobuf form.
-    async fn protobuf(&self, head: &Value, items: &[Item]) -> Option<Vec<u8>> {
+    async fn protobuf(&self, head: &Value, items: &[Item], client: Option<&Client>) -> Option<Vec<u8>> {
         let kind =
             GroupVersionKind::from_api_version(TypeMeta::new(head).api_version(), TypeMeta::new(head).kind());
         // Concatenating protobuf messages merges their repeated fields, so each item is encoded as a list of one.
@@ -284,8 +295,8 @@ impl Format {
             };
             let sealed = protobuf::encode_as(&kind, &part).ok()?;
             message.extend_from_slice(protobuf::open(&sealed).ok()?.raw);
-            if (index + 1) % ENCODED_AT_ONCE == 0 {
-                tokio::task::yield_now().await;
+            if (index + 1) % ENCODED_AT_ONCE == 0 || sealed.len() >= STREAM_FROM_BYTES {
+                give_way(client).await;
             }
         }
         Some(protobuf::seal(&kind, &message))

@@ -3,12 +3,13 @@
 
 use super::list::{Listed, list_entries};
 use super::selection::{after_conversion, filter};
+use super::store_list::StoreList;
 use crate::cache::Entry;
 use crate::call::{Call, PLAIN, value_response};
-use crate::history::{History, HistoryError, Located, Reader, is_recorded};
+use crate::history::{History, HistoryError, Located, OMITTED, Reader, is_recorded};
 use crate::http::Response;
 use crate::state::State;
-use crate::store::read_object;
+use crate::store::{Pager, read_object};
 use apiserver_core::continue_token::ContinueToken;
 use apiserver_core::history::{Change, Moment, describe, without_secret_copies};
 use apiserver_core::options::ListOptions;
@@ -26,6 +27,8 @@ const PARAMETER: &str = "history";
 const WINDOW: usize = 20_000;
 /// The number of values that are read at a time, from the store and from the history.
 const STEP: usize = 500;
+/// The size of the values that are read from the history at a time.
+const STEP_BYTES: u64 = 8 << 20;
 /// The number of changes in a response.
 const CHANGES: usize = 200;
 /// A text that is greater than any key.
@@ -38,6 +41,7 @@ impl From<HistoryError> for ApiError {
             HistoryError::Disk(error) if error.kind() == io::ErrorKind::NotFound => {
                 Self::expired("this part of the history has just been dropped")
             }
+            error @ HistoryError::Omitted => Self::expired(error.to_string()),
             error => Self::internal(format!("failed to read the history: {error}")),
         }
     }
@@ -58,10 +62,10 @@ pub(crate) async fn list_history(
     let history = history.ok_or(HistoryError::Closed);
     let document = match query_value(call.query(), PARAMETER).as_deref() {
         Some("objects") => {
-            let listed = match list_entries(state, resource, namespace, name, &options).await {
+            let listed = match list_entries(state, resource, call, &options).await {
                 Err(error) if error.code == 410 => {
                     let past = Past::new(state, history?, resource).await?;
-                    past.list(namespace, name, &options).await?
+                    past.list(call, &options).await?
                 }
                 listed => listed?,
             };
@@ -137,7 +141,8 @@ impl<'a> Past<'a> {
     }
 
     /// Lists at a compacted revision. The continue tokens are those of any other list.
-    async fn list(&self, namespace: &str, name: &str, options: &ListOptions) -> Result<Listed, ApiError> {
+    async fn list(&self, call: &Call, options: &ListOptions) -> Result<Listed, ApiError> {
+        let (namespace, name) = (&call.info.namespace, &call.info.name);
         let (state, resource) = (self.state, self.resource);
         if !after_conversion(resource, options).is_empty() {
             return Err(ApiError::bad_request(
@@ -167,7 +172,7 @@ impl<'a> Past<'a> {
             continue_token: None,
             remaining: None,
         };
-        let _turn = state.store_lists.acquire().await.map_err(ApiError::internal)?;
+        let (mut list, mut pager) = (StoreList::begin(state, call, limit).await?, Pager::default());
         while !keys.is_empty() {
             let (reader, directory, wanted) =
                 (Arc::clone(&self.reader), self.directory.clone(), keys.clone());
@@ -176,7 +181,10 @@ impl<'a> Past<'a> {
             let window_end = writes.keys().nth(WINDOW - 1).map(|last| after(last));
             let mut window = keys.start..window_end.unwrap_or_else(|| keys.end.clone());
             while !window.is_empty() {
-                for (key, (revision, value)) in self.step(&mut window, &mut writes).await? {
+                for (key, (revision, value)) in self.step(&mut pager, &mut window, &mut writes).await? {
+                    if value == OMITTED && filter.could_match(&key) {
+                        return Err(HistoryError::Omitted.into());
+                    }
                     let decoded = filter
                         .could_match(&key)
                         .then(|| Entry::decode(key, &value, revision, &decoding));
@@ -185,7 +193,7 @@ impl<'a> Past<'a> {
                     else {
                         continue;
                     };
-                    if limit > 0 && listed.entries.len() == limit {
+                    if list.is_full() {
                         let token = ContinueToken {
                             resource_version: listed.revision,
                             start_key: entry.key[prefix.len()..].to_owned(),
@@ -193,6 +201,7 @@ impl<'a> Past<'a> {
                         listed.continue_token = Some(token.encode());
                         return Ok(listed);
                     }
+                    list.add(&entry)?;
                     listed.entries.push(Arc::new(entry));
                 }
             }
@@ -204,12 +213,19 @@ impl<'a> Past<'a> {
     /// Takes the first keys off `keys`, and returns their past values: the present ones, with `writes` undone.
     async fn step(
         &self,
+        pager: &mut Pager,
         keys: &mut Range<String>,
         writes: &mut BTreeMap<String, Located>,
     ) -> Result<Values, ApiError> {
-        let mut end = writes.keys().nth(STEP).unwrap_or(&keys.end).clone();
-        let mut values = self.present(&keys.start, &end).await?;
-        if let Some(last) = values.keys().nth(STEP - 1) {
+        let mut bytes = 0;
+        let fitting = writes.values().take(STEP).take_while(|write| {
+            bytes += write.record.value_bytes();
+            bytes <= STEP_BYTES
+        });
+        let fitting = fitting.count().max(1);
+        let mut end = writes.keys().nth(fitting).unwrap_or(&keys.end).clone();
+        let (mut values, more) = self.present(pager, &keys.start, &end).await?;
+        if let Some(last) = values.keys().next_back().filter(|_| more) {
             end = after(last);
         }
         let later = writes.split_off(&end);
@@ -227,24 +243,27 @@ impl<'a> Past<'a> {
         Ok(self.history.search(load).await?)
     }
 
-    /// Reads the first [`STEP`] keys in `[start, end)` from the store, at the revision at which the history ends.
-    async fn present(&self, start: &str, end: &str) -> Result<Values, ApiError> {
+    /// Reads the first keys in `[start, end)` from the store, at the revision at which the history ends. Also returns
+    /// whether more follow.
+    async fn present(&self, pager: &mut Pager, start: &str, end: &str) -> Result<(Values, bool), ApiError> {
         let [start, end] = [start, end].map(|key| format!("{}{key}", self.directory).into_bytes());
         let store = &self.state.store;
-        let page = store
-            .list(&start, &end, STEP as i64, self.reader.end.revision)
+        let page = pager
+            .read(store, &start, &end, STEP as i64, self.reader.end.revision)
             .await?;
+        let more = page.count > page.items.len() as i64;
         let values = page.items.into_iter().map(|stored| {
             let key = String::from_utf8_lossy(&stored.key[self.directory.len()..]).into_owned();
             (key, (stored.mod_revision, stored.value))
         });
-        Ok(values.collect())
+        Ok((values.collect(), more))
     }
 
     /// Describes the latest writes to the object at the store key `key` before the revision `before`.
     async fn changes(&self, key: &str, before: i64) -> Result<Value, ApiError> {
         let key = key[self.directory.len()..].to_owned();
-        let present = self.present(&key, &after(&key)).await?.remove(&key);
+        let (mut values, _) = self.present(&mut Pager::default(), &key, &after(&key)).await?;
+        let present = values.remove(&key);
         let (reader, directory) = (Arc::clone(&self.reader), self.directory.clone());
         let search = move || {
             let (mut writes, next) = reader.writes_to(&directory, &key, before, CHANGES + 1)?;
@@ -252,14 +271,18 @@ impl<'a> Past<'a> {
             writes.drain(..usize::from(more));
             let is_latest = next.is_none();
             writes.extend(next);
-            let mut story = Story::default();
+            let (mut story, mut has_gap) = (Story::default(), false);
             reader.load(writes.into(), |record, value| {
+                has_gap |= value == OMITTED;
                 story.continues_with((record.replaced != 0).then_some(value));
                 story.write = Some(Moment {
                     revision: record.revision,
                     time: record.time,
                 });
             })?;
+            if has_gap {
+                return Err(HistoryError::Omitted);
+            }
             if is_latest {
                 let value = present.as_ref().map(|(_, value)| without_secret_copies(value));
                 story.continues_with(value.as_deref());

@@ -7,6 +7,7 @@ use crate::cache::{
     Change, Entry, Event, Filter, Form, Start, Subscription, WITHOUT_MANAGED_FIELDS, WatchCache, watch_line,
 };
 use crate::call::{Call, table_of_one, table_options};
+use crate::clients::{Client, LARGE_BYTES};
 use crate::http::{Encoding, Response, View, stream_body};
 use crate::in_flight::{Charge, Transfer};
 use crate::objects::to_served_version;
@@ -103,6 +104,8 @@ pub(crate) async fn watch(
         columns_sent: false,
     };
     let mut stream = WatchStream {
+        client: Client::of(&view.call.parts.extensions),
+        bytes_in_turn: 0,
         cache,
         filter,
         initial: Some(initial),
@@ -326,6 +329,9 @@ struct WatchStream {
     queue: mpsc::Receiver<(Change, Arc<Event>)>,
     view: WatchView,
     pace: Pace,
+    client: Option<Arc<Client>>,
+    /// The size of the objects since the watch last gave way to other clients.
+    bytes_in_turn: usize,
     skip_to: i64,
     /// All events up to this revision have been sent or are in `initial` or `lines`.
     seen: i64,
@@ -342,6 +348,14 @@ impl WatchStream {
         if (event.revision > self.skip_to || self.skip_to == 0)
             && let Some(change) = self.view.change(change, event).await?
         {
+            if let Some(client) = &self.client {
+                let entry = event.current.as_ref().or(event.previous.as_ref());
+                self.bytes_in_turn += entry.map_or(0, |entry| entry.size());
+                if self.bytes_in_turn >= LARGE_BYTES {
+                    self.bytes_in_turn = 0;
+                    client.give_way().await;
+                }
+            }
             let line = self.view.line(change, event).await?;
             self.lines.push(line);
             self.pace.sent(event.audience());

@@ -275,7 +275,7 @@ pub(super) async fn mutate(
     Ok(())
 }
 
-/// Runs all checks on the final object: size limits, validation, escalation, validating admission and quota.
+/// Runs all checks on the final object: size limits, validation, escalation, validating admission, budget and quota.
 async fn check(
     state: &State,
     resource: &Resource,
@@ -287,5 +287,6 @@ async fn check(
     metadata::validate_change(new, old, resource, &writer.subresource)?;
     crate::escalation::check(state, resource, writer, new, Some(old)).await?;
     admission::validate(state, resource, writer, Operation::Update, Some(new), Some(old)).await?;
+    super::charge::charge(state, resource, writer, new, Some(old)).await?;
     super::quota::charge(state, resource, writer, new, Some(old)).await
 }

@@ -136,8 +136,12 @@ impl Etcd {
 
     /// Restarts the process with its data.
     pub async fn restart(&mut self) {
+        self.restart_with(&[]).await;
+    }
+
+    pub async fn restart_with(&mut self, flags: &[&str]) {
         let data = self.directory.path().join(self.data);
-        self.child = Self::spawn(&data, &self.address, self.peer, &[]);
+        self.child = Self::spawn(&data, &self.address, self.peer, flags);
         self.listening().await;
     }
 
@@ -149,6 +153,11 @@ impl Etcd {
 
     /// Restores the snapshot as a new cluster, as an operator would.
     pub async fn restore(&mut self) {
+        self.restore_as("restored").await;
+    }
+
+    /// Restores the snapshot. With etcd's default token, `etcd-cluster`, the store keeps its cluster ID.
+    pub async fn restore_as(&mut self, token: &str) {
         self.kill();
         self.data = "restored";
         let (file, data) = (
@@ -167,7 +176,7 @@ impl Etcd {
             "--initial-advertise-peer-urls",
             &peer,
             "--initial-cluster-token",
-            "restored",
+            token,
         ]);
         self.restart().await;
     }

@@ -4,6 +4,7 @@ mod admission_speed;
 mod aggregation;
 mod audit;
 mod bad_input;
+mod budgets;
 mod cluster;
 mod contention;
 mod custom;

@@ -124,6 +124,35 @@ async fn a_restored_store_is_followed_without_an_operator() {
     client.create(MAPS, json!({"metadata": {"name": "new"}})).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_that_keeps_the_cluster_id_refills_the_caches() {
+    let mut cluster = Cluster::start().await;
+    let client = cluster.client();
+    cluster.etcd.save();
+    // The restored store must stay below these revisions, although the server writes by itself.
+    for _ in 0..100 {
+        client
+            .create(MAPS, json!({"metadata": {"generateName": "lost-"}}))
+            .await;
+    }
+    let (_, before) = client.get(MAPS).await;
+    cluster.etcd.restore_as("etcd-cluster").await;
+    let new = json!({"metadata": {"name": "new"}});
+    crate::custom::until("the store is back", async || {
+        matches!(client.post(MAPS, new.clone()).await.0, 201 | 409)
+    })
+    .await;
+    let (_, list) = client.get(MAPS).await;
+    assert_eq!(list["items"][0]["metadata"]["name"], "new", "{list}");
+    let undone = before["metadata"]["resourceVersion"]
+        .as_str()
+        .expect("a revision");
+    let mut watch = client
+        .watch(&format!("{MAPS}?watch=1&resourceVersion={undone}"))
+        .await;
+    assert_eq!(watch.next().await.expect("an event")["object"]["code"], 410);
+}
+
 /// A server continues with members that it didn't know when it started.
 #[tokio::test(flavor = "multi_thread")]
 async fn members_that_join_are_used_and_those_that_leave_are_not() {

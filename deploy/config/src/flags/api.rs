@@ -1,6 +1,9 @@
-//! Flags of the API server for tokens, node ports, admission, kubelets and the history. Most have upstream's names.
+//! Flags of the API server for tokens, node ports, admission, kubelets, the history and budgets. Most have upstream's names.
 
+mod budgets;
 mod history;
+
+pub use budgets::BudgetFlags;
 
 use anyhow::{Context as _, ensure};
 use apiserver_server::{ApiServer, Plugin, Plugins, TokenSettings};
@@ -50,6 +53,9 @@ pub struct ApiSettings {
     #[command(flatten)]
     #[serde(flatten)]
     pub history: HistoryFlags,
+    #[command(flatten)]
+    #[serde(flatten)]
+    pub budgets: BudgetFlags,
 }
 
 impl ApiSettings {

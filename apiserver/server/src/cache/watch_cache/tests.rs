@@ -1,6 +1,9 @@
-use super::{CacheError, Objects, Start, Update, WATCHER_QUEUE, WatchCache};
+use super::{
+    Accounting, Accounts, CacheError, Cost, Ledger, Objects, Start, Update, WATCHER_QUEUE, WatchCache,
+};
 use crate::cache::history::MAX_BYTES;
 use crate::cache::{Change, Decoding, Entry, Filter, Form, stored_bytes};
+use crate::ledger::Extent;
 use apiserver_core::field_selector::FieldRule;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -34,7 +37,7 @@ fn front() -> Filter {
 }
 
 fn filled() -> WatchCache {
-    let cache = WatchCache::new("/registry/configmaps/".to_owned());
+    let cache = WatchCache::new("/registry/configmaps/".to_owned(), Accounting::default());
     cache.fill(Objects::default(), BTreeMap::new(), 10);
     cache
 }
@@ -395,4 +398,68 @@ async fn a_refill_ends_the_watches_before_it_publishes_its_revision() {
     cache.fill(Objects::default(), BTreeMap::new(), 20);
     assert!(watch.queue.is_closed());
     assert_eq!((reported.try_recv(), cache.revision()), (Ok(10), 20));
+}
+
+#[tokio::test]
+async fn the_ledger_follows_lists_changes_and_the_end_of_a_cache() {
+    let ledger = Arc::<Ledger>::default();
+    let cache = WatchCache::new(
+        "/registry/configmaps/".to_owned(),
+        Accounting::new(&ledger, 1 << 30),
+    );
+    let (listed, long) = (Arc::new(entry("a", "front", 5)), "x".repeat(5000));
+    for _ in 0..2 {
+        let mut objects = Objects::default();
+        objects.insert(Arc::clone(&listed));
+        cache.fill(objects, BTreeMap::new(), 10);
+        assert_eq!(ledger.read(|all| all.of("ns")), listed.cost);
+    }
+    put(&cache, "b", "front", 11);
+    put(&cache, "b", &long, 12);
+    cache.apply(vec![("ns/a".to_owned(), 13, Update::Delete)], 13);
+    assert_eq!(ledger.read(Accounts::total), entry("b", &long, 12).cost);
+    cache.close();
+    assert_eq!(ledger.read(Accounts::total), Cost::default());
+}
+
+#[test]
+fn a_write_and_the_cache_charge_for_small_items_but_not_for_text_that_looks_like_them() {
+    let items = json!(vec![json!({}); 10_000]);
+    for (data, managed, expected) in [
+        (items.clone(), json!([]), 7_000_000..8_000_000),
+        (items.to_string().into(), json!([]), 60_000..70_000),
+        (Value::Null, items, 60_000..70_000),
+    ] {
+        let object = json!({"kind": "ControllerRevision", "apiVersion": "apps/v1", "data": data,
+            "metadata": {"name": "a", "managedFields": managed}});
+        let decoding = Decoding::new(FieldRule::built_in("apps", "controllerrevisions", true), None);
+        let cached =
+            || Entry::decode("a".to_owned(), &stored_bytes(&object), 1, &decoding).expect("an object");
+        for cost in [
+            cached().cost,
+            cached().cost,
+            Extent::of(&object).cost("ControllerRevision"),
+        ] {
+            assert!(expected.contains(&cost.memory), "{cost:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn neither_the_history_nor_a_stalled_watch_keeps_many_large_versions() {
+    let accounting = Accounting::new(&Arc::default(), 320 << 20);
+    let cache = WatchCache::new("/registry/configmaps/".to_owned(), accounting);
+    cache.fill(Objects::default(), BTreeMap::new(), 10);
+    let watch = |after| cache.subscribe_client(Start::After(after), Filter::default());
+    let [stalled, mut reading] = [10, 10].map(|after| watch(after).expect("a watch").queue);
+    let large = Arc::new(entry("a", &"x".repeat(1 << 20), 11));
+    for revision in 11..=200 {
+        cache.apply(
+            vec![("ns/a".to_owned(), revision, Update::Put(Arc::clone(&large)))],
+            revision,
+        );
+        assert!(reading.try_recv().is_ok());
+    }
+    assert_eq!((stalled.len(), stalled.is_closed()), (63, true));
+    assert!(watch(190).is_err() && watch(191).is_ok());
 }

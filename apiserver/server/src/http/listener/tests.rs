@@ -38,6 +38,7 @@ async fn a_panic_in_a_body_ends_only_its_stream_and_is_counted() {
         listener,
         None,
         Arc::new(Faulty),
+        None,
         Arc::clone(&env.clock),
         CancellationToken::new(),
     ));

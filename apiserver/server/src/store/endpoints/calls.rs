@@ -41,6 +41,9 @@ pub(in crate::store) enum RetryPolicy {
 
 /// A store response, whose header contains the cluster ID.
 pub(in crate::store) trait StoreResponse {
+    /// Whether the revision is at least that of every response before the request.
+    const IS_LINEARIZABLE: bool = false;
+
     fn header(&self) -> Option<&ResponseHeader>;
 
     /// Whether the request has changed an object.
@@ -49,7 +52,17 @@ pub(in crate::store) trait StoreResponse {
     }
 }
 
+impl StoreResponse for RangeResponse {
+    const IS_LINEARIZABLE: bool = true;
+
+    fn header(&self) -> Option<&ResponseHeader> {
+        self.header.as_ref()
+    }
+}
+
 impl StoreResponse for TxnResponse {
+    const IS_LINEARIZABLE: bool = true;
+
     fn header(&self) -> Option<&ResponseHeader> {
         self.header.as_ref()
     }
@@ -73,7 +86,6 @@ store_responses!(
     CompactionResponse,
     LeaseGrantResponse,
     MemberListResponse,
-    RangeResponse,
     StatusResponse
 );
 
@@ -133,6 +145,8 @@ impl Endpoints {
                 Ok(Err(error)) => return Err(error),
                 Ok(Ok(identity)) => {
                     let (chosen, channel) = self.channel();
+                    let rewinds = *self.rewinds.borrow();
+                    let reached = self.newest_revision();
                     let (sent_at, sent) = (Instant::now(), call(channel, Arc::clone(&identity)));
                     let time_limit = |time| doubled(self.connectivity.scaled_timeout(time), timeouts);
                     let reply = timeout_at(deadline.max(sent_at + time_limit(ATTEMPT_TIMEOUT)), async {
@@ -150,6 +164,10 @@ impl Endpoints {
                             if cluster == identity.cluster {
                                 self.connectivity.record_latency(sent_at.elapsed());
                                 let revision = client::revision_of(response.get_ref().header());
+                                // Stores without a cluster ID don't always put their current revision into a header.
+                                if T::IS_LINEARIZABLE && cluster != 0 && revision < reached {
+                                    self.rewound(rewinds, revision);
+                                }
                                 self.newest_revision.fetch_max(revision, Ordering::Relaxed);
                                 return Ok(response.into_inner());
                             }

@@ -1,0 +1,251 @@
+//! Keeps the stored objects within the server's memory and the store's quota.
+//!
+//! - An account may have only a multiple of what is still free. So the largest one is refused first, and it leaves room
+//!   for the others.
+//! - Events have their own capacity. They never keep other objects out, nor do other objects keep them out.
+//! - Replaced versions stay in the store and in watches for a while, so recent writes have a limit too.
+//! - Deletions never come here. `verbs::charge` chooses the writes that do, and `metering` supplies the figures.
+
+#[cfg(test)]
+mod tests;
+
+use crate::config::Budgets;
+use crate::ledger::{Accounts, Cost, Ledger};
+use crate::prometheus::{declare, sample};
+use crate::store::Space;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// An account may have this many times the free capacity. Alone, it gets seven eighths.
+const TIMES_FREE: u64 = 7;
+/// The updates of a full account may add this fraction of the capacity, for example to scale a Deployment down.
+const OVERDRAFT: u64 = 256;
+/// Until all stored objects are counted, an account may add this fraction.
+const ADVANCE: u64 = 32;
+/// Written bytes count for about this many ticks.
+const WRITTEN_TICKS: u64 = 64;
+/// Versions of this size are too large for a watch's queue to limit their memory by its length.
+const LARGE_BYTES: u64 = 32 << 10;
+/// Stands for a store without a known quota.
+const UNLIMITED: u64 = 1 << 56;
+/// How many of the largest accounts the metrics name.
+const NAMED: usize = 5;
+
+pub(crate) struct Budget {
+    settings: Budgets,
+    ledgers: [Arc<Ledger>; 2],
+    recent: Mutex<Recent>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Pool {
+    Objects,
+    Events,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Write<'a> {
+    pub pool: Pool,
+    pub account: &'a str,
+    /// `None` for a creation.
+    pub old: Option<Cost>,
+    pub new: Cost,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Refusal {
+    #[error(
+        "has used up its share of the API server's memory; delete objects, or give the servers more memory or a higher --memory-budget"
+    )]
+    Memory,
+    #[error(
+        "has used up its share of the store; delete objects, or give the store more disk space or a higher --store-quota"
+    )]
+    Store,
+    #[error("is written too fast for the server's memory and disk; write less often, or delete objects")]
+    Rate,
+}
+
+#[derive(Default)]
+struct Recent {
+    is_counted: [bool; 2],
+    space: Option<Space>,
+    /// The bytes that were admitted since `space` was read.
+    written: u64,
+    by_account: [BTreeMap<String, Activity>; 2],
+    refusals: u64,
+}
+
+#[derive(Default, Clone, Copy, PartialEq)]
+struct Activity {
+    /// Growth that the ledger may not show yet.
+    growth: Cost,
+    /// Growth that was admitted although the account was full, or not counted yet.
+    overdraft: Cost,
+    written: u64,
+    written_large: u64,
+}
+
+impl Budget {
+    pub(crate) fn new(settings: Budgets) -> Self {
+        Self {
+            settings,
+            ledgers: Default::default(),
+            recent: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn settings(&self) -> Budgets {
+        self.settings
+    }
+
+    pub(crate) fn ledger(&self, pool: Pool) -> &Arc<Ledger> {
+        &self.ledgers[pool as usize]
+    }
+
+    /// Records that the ledger of `pool` covers all that is stored.
+    pub(crate) fn set_counted(&self, pool: Pool) {
+        self.recent.lock().is_counted[pool as usize] = true;
+    }
+
+    /// Returns the bytes of the current objects in the store, once they are counted.
+    pub(crate) fn live_bytes(&self) -> Option<u64> {
+        let stored = |ledger: &Arc<Ledger>| ledger.read(Accounts::total).stored;
+        let is_counted = self.recent.lock().is_counted == [true; 2];
+        is_counted.then(|| self.ledgers.iter().map(stored).sum())
+    }
+
+    /// Charges a write to its account.
+    pub(crate) fn admit(&self, write: Write<'_>) -> Result<(), Refusal> {
+        let mut recent = self.recent.lock();
+        let activity = self.decide(&recent, write);
+        let activity = activity.inspect_err(|_| recent.refusals += 1)?;
+        recent.written += write.new.stored;
+        recent.by_account[write.pool as usize].insert(write.account.to_owned(), activity);
+        Ok(())
+    }
+
+    /// Returns the account's activity with the write.
+    fn decide(&self, recent: &Recent, write: Write<'_>) -> Result<Activity, Refusal> {
+        let known = recent.by_account[write.pool as usize].get(write.account);
+        let mut activity = known.copied().unwrap_or_default();
+        let growth = write.new - write.old.unwrap_or_default();
+        if growth != Cost::default() {
+            let capacity = self.capacity(write.pool, recent.space);
+            let fits = |more| {
+                self.ledger(write.pool)
+                    .read(|all| fits(all, write.account, more, capacity))
+            };
+            let overdraft = activity.overdraft + growth;
+            let may_overdraw = |fraction| {
+                overdraft.memory <= capacity.memory / fraction
+                    && overdraft.stored <= capacity.stored / fraction
+            };
+            match fits(activity.growth + growth) {
+                Ok(()) if recent.is_counted[write.pool as usize] => activity.overdraft = Cost::default(),
+                Ok(()) if may_overdraw(ADVANCE) => activity.overdraft = overdraft,
+                Err(_) if write.old.is_some() && may_overdraw(OVERDRAFT) => activity.overdraft = overdraft,
+                _ => return Err(fits(growth).err().unwrap_or(Refusal::Rate)),
+            }
+            activity.growth = activity.growth + growth;
+        }
+        activity.written += write.new.stored;
+        let free = recent.space.map_or(UNLIMITED, Space::free);
+        if write.new.stored > free {
+            return Err(Refusal::Store);
+        }
+        if activity.written > free.saturating_sub(recent.written) {
+            return Err(Refusal::Rate);
+        }
+        if write.new.stored >= LARGE_BYTES {
+            if activity.written_large > self.settings.memory_bytes / 8 {
+                return Err(Refusal::Rate);
+            }
+            activity.written_large += write.new.stored;
+        }
+        Ok(activity)
+    }
+
+    /// The rest of the memory is for requests, connections and the store. The rest of the quota is for old versions.
+    fn capacity(&self, pool: Pool, space: Option<Space>) -> Cost {
+        let memory = self.settings.memory_bytes.min(UNLIMITED);
+        let quota = space.map_or(UNLIMITED, |space| space.quota.min(UNLIMITED));
+        let (memory, stored) = match pool {
+            Pool::Objects => (memory / 5 * 3, quota / 2),
+            Pool::Events => (memory / 8, quota / 8),
+        };
+        Cost { memory, stored }
+    }
+
+    /// Lets a second pass. `space` is `None` if the store has no known quota.
+    pub(crate) fn tick(&self, space: Option<Space>) {
+        let mut recent = self.recent.lock();
+        (recent.space, recent.written) = (space, 0);
+        for (accounts, ledger) in recent.by_account.iter_mut().zip(&self.ledgers) {
+            accounts.retain(|account, activity| {
+                activity.growth.memory /= 2;
+                activity.growth.stored /= 2;
+                activity.written -= activity.written.div_ceil(WRITTEN_TICKS);
+                activity.written_large -= activity.written_large.div_ceil(WRITTEN_TICKS);
+                let has_objects = || ledger.read(|all| all.of(account)) != Cost::default();
+                activity.written > 0 || (activity.overdraft != Cost::default() && has_objects())
+            });
+        }
+    }
+
+    pub(crate) fn write_metrics(&self, text: &mut String) {
+        let (space, refusals) = {
+            let recent = self.recent.lock();
+            (recent.space, recent.refusals)
+        };
+        let mut gauges = ["capacity", "used", "account"].map(|name| (name, Vec::new()));
+        for (pool, name) in [(Pool::Objects, "objects"), (Pool::Events, "events")] {
+            let labels = format!("pool={name:?}");
+            gauges[0].1.push((labels.clone(), self.capacity(pool, space)));
+            self.ledger(pool).read(|all| {
+                gauges[1].1.push((labels.clone(), all.total()));
+                let mut largest = Vec::from_iter(all.iter());
+                largest.sort_by_key(|(_, cost)| std::cmp::Reverse(cost.memory));
+                for (account, cost) in largest.into_iter().take(NAMED) {
+                    gauges[2].1.push((format!("{labels},account={account:?}"), cost));
+                }
+            });
+        }
+        for (name, samples) in gauges {
+            let name = format!("trireme_apiserver_budget_{name}_bytes");
+            declare(text, &name, "gauge");
+            for (labels, cost) in samples {
+                sample(text, &name, &format!("{labels},of=\"memory\""), cost.memory);
+                if space.is_some() {
+                    sample(text, &name, &format!("{labels},of=\"store\""), cost.stored);
+                }
+            }
+        }
+        let name = "trireme_apiserver_budget_refusals_total";
+        declare(text, name, "counter");
+        sample(text, name, "", refusals);
+    }
+}
+
+/// Checks that `account` may grow by `more`.
+fn fits(all: &Accounts, account: &str, more: Cost, capacity: Cost) -> Result<(), Refusal> {
+    let (own, total) = (all.of(account) + more, all.total() + more);
+    let fits = |part: fn(Cost) -> u64| {
+        let fits_beside = |total| part(own) <= TIMES_FREE * part(capacity).saturating_sub(total);
+        // An account may be beyond its share, for example after the budget was lowered. That doesn't stop the others.
+        let excess = || {
+            let others = all.iter().filter(|(name, _)| *name != account);
+            let largest = others.map(|(_, cost)| part(cost)).max().unwrap_or(0);
+            largest.saturating_sub(part(capacity) / (TIMES_FREE + 1) * TIMES_FREE)
+        };
+        fits_beside(part(total)) || fits_beside(part(total) - excess())
+    };
+    if !fits(|cost| cost.memory) {
+        Err(Refusal::Memory)
+    } else if !fits(|cost| cost.stored) {
+        Err(Refusal::Store)
+    } else {
+        Ok(())
+    }
+}

@@ -1,0 +1,57 @@
+use super::{Arc, Budgets, CancellationToken, Clients, Connection, Load, UserInfo};
+use futures::FutureExt as _;
+
+fn clients() -> Arc<Clients> {
+    Clients::new(Budgets {
+        memory_bytes: 1 << 30,
+        store_quota_bytes: None,
+        descriptors: 64,
+    })
+}
+
+fn user(name: &str) -> UserInfo {
+    UserInfo {
+        username: name.to_owned(),
+        ..UserInfo::default()
+    }
+}
+
+fn connect(all: &Arc<Clients>, name: &str) -> Option<Arc<Connection>> {
+    let connection = all.accept(CancellationToken::new());
+    connection.identify(&user(name)).is_ok().then_some(connection)
+}
+
+#[test]
+fn the_service_accounts_of_a_namespace_leave_descriptors_to_others() {
+    let all = clients();
+    let open =
+        |name: &str| Vec::from_iter((0..50).map_while(|number| connect(&all, &format!("{name}{number}"))));
+    let held =
+        ["a", "b", "kube-system"].map(|namespace| open(&format!("system:serviceaccount:{namespace}:")));
+    assert_eq!(held.each_ref().map(Vec::len), [21, 7, 50]);
+    drop(held);
+    assert_eq!(*all.held.lock(), Load::default());
+    assert!(all.by_name.lock().is_empty() && all.strangers.lock().hang_ups.is_empty());
+}
+
+#[test]
+fn new_connections_displace_only_those_without_a_user() {
+    let (all, hang_ups) = (clients(), [(); 3].map(|()| CancellationToken::new()));
+    let [known, anonymous, _silent] = hang_ups.clone().map(|hang_up| all.accept(hang_up));
+    assert!(known.identify(&user("ann")).is_ok() && anonymous.identify(&UserInfo::anonymous()).is_ok());
+    let _newer = [(); 16].map(|()| all.accept(CancellationToken::new()));
+    assert_eq!(
+        hang_ups.map(|hang_up| hang_up.is_cancelled()),
+        [false, true, true]
+    );
+}
+
+#[tokio::test]
+async fn large_requests_wait_only_for_those_of_their_own_client() {
+    let all = clients();
+    let [ann, bob] = ["ann", "bob"].map(|name| all.client(&user(name)).expect("limited"));
+    let _working = ann.work_on(3 << 20).await;
+    assert!(ann.work_on(1 << 20).now_or_never().is_none());
+    assert!(ann.work_on(1000).now_or_never().is_some());
+    assert!(bob.work_on(1 << 20).now_or_never().is_some());
+}

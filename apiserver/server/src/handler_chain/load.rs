@@ -1,0 +1,59 @@
+//! What a request counts against its client.
+
+use crate::call::Call;
+use crate::clients::{Claim, Connection, LARGE_BYTES, Load};
+use crate::http::Response;
+use crate::state::State;
+use apiserver_core::{RequestInfo, Resource};
+use http::StatusCode;
+use http::request::Parts;
+use http_body_util::BodyExt as _;
+
+/// A selector takes about this many times the bytes of its text.
+const PARSED_QUERY: usize = 16;
+
+/// Returns the load of a watch or a stream. It keeps its request's head, which may be large.
+pub(super) fn of_long_running(info: &RequestInfo, parts: &Parts) -> Load {
+    let headers = parts.headers.iter();
+    let headers: usize = headers
+        .map(|(name, value)| name.as_str().len() + value.len())
+        .sum();
+    let head = Load::memory(headers + PARSED_QUERY * parts.uri.query().map_or(0, str::len));
+    head.and(if info.verb == "watch" {
+        Load::WATCH
+    } else {
+        Load::SESSION
+    })
+}
+
+/// Keeps `claim` until the response or the upgraded connection has ended.
+pub(super) fn keep(claim: Claim, connection: &Connection, response: Response) -> Response {
+    if response.status() == StatusCode::SWITCHING_PROTOCOLS {
+        connection.keep(claim);
+        return response;
+    }
+    let holding = move |error| {
+        let _held = &claim;
+        error
+    };
+    response.map(|body| body.map_err(holding).boxed_unsync())
+}
+
+/// Returns the size of the object that a request works on. A small patch of a large object is a large request.
+pub(super) fn object_bytes(state: &State, resource: &Resource, call: &Call) -> usize {
+    let info = &call.info;
+    let cached = || {
+        let cache = state.caches.running(&resource.key_prefix(""))?;
+        let key = resource.key(&info.namespace, &info.name);
+        Some(cache.get(key.strip_prefix(&cache.prefix)?)?.size())
+    };
+    let existing = if info.name.is_empty() {
+        0
+    } else if resource.is_events() {
+        // Events usually have no cache, so any of them may be large.
+        2 * LARGE_BYTES
+    } else {
+        cached().unwrap_or(0)
+    };
+    existing.max(call.body.len())
+}

@@ -1,0 +1,149 @@
+//! Estimates the memory of an object in a server: its JSON in the watch cache, and its decoded copies in the controllers
+//! and the scheduler.
+
+use kubeview::{Object, View};
+use serde_json::Value;
+use std::ops::{Add, Sub};
+
+/// The cache's entry, the garbage collector's node, and the indexes.
+const OBJECT_BYTES: u64 = 3 << 10;
+/// No component decodes Events, so they only have an entry.
+const EVENT_BYTES: u64 = 768;
+/// The structs of pods and their templates take about this much, however few fields are set.
+const WORKLOAD_BYTES: u64 = 20 << 10;
+const WORKLOADS: [&str; 8] = [
+    "CronJob",
+    "DaemonSet",
+    "Deployment",
+    "Job",
+    "Pod",
+    "ReplicaSet",
+    "ReplicationController",
+    "StatefulSet",
+];
+/// The first nested objects are mostly fields of structs, which exist anyway. The rest are items of long lists.
+const OBJECTS: Tariff = Tariff {
+    usual_count: 128,
+    usual_bytes: 128,
+    further_bytes: 640,
+};
+const VALUES: Tariff = Tariff {
+    usual_count: 512,
+    usual_bytes: 20,
+    further_bytes: 128,
+};
+
+/// Bytes of a server's memory and of the store. A subtraction stops at zero.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Cost {
+    pub memory: u64,
+    pub stored: u64,
+}
+
+/// The numbers of JSON objects, and of members and list items.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Items {
+    pub objects: u64,
+    pub values: u64,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Extent {
+    /// The length of the JSON.
+    pub bytes: u64,
+    /// These leave out the contents of `managedFields`, which no component keeps.
+    pub items: Items,
+}
+
+struct Tariff {
+    usual_count: u64,
+    usual_bytes: u64,
+    further_bytes: u64,
+}
+
+impl Tariff {
+    fn usual(&self, count: u64) -> u64 {
+        count.min(self.usual_count) * self.usual_bytes
+    }
+
+    fn further(&self, count: u64) -> u64 {
+        count.saturating_sub(self.usual_count) * self.further_bytes
+    }
+}
+
+impl Extent {
+    /// Measures a tree. The length is approximate for numbers and escapes.
+    pub(crate) fn of(object: &Value) -> Self {
+        let mut extent = Self::default();
+        extent.include(object, Object::new(object).metadata().managed_fields().as_slice());
+        extent
+    }
+
+    fn include(&mut self, value: &Value, managed_fields: &[Value]) {
+        match value {
+            Value::Object(members) => {
+                self.bytes += 2;
+                self.items.objects += 1;
+                self.items.values += members.len() as u64;
+                for (name, member) in members {
+                    self.bytes += name.len() as u64 + 4;
+                    self.include(member, managed_fields);
+                }
+            }
+            Value::Array(list) => {
+                let before = self.items;
+                self.bytes += list.len() as u64 + 1;
+                self.items.values += list.len() as u64;
+                list.iter().for_each(|item| self.include(item, managed_fields));
+                if std::ptr::eq(list.as_slice(), managed_fields) {
+                    self.items = before;
+                }
+            }
+            Value::String(text) => self.bytes += text.len() as u64 + 2,
+            Value::Null | Value::Bool(_) | Value::Number(_) => self.bytes += 4,
+        }
+    }
+
+    pub(crate) fn cost(self, kind: &str) -> Cost {
+        let usual = OBJECTS.usual(self.items.objects) + VALUES.usual(self.items.values);
+        let least = if WORKLOADS.contains(&kind) {
+            WORKLOAD_BYTES
+        } else {
+            0
+        };
+        self.with_long_lists(least.max(OBJECT_BYTES + self.bytes + usual.max(self.bytes)))
+    }
+
+    pub(crate) fn cost_of_event(self) -> Cost {
+        self.with_long_lists(EVENT_BYTES + self.bytes)
+    }
+
+    fn with_long_lists(self, memory: u64) -> Cost {
+        Cost {
+            memory: memory + OBJECTS.further(self.items.objects) + VALUES.further(self.items.values),
+            stored: self.bytes,
+        }
+    }
+}
+
+impl Add for Cost {
+    type Output = Self;
+
+    fn add(self, other: Self) -> Self {
+        Self {
+            memory: self.memory + other.memory,
+            stored: self.stored + other.stored,
+        }
+    }
+}
+
+impl Sub for Cost {
+    type Output = Self;
+
+    fn sub(self, other: Self) -> Self {
+        Self {
+            memory: self.memory.saturating_sub(other.memory),
+            stored: self.stored.saturating_sub(other.stored),
+        }
+    }
+}

@@ -1,0 +1,91 @@
+//! Charges a write to the server's budget, unless the cluster needs it to stay alive or to delete something.
+
+use crate::budget::{Pool, Refusal, Write};
+use crate::ledger::{Cost, Extent};
+use crate::state::State;
+use crate::writer::Writer;
+use apiserver_core::{ApiError, Resource, deletion, metadata, tree};
+use kubeview::{Object, View};
+use serde_json::Value;
+use std::time::Duration;
+
+/// A refused client waits this long, which slows one down that ignores `Retry-After`. Components don't wait, because
+/// their workers serve all namespaces.
+const PAUSE: Duration = Duration::from_millis(250);
+/// A component's update of an object up to this size always passes, such as a binding or a status.
+const STATUS_BYTES: u64 = 128 << 10;
+const LEASE_BYTES: u64 = 2 << 10;
+
+/// # Errors
+/// 429 if the object's namespace, or its cluster-scoped resource, has used up its share.
+pub(super) async fn charge(
+    state: &State,
+    resource: &Resource,
+    writer: &Writer,
+    new: &Value,
+    old: Option<&Value>,
+) -> Result<(), ApiError> {
+    let Some(budget) = state.budget.as_ref().filter(|_| !writer.dry_run) else {
+        return Ok(());
+    };
+    let pool = if resource.is_events() {
+        Pool::Events
+    } else {
+        Pool::Objects
+    };
+    let cost = |object: &Value| match pool {
+        Pool::Objects => Extent::of(object).cost(&resource.kind),
+        Pool::Events => Extent::of(object).cost_of_event(),
+    };
+    let (new_cost, is_component) = (cost(new), writer.user.is_component());
+    if old.is_some() && is_component && new_cost.stored <= STATUS_BYTES || writer.is_loopback() {
+        return Ok(());
+    }
+    let prefix = resource.key_prefix("");
+    let write = Write {
+        pool,
+        account: if resource.namespaced {
+            tree::namespace(new)
+        } else {
+            &prefix
+        },
+        old: old.map(cost),
+        new: new_cost,
+    };
+    if old.is_some_and(|old| is_free(resource, write, new, old)) {
+        return Ok(());
+    }
+    if pool == Pool::Objects && state.caches.running(&prefix).is_none() {
+        // The cache counts the resource's objects.
+        state.cache_of(resource);
+    }
+    let Err(refusal) = budget.admit(write) else {
+        return Ok(());
+    };
+    if !is_component {
+        tokio::time::sleep(PAUSE).await;
+    }
+    let finalizers = |object| Object::new(object).metadata().finalizers().iter().count();
+    let grows = new_cost - write.old.unwrap_or_default() != Cost::default();
+    if old.is_some_and(|old| finalizers(new) < finalizers(old)) && (is_component || !grows) {
+        return Ok(());
+    }
+    let subject = match pool {
+        _ if !resource.namespaced => format!("the resource {}", resource.gvr.resource),
+        Pool::Objects => format!("the namespace {}", write.account),
+        Pool::Events => format!("with its Events, the namespace {}", write.account),
+    };
+    log_limit::warn!("refused a write: {subject} {refusal}");
+    let seconds = if refusal == Refusal::Rate { 1 } else { 2 };
+    Err(ApiError::too_many_requests(
+        format!("{subject} {refusal}"),
+        seconds,
+    ))
+}
+
+/// Whether an update renews a Lease, removes its object, or changes nothing.
+fn is_free(resource: &Resource, write: Write<'_>, new: &Value, old: &Value) -> bool {
+    (!resource.custom && resource.kind == "Lease" && write.new.stored <= LEASE_BYTES)
+        || deletion::is_released(new, resource)
+        || metadata::is_same(new, old)
+}

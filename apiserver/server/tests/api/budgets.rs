@@ -1,0 +1,236 @@
+//! One namespace or client can't use up the server's memory, its descriptors or the store.
+
+use crate::cluster::{Client, Cluster};
+use crate::custom::until;
+use crate::routes::{rule, user_with};
+use apiserver_server::Budgets;
+use bytes::Bytes;
+use http::Method;
+use serde_json::{Value, json};
+use std::io::Write as _;
+use std::process::{Command, Stdio};
+
+const DEFAULT: &str = "/api/v1/namespaces/default";
+const OTHER: &str = "/api/v1/namespaces/kube-public";
+const MAPS: &str = "/api/v1/namespaces/default/configmaps";
+const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/default/leases";
+const AMPLE: Budgets = Budgets {
+    memory_bytes: 1 << 30,
+    store_quota_bytes: None,
+    descriptors: 1024,
+};
+
+/// Starts or restarts the only server.
+async fn start(cluster: &mut Cluster, budgets: Budgets) -> Client {
+    if let Some(server) = cluster.servers.pop() {
+        server.stop().await;
+    }
+    cluster
+        .add_server_with(|server| server.with_budgets(budgets))
+        .await;
+    cluster.client()
+}
+
+/// Writes an object of `default` directly to the store, as another server would.
+fn store(cluster: &Cluster, kind: &str, name: &str, bytes: usize) {
+    let key = format!("/registry/{}s/default/{name}", kind.to_lowercase());
+    let mut etcdctl = Command::new("etcdctl")
+        .env("ETCDCTL_API", "3")
+        .args([
+            "--endpoints",
+            &cluster.etcd.address,
+            "--command-timeout=30s",
+            "put",
+            &key,
+        ])
+        .stdin(Stdio::piped())
+        .stdout(Stdio::null())
+        .spawn()
+        .expect("etcdctl is installed");
+    let object = json!({"kind": kind, "apiVersion": "v1",
+        "metadata": {"name": name, "namespace": "default", "annotations": {"a": "@"}}});
+    let text = object.to_string().replace('@', &"x".repeat(bytes));
+    etcdctl
+        .stdin
+        .take()
+        .expect("a pipe")
+        .write_all(text.as_bytes())
+        .expect("written");
+    assert!(etcdctl.wait().expect("ended").success());
+}
+
+async fn patch(client: &Client, path: &str, patch: Value) -> u16 {
+    client
+        .typed(Method::PATCH, path, "application/merge-patch+json", &patch)
+        .await
+        .0
+}
+
+async fn delete(client: &Client, path: &str) -> u16 {
+    client.json(Method::DELETE, path, &Value::Null).await.0
+}
+
+/// Creates a small ConfigMap or Event.
+async fn create(client: &Client, namespace: &str, resource: &str) -> (u16, Value) {
+    let object = json!({"metadata": {"generateName": "small-"},
+        "involvedObject": {"namespace": namespace.rsplit('/').next()}});
+    client.post(&format!("{namespace}/{resource}"), object).await
+}
+
+async fn until_full(client: &Client, resource: &str) {
+    until("the namespace is full", async || {
+        let (code, status) = create(client, DEFAULT, resource).await;
+        code == 429
+            && status["details"]["retryAfterSeconds"] == 2
+            && status.to_string().contains("--memory-budget")
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_full_namespace_is_refused_after_a_restart_too_until_it_deletes_something() {
+    let budgets = Budgets {
+        memory_bytes: 32 << 20,
+        ..AMPLE
+    };
+    let mut cluster = Cluster::without_server().await;
+    let client = start(&mut cluster, budgets).await;
+    client
+        .create(LEASES, json!({"metadata": {"name": "leader"}}))
+        .await;
+    let held = json!({"metadata": {"name": "held", "finalizers": ["a.io/a", "a.io/b"]}});
+    client.create(MAPS, held).await;
+    for number in 0..4 {
+        store(&cluster, "Event", &format!("e{number}"), 1_000_000);
+    }
+    until_full(&client, "events").await;
+    assert_eq!(create(&client, DEFAULT, "configmaps").await.0, 201);
+    // No client lists this resource, so the server must find these objects by itself.
+    for number in 0..9 {
+        store(&cluster, "PodTemplate", &format!("t{number}"), 1_000_000);
+    }
+
+    let client = start(&mut cluster, budgets).await;
+    for resource in ["events", "configmaps"] {
+        until_full(&client, resource).await;
+        assert_eq!(create(&client, OTHER, resource).await.0, 201);
+    }
+    let renewal = json!({"spec": {"holderIdentity": "a"}});
+    assert_eq!(patch(&client, &format!("{LEASES}/leader"), renewal).await, 200);
+    let held = format!("{MAPS}/held");
+    assert_eq!(
+        patch(&client, &held, json!({"data": {"a": "x".repeat(100_000)}})).await,
+        429
+    );
+    assert_eq!(delete(&client, &held).await, 200);
+    for finalizers in [json!(["a.io/a"]), json!([])] {
+        assert_eq!(
+            patch(&client, &held, json!({"metadata": {"finalizers": finalizers}})).await,
+            200
+        );
+    }
+    for object in [
+        "events/e0",
+        "events/e1",
+        "podtemplates/t0",
+        "podtemplates/t1",
+        "podtemplates/t2",
+    ] {
+        assert_eq!(delete(&client, &format!("{DEFAULT}/{object}")).await, 200);
+    }
+    for resource in ["events", "configmaps"] {
+        until("there is room", async || {
+            create(&client, DEFAULT, resource).await.0 == 201
+        })
+        .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn old_versions_that_fill_the_quota_are_compacted_early() {
+    let mut cluster = Cluster::without_server().await;
+    let budgets = Budgets {
+        store_quota_bytes: Some(8 << 20),
+        ..AMPLE
+    };
+    let client = start(&mut cluster, budgets).await;
+    for _ in 0..10 {
+        store(&cluster, "ConfigMap", "hot", 1_000_000);
+    }
+    let first = format!("{MAPS}?resourceVersion=1&resourceVersionMatch=Exact");
+    until("the store is compacted", async || {
+        client.get(&first).await.0 == 410
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_server_becomes_ready_on_a_full_store_although_it_has_something_to_create() {
+    let mut cluster = Cluster::start().await;
+    cluster.servers.remove(0).stop().await;
+    cluster
+        .etcd
+        .etcdctl(&["del", "--prefix", "/registry/scheduling.k8s.io/"]);
+    cluster.etcd.kill();
+    cluster.etcd.restart_with(&["--quota-backend-bytes=1"]).await;
+    let client = start(&mut cluster, AMPLE).await;
+    let (_, status) = create(&client, DEFAULT, "configmaps").await;
+    assert!(status.to_string().contains("--store-quota"), "{status}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pages_from_the_store_are_bounded_in_bytes() {
+    let cluster = Cluster::start().await;
+    for number in 0..25 {
+        store(&cluster, "Event", &format!("e{number:02}"), 1_400_000);
+    }
+    let accept = [("accept", "application/json;as=Table;v=v1;g=meta.k8s.io")];
+    let (client, mut token, mut pages) = (cluster.client(), Some(String::new()), Vec::new());
+    while let Some(next) = token {
+        let path = format!("{DEFAULT}/events?limit=500&includeObject=None&continue={next}");
+        let (.., body) = client.send(Method::GET, &path, &accept, Bytes::new()).await;
+        let table: Value = serde_json::from_slice(&body).expect("JSON");
+        pages.push(
+            table["rows"]
+                .as_array()
+                .unwrap_or_else(|| panic!("{table}"))
+                .len(),
+        );
+        token = table["metadata"]["continue"].as_str().map(str::to_owned);
+    }
+    assert_eq!(pages, [12, 12, 1]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn watches_count_against_their_user_until_the_client_leaves() {
+    let mut cluster = Cluster::without_server().await;
+    start(
+        &mut cluster,
+        Budgets {
+            descriptors: 64,
+            ..AMPLE
+        },
+    )
+    .await;
+    let rules = [rule(&["list", "watch"], "configmaps")];
+    let ann = user_with(&cluster, "ann", Some("default"), &rules).await;
+    let bob = user_with(&cluster, "bob", Some("default"), &rules).await;
+    let websocket = [
+        ("connection", "Upgrade"),
+        ("upgrade", "websocket"),
+        ("sec-websocket-key", "dGhlIHNhbXBsZSBub25jZQ=="),
+    ];
+    let path = format!("{MAPS}?watch=1");
+    for headers in [&[][..], &websocket, &[]] {
+        let watches = std::cell::RefCell::new(Vec::new());
+        until("the user has its whole share", async || {
+            let response = ann.open(Method::GET, &path, headers, Bytes::new()).await;
+            let mut watches = watches.borrow_mut();
+            watches.extend(Some(response).filter(|response| response.status() != 429));
+            watches.len() == 21
+        })
+        .await;
+        assert_eq!(ann.get(MAPS).await.0, 429);
+        assert_eq!(bob.get(MAPS).await.0, 200);
+    }
+}
