@@ -2,7 +2,7 @@
 //!
 //! - An account may have only a multiple of what is still free. So the largest one is refused first, and it leaves room
 //!   for the others.
-//! - Events have their own capacity. They never keep other objects out, nor do other objects keep them out.
+//! - Events have their own capacity. So they never keep other objects out.
 //! - Replaced versions stay in the store and in watches for a while, so recent writes have a limit too.
 //! - Deletions never come here. `verbs::charge` chooses the writes that do, and `metering` supplies the figures.
 
@@ -27,6 +27,8 @@ const ADVANCE: u64 = 32;
 const WRITTEN_TICKS: u64 = 64;
 /// Versions of this size are too large for a watch's queue to limit their memory by its length.
 const LARGE_BYTES: u64 = 32 << 10;
+/// Objects leave half of the quota to old versions and Events, but no more than this.
+const SPARE_BYTES: u64 = 512 << 20;
 /// Stands for a store without a known quota.
 const UNLIMITED: u64 = 1 << 56;
 /// How many of the largest accounts the metrics name.
@@ -172,8 +174,11 @@ impl Budget {
         let memory = self.settings.memory_bytes.min(UNLIMITED);
         let quota = space.map_or(UNLIMITED, |space| space.quota.min(UNLIMITED));
         let (memory, stored) = match pool {
-            Pool::Objects => (memory / 5 * 3, quota / 2),
-            Pool::Events => (memory / 8, quota / 8),
+            Pool::Objects => (memory / 5 * 3, quota - (quota / 2).min(SPARE_BYTES)),
+            Pool::Events => {
+                let objects = self.ledger(Pool::Objects).read(Accounts::total).stored;
+                (memory / 8, quota.saturating_sub(objects) / 4)
+            }
         };
         Cost { memory, stored }
     }

@@ -113,6 +113,7 @@ pub fn member(options: &Server) -> anyhow::Result<MemberConfig> {
     let known = members::known(&options.keys.pki)?;
     let store = kvstore_cli::options(&options.store_flags(&known)?, &Surroundings::default())?;
     let mut config = store.member(&Env::production())?;
+    config.budget_cap_bytes = options.api.budgets.store_quota_bytes()?;
     if options.store_state == StoreState::Existing {
         config.initial_state = InitialState::Join;
     }
@@ -477,10 +478,6 @@ mod tests {
         let flags = tuned.store_flags(&[]).expect("good");
         assert_eq!(flags.last().expect("flags"), "--election-timeout=2500");
         tuned.timers.check().expect("good");
-        let flags = server(&format!("{line} --store-quota 1G"))
-            .store_flags(&[])
-            .expect("good");
-        assert_eq!(flags.last().expect("flags"), "--quota-backend-bytes=1000000000");
         let hasty = server(&format!("{line} --heartbeat-interval 500 --election-timeout 600"));
         let rejection = hasty.timers.check().expect_err("refused").to_string();
         assert!(rejection.contains("5 times"), "{rejection}");

@@ -142,3 +142,28 @@ fn the_history_of_another_store_is_dropped_and_other_files_stay() {
     assert_eq!(std::fs::read_dir(directory.path()).expect("listed").count(), 1);
     assert!(other.exists());
 }
+
+#[test]
+fn a_file_of_an_earlier_release_gives_its_records() {
+    let (directory, file) = (
+        tempfile::tempdir().expect("a directory"),
+        include_bytes!("format-1.history"),
+    );
+    std::fs::write(directory.path().join("a-2-1798413521138.history"), file).expect("written");
+    let journal = open(directory.path(), 1_000_000);
+    assert_eq!(journal.bytes(), file.len() as u64);
+    let (reader, crds) = (
+        journal.reader(),
+        "/registry/apiextensions.k8s.io/customresourcedefinitions/",
+    );
+    let (writes, _) = reader
+        .writes_to(crds, "boats.example.test", i64::MAX, 9)
+        .expect("found");
+    let mut values = Vec::new();
+    reader
+        .load(writes.into(), |_, value| values.push(value.to_vec()))
+        .expect("loaded");
+    assert!(values[0].is_empty(), "the first write created it");
+    let created: serde_json::Value = serde_json::from_slice(&values[1]).expect("JSON");
+    assert_eq!(created["spec"]["names"]["plural"], "boats");
+}

@@ -27,9 +27,6 @@ impl Server {
         if self.store_state == StoreState::Existing {
             flags.push(flag("initial-cluster-state", "existing"));
         }
-        if let Some(bytes) = self.api.budgets.store_quota_bytes()? {
-            flags.push(flag("quota-backend-bytes", &bytes.to_string()));
-        }
         flags.extend(self.timers.flags());
         Ok(flags)
     }
