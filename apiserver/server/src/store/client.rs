@@ -131,7 +131,7 @@ impl StoreClient {
         request: RangeRequest,
         max_bytes: usize,
     ) -> Result<RangeResponse, StoreError> {
-        let call = self.endpoints.attempt(|channel, _| {
+        let call = self.endpoints.attempt_read(&request, |channel, _| {
             let request = requiring_leader(request.clone());
             async move {
                 kv(channel)

@@ -62,6 +62,11 @@ pub(super) async fn charge(
     let Err(refusal) = budget.admit(write) else {
         return Ok(());
     };
+    // The cluster's own objects don't wait for what others have written.
+    let is_own = !resource.namespaced || matches!(write.account, "kube-system" | "kube-node-lease");
+    if refusal == Refusal::Rate && is_component && is_own && new_cost.stored <= STATUS_BYTES {
+        return Ok(());
+    }
     if !is_component {
         tokio::time::sleep(PAUSE).await;
     }

@@ -9,8 +9,8 @@ use crate::store::identity::Undecided;
 use crate::store::{StoreError, client};
 use proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use proto::etcdserverpb::{
-    CompactionResponse, LeaseGrantResponse, MemberListResponse, RangeResponse, ResponseHeader, StatusRequest,
-    StatusResponse, TxnResponse,
+    CompactionResponse, LeaseGrantResponse, MemberListResponse, RangeRequest, RangeResponse, ResponseHeader,
+    StatusRequest, StatusResponse, TxnResponse,
 };
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -39,11 +39,16 @@ pub(in crate::store) enum RetryPolicy {
     NeverButWait,
 }
 
+/// What the revision in the header of a response says.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Freshness {
+    /// It is at least that of every response before the request, unless the store has gone back.
+    Linearizable,
+    Any,
+}
+
 /// A store response, whose header contains the cluster ID.
 pub(in crate::store) trait StoreResponse {
-    /// Whether the revision is at least that of every response before the request.
-    const IS_LINEARIZABLE: bool = false;
-
     fn header(&self) -> Option<&ResponseHeader>;
 
     /// Whether the request has changed an object.
@@ -52,17 +57,7 @@ pub(in crate::store) trait StoreResponse {
     }
 }
 
-impl StoreResponse for RangeResponse {
-    const IS_LINEARIZABLE: bool = true;
-
-    fn header(&self) -> Option<&ResponseHeader> {
-        self.header.as_ref()
-    }
-}
-
 impl StoreResponse for TxnResponse {
-    const IS_LINEARIZABLE: bool = true;
-
     fn header(&self) -> Option<&ResponseHeader> {
         self.header.as_ref()
     }
@@ -86,6 +81,7 @@ store_responses!(
     CompactionResponse,
     LeaseGrantResponse,
     MemberListResponse,
+    RangeResponse,
     StatusResponse
 );
 
@@ -97,7 +93,8 @@ impl Endpoints {
         F: Fn(Channel, Arc<StoreIdentity>) -> Fut,
         Fut: Future<Output = Result<Response<T>, Status>>,
     {
-        self.repeat(RetryPolicy::Always, call, &mut false).await
+        self.repeat(RetryPolicy::Always, Freshness::Any, call, &mut false)
+            .await
     }
 
     /// Like [`Endpoints::attempt`], for a write. The returned flag is true if an earlier attempt may have been applied.
@@ -113,13 +110,34 @@ impl Endpoints {
         Fut: Future<Output = Result<Response<T>, Status>>,
     {
         let mut in_doubt = false;
-        let reply = self.repeat(repeat, call, &mut in_doubt).await;
+        let reply = self
+            .repeat(repeat, Freshness::Linearizable, call, &mut in_doubt)
+            .await;
         Ok((reply.map_err(|error| error.after_doubt(in_doubt))?, in_doubt))
+    }
+
+    /// Like [`Endpoints::attempt`], for a read.
+    pub(in crate::store) async fn attempt_read<F, Fut>(
+        &self,
+        request: &RangeRequest,
+        call: F,
+    ) -> Result<RangeResponse, StoreError>
+    where
+        F: Fn(Channel, Arc<StoreIdentity>) -> Fut,
+        Fut: Future<Output = Result<Response<RangeResponse>, Status>>,
+    {
+        let freshness = match (request.revision, request.serializable) {
+            (0, false) => Freshness::Linearizable,
+            _ => Freshness::Any,
+        };
+        self.repeat(RetryPolicy::Always, freshness, call, &mut false)
+            .await
     }
 
     async fn repeat<T, F, Fut>(
         &self,
         repeat: RetryPolicy,
+        freshness: Freshness,
         call: F,
         in_doubt: &mut bool,
     ) -> Result<T, StoreError>
@@ -165,10 +183,12 @@ impl Endpoints {
                                 self.connectivity.record_latency(sent_at.elapsed());
                                 let revision = client::revision_of(response.get_ref().header());
                                 // Stores without a cluster ID don't always put their current revision into a header.
-                                if T::IS_LINEARIZABLE && cluster != 0 && revision < reached {
+                                if freshness == Freshness::Linearizable && cluster != 0 && revision < reached
+                                {
                                     self.rewound(rewinds, revision);
+                                } else if rewinds == *self.rewinds.borrow() {
+                                    self.newest_revision.fetch_max(revision, Ordering::Relaxed);
                                 }
-                                self.newest_revision.fetch_max(revision, Ordering::Relaxed);
                                 return Ok(response.into_inner());
                             }
                             // The response has another cluster ID. That store may still have applied the write, because
