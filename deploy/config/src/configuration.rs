@@ -113,6 +113,7 @@ pub fn member(options: &Server) -> anyhow::Result<MemberConfig> {
     let known = members::known(&options.keys.pki)?;
     let store = kvstore_cli::options(&options.store_flags(&known)?, &Surroundings::default())?;
     let mut config = store.member(&Env::production())?;
+    config.budget_cap_bytes = options.api.budgets.store_quota_bytes()?;
     if options.store_state == StoreState::Existing {
         config.initial_state = InitialState::Join;
     }

@@ -9,8 +9,8 @@ use crate::store::identity::Undecided;
 use crate::store::{StoreError, client};
 use proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use proto::etcdserverpb::{
-    CompactionResponse, LeaseGrantResponse, MemberListResponse, RangeResponse, ResponseHeader, StatusRequest,
-    StatusResponse, TxnResponse,
+    CompactionResponse, LeaseGrantResponse, MemberListResponse, RangeRequest, RangeResponse, ResponseHeader,
+    StatusRequest, StatusResponse, TxnResponse,
 };
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -37,6 +37,14 @@ pub(in crate::store) enum RetryPolicy {
     /// Never retries, and keeps waiting for an unresponsive member as long as the connection lasts, because only that
     /// member knows whether the write was applied.
     NeverButWait,
+}
+
+/// What the revision in the header of a response says.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Freshness {
+    /// It is at least that of every response before the request, unless the store has gone back.
+    Linearizable,
+    Any,
 }
 
 /// A store response, whose header contains the cluster ID.
@@ -85,7 +93,8 @@ impl Endpoints {
         F: Fn(Channel, Arc<StoreIdentity>) -> Fut,
         Fut: Future<Output = Result<Response<T>, Status>>,
     {
-        self.repeat(RetryPolicy::Always, call, &mut false).await
+        self.repeat(RetryPolicy::Always, Freshness::Any, call, &mut false)
+            .await
     }
 
     /// Like [`Endpoints::attempt`], for a write. The returned flag is true if an earlier attempt may have been applied.
@@ -101,13 +110,34 @@ impl Endpoints {
         Fut: Future<Output = Result<Response<T>, Status>>,
     {
         let mut in_doubt = false;
-        let reply = self.repeat(repeat, call, &mut in_doubt).await;
+        let reply = self
+            .repeat(repeat, Freshness::Linearizable, call, &mut in_doubt)
+            .await;
         Ok((reply.map_err(|error| error.after_doubt(in_doubt))?, in_doubt))
+    }
+
+    /// Like [`Endpoints::attempt`], for a read.
+    pub(in crate::store) async fn attempt_read<F, Fut>(
+        &self,
+        request: &RangeRequest,
+        call: F,
+    ) -> Result<RangeResponse, StoreError>
+    where
+        F: Fn(Channel, Arc<StoreIdentity>) -> Fut,
+        Fut: Future<Output = Result<Response<RangeResponse>, Status>>,
+    {
+        let freshness = match (request.revision, request.serializable) {
+            (0, false) => Freshness::Linearizable,
+            _ => Freshness::Any,
+        };
+        self.repeat(RetryPolicy::Always, freshness, call, &mut false)
+            .await
     }
 
     async fn repeat<T, F, Fut>(
         &self,
         repeat: RetryPolicy,
+        freshness: Freshness,
         call: F,
         in_doubt: &mut bool,
     ) -> Result<T, StoreError>
@@ -133,6 +163,8 @@ impl Endpoints {
                 Ok(Err(error)) => return Err(error),
                 Ok(Ok(identity)) => {
                     let (chosen, channel) = self.channel();
+                    let rewinds = *self.rewinds.borrow();
+                    let reached = self.newest_revision();
                     let (sent_at, sent) = (Instant::now(), call(channel, Arc::clone(&identity)));
                     let time_limit = |time| doubled(self.connectivity.scaled_timeout(time), timeouts);
                     let reply = timeout_at(deadline.max(sent_at + time_limit(ATTEMPT_TIMEOUT)), async {
@@ -150,7 +182,13 @@ impl Endpoints {
                             if cluster == identity.cluster {
                                 self.connectivity.record_latency(sent_at.elapsed());
                                 let revision = client::revision_of(response.get_ref().header());
-                                self.newest_revision.fetch_max(revision, Ordering::Relaxed);
+                                // Stores without a cluster ID don't always put their current revision into a header.
+                                if freshness == Freshness::Linearizable && cluster != 0 && revision < reached
+                                {
+                                    self.rewound(rewinds, revision);
+                                } else if rewinds == *self.rewinds.borrow() {
+                                    self.newest_revision.fetch_max(revision, Ordering::Relaxed);
+                                }
                                 return Ok(response.into_inner());
                             }
                             // The response has another cluster ID. That store may still have applied the write, because
