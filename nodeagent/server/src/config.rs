@@ -17,6 +17,28 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 use support::tls::Identity;
 
+/// The names that agents of any release create in their data directory. Anything else there isn't the agent's.
+pub const DATA_ENTRIES: &[&str] = &[
+    "containerd",
+    "containerd-opt",
+    "images",
+    "logs",
+    "pki",
+    "pods",
+    "volumes",
+    "servers",
+    "device-claims.json",
+    "device-plugins.json",
+    "image-access.json",
+    "policy-scopes.json",
+    // An interrupted write of an earlier release leaves one of these.
+    "servers.next",
+    "device-claims.next",
+    "device-plugins.next",
+    "image-access.next",
+    "policy-scopes.next",
+];
+
 #[derive(Debug, Clone)]
 pub struct NodeAgentConfig {
     pub node_name: String,
