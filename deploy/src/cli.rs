@@ -2,12 +2,14 @@
 
 mod help;
 mod listings;
+mod paths;
 #[cfg(test)]
 mod tests;
 
 pub use listings::Listing;
 
 use crate::{dashboard, debug, manual, version};
+use clap::error::ErrorKind;
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use std::ffi::OsString;
 use trireme_config::{config_file, flags, simulated_nodes};
@@ -65,14 +67,19 @@ impl Cli {
     /// invalid.
     ///
     /// # Errors
-    /// When the file can't be used.
+    /// When the file can't be used, or a URL is given for a path.
     pub fn read(arguments: impl Iterator<Item = OsString>) -> anyhow::Result<Self> {
         let arguments = config_file::expand(&Self::command(), arguments.collect())?;
         let arguments = minikube::defaults::expand(arguments)?;
         let mut program = help::grouped(Self::command());
-        let matches = program
-            .try_get_matches_from_mut(arguments)
-            .unwrap_or_else(|error| error.exit());
+        let file = config_file::named_in(&arguments);
+        let matches = program.try_get_matches_from_mut(arguments).unwrap_or_else(|error| {
+            if let Some(file) = file.filter(|_| error.kind() == ErrorKind::MissingRequiredArgument) {
+                eprintln!("trireme: {} lacks a setting; add it, or restore the file", file.display());
+            }
+            error.exit()
+        });
+        paths::refuse_urls(&program, &matches)?;
         let mut cli =
             Self::from_arg_matches(&matches).unwrap_or_else(|error| error.format(&mut program).exit());
         let given = match &mut cli.command {

@@ -139,6 +139,7 @@ async fn objects(state: &State) -> Result<(), ApiError> {
     roles.push(components::network_policies_role());
     roles.push(components::metrics_role());
     policy::reconcile(state, "clusterroles", roles).await?;
+    policy::allow_nodes_once(state).await?;
     let mut bindings = objects_of("clusterrolebindings");
     bindings.extend(components::bindings());
     policy::reconcile(state, "clusterrolebindings", bindings).await?;

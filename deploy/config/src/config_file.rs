@@ -22,7 +22,7 @@ pub fn expand(program: &Command, mut arguments: Vec<OsString>) -> anyhow::Result
     let Some(command) = command.filter(|command| has_flag(command, CONFIG)) else {
         return Ok(arguments);
     };
-    let Some(file) = value_of(&arguments, CONFIG) else {
+    let Some(file) = named_in(&arguments) else {
         return Ok(arguments);
     };
     let text = trireme_host::files::read(&file)?;
@@ -30,6 +30,11 @@ pub fn expand(program: &Command, mut arguments: Vec<OsString>) -> anyhow::Result
         .with_context(|| format!("in {}", file.display()))?;
     arguments.extend(more.into_iter().map(OsString::from));
     Ok(arguments)
+}
+
+/// Returns the `--config` file in `arguments`.
+pub fn named_in(arguments: &[OsString]) -> Option<PathBuf> {
+    value_of(arguments, CONFIG)
 }
 
 /// Converts YAML text to flags of `command`, skipping those that are already `given`.

@@ -2,7 +2,8 @@
 //! directory can find the others.
 
 use crate::flags::Server;
-use crate::pki::{Holder, Pki};
+use crate::pki::{Holder, MEMBERS, Pki};
+use disk::Checkpoint;
 use anyhow::{Context as _, bail};
 use apiserver_server::store_health::{StoreHealth, evaluate, observe};
 use proto::etcdserverpb::cluster_client::ClusterClient;
@@ -12,7 +13,7 @@ use proto::etcdserverpb::{
     StatusResponse,
 };
 use serde::{Deserialize, Serialize};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 use support::Env;
 use support::tls::{ClientTls, TlsFiles, TlsPolicy, Trust};
@@ -302,11 +303,7 @@ impl From<&Member> for KnownMember {
 /// # Errors
 /// Fails if the file is corrupt.
 pub fn known(pki: &Path) -> anyhow::Result<Vec<KnownMember>> {
-    let file = file(pki);
-    if !file.exists() {
-        return Ok(Vec::new());
-    }
-    serde_json::from_str(&files::read(&file)?).with_context(|| format!("{} is damaged", file.display()))
+    Ok(file(pki).load()?.unwrap_or_default())
 }
 
 /// Saves the member list if it has changed.
@@ -314,11 +311,12 @@ pub fn remember(pki: &Path, members: &[KnownMember]) -> anyhow::Result<()> {
     if known(pki).is_ok_and(|known| known == members) {
         return Ok(());
     }
-    files::write(&file(pki), &serde_json::to_vec_pretty(members)?, files::PUBLIC)
+    Ok(file(pki).save(&members.to_vec())?)
 }
 
-fn file(pki: &Path) -> PathBuf {
-    pki.join("store-members.json")
+fn file(pki: &Path) -> Checkpoint<Vec<KnownMember>> {
+    let remedy = "copy it from another server, or remove it if this server still has its store";
+    Checkpoint::new(pki.join(MEMBERS), remedy).with_mode(files::PUBLIC)
 }
 
 #[cfg(test)]

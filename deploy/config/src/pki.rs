@@ -11,6 +11,7 @@
 
 mod certificate;
 mod holder;
+mod integrity;
 
 use self::certificate::Certificate;
 use anyhow::{Context as _, bail, ensure};
@@ -56,6 +57,9 @@ pub const VOUCHED: &str = "ca-vouched.crt";
 /// of the cluster's data.
 pub const SHARED_BY_STORES: [&str; 2] = ["store-ca.crt", "store-ca.key"];
 
+/// File with the store's members. It also shows that a server has run with these keys.
+pub const MEMBERS: &str = "store-members.json";
+
 /// The directory with a cluster's keys.
 #[derive(Debug, Clone)]
 pub struct Pki {
@@ -91,17 +95,27 @@ impl Pki {
     /// addresses.
     ///
     /// # Errors
-    /// Fails if a file is corrupt or can't be written, or if a CA is missing although certificates that it signed
-    /// exist.
+    /// Fails if a file is corrupt or can't be written, or if a CA or key is missing that has been in use.
     pub fn ensure(&self, addresses: &[IpAddr], random: &Random, now: Timestamp) -> anyhow::Result<()> {
         self.ensure_named(&Names::of(addresses), random, now)
     }
 
     /// Like [`Pki::ensure`], for a server with these names. A reissued certificate keeps its existing names.
     pub fn ensure_named(&self, names: &Names, random: &Random, now: Timestamp) -> anyhow::Result<()> {
-        files::private_directory(&self.directory)?;
+        if self.is_in_use() {
+            self.require_shared()?;
+        }
+        files::chosen_directory(&self.directory)?;
         self.ensure_authority("ca", "kubernetes", now)?;
         self.ensure_authority("store-ca", "trireme-store", now)?;
+        for IdentityFiles { cert, key } in OF_SERVERS.map(|holder| self.identity_files(holder)) {
+            // Half of a pair may be somebody else's file.
+            match (cert.exists(), key.exists()) {
+                (true, false) => files::set_aside(&cert)?,
+                (false, true) => files::set_aside(&key)?,
+                _ => {}
+            }
+        }
         self.issue(&OF_SERVERS, names, now)?;
         self.ensure_account_key()?;
         self.ensure_encryption_key(random)
@@ -337,7 +351,7 @@ impl Pki {
 
     fn ensure_authority(&self, file: &str, name: &str, now: Timestamp) -> anyhow::Result<()> {
         let IdentityFiles { cert, key } = self.pair(file);
-        if cert.exists() {
+        if cert.exists() || cert.is_symlink() {
             return Ok(());
         }
         // Don't replace a missing CA if certificates that it signed exist, because a new CA would invalidate them.
@@ -351,6 +365,9 @@ impl Pki {
             );
         }
         let authority = CertificateAuthority::generate(name, now)?;
+        if key.exists() {
+            files::set_aside(&key)?;
+        }
         // Write the key first: after a crash, a certificate without its key would look like a complete CA.
         files::write(&key, authority.key_pem().as_bytes(), files::SECRET)?;
         files::write(&cert, authority.cert_pem().as_bytes(), files::PUBLIC)
@@ -412,7 +429,7 @@ impl Pki {
         }
         let file = self.path("sa.key");
         // Never replace an existing signing key, because that would invalidate all service account tokens.
-        if !file.exists() {
+        if !file.exists() && !file.is_symlink() {
             let key = rcgen::KeyPair::generate()?;
             files::write(&file, key.serialize_pem().as_bytes(), files::SECRET)?;
         }
@@ -426,7 +443,7 @@ impl Pki {
 
     fn ensure_encryption_key(&self, random: &Random) -> anyhow::Result<()> {
         let path = self.path(ENCRYPTION_KEY);
-        if path.exists() {
+        if disk::read(&path).with_context(|| format!("failed to read {}", path.display()))?.is_some() {
             return Ok(());
         }
         files::write(&path, new_encryption_key(random).as_bytes(), files::SECRET)
@@ -439,6 +456,12 @@ impl Pki {
 
 fn read_key(path: &Path) -> anyhow::Result<rcgen::KeyPair> {
     private_key(&files::read(path)?).with_context(|| format!("failed to read the key {}", path.display()))
+}
+
+/// Returns the names of all keys and certificates that a PKI directory can have.
+pub fn file_names() -> impl Iterator<Item = String> {
+    let own = OF_SERVERS.into_iter().flat_map(|holder| ["crt", "key"].map(|end| format!("{}.{end}", holder.file())));
+    SHARED.into_iter().chain(EXTERNAL).chain([VOUCHED]).map(str::to_owned).chain(own)
 }
 
 /// Returns the mode of a file in the PKI directory. Only certificates and public keys are readable by everyone.
@@ -468,133 +491,4 @@ pub fn new_encryption_key(random: &Random) -> String {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::{Holder, Names, OF_SERVERS, Pki, VALIDITY};
-    use jiff::{Timestamp, ToSpan as _};
-    use std::os::unix::fs::PermissionsExt as _;
-    use support::Random;
-
-    #[test]
-    fn what_is_good_stays_and_what_is_due_is_renewed() {
-        let directory = tempfile::tempdir().expect("a directory");
-        let pki = Pki::new(directory.path());
-        let (now, random) = (Timestamp::now(), Random::from_os());
-        let addresses = ["10.200.0.1".parse().expect("an address")];
-        pki.ensure(&addresses, &random, now).expect("made");
-        let (ca, key) = (pki.ca().expect("ca"), pki.encryption_keys().expect("keys"));
-        let first = pki.identity(Holder::Admin).expect("admin").cert_pem;
-        pki.ensure(&addresses, &random, now).expect("kept");
-        assert_eq!(pki.identity(Holder::Admin).expect("admin").cert_pem, first);
-
-        let hours = i64::try_from(VALIDITY.as_secs() / 3600 * 3 / 4).expect("small");
-        pki.ensure(&addresses, &random, now + hours.hours())
-            .expect("renewed");
-        assert_ne!(pki.identity(Holder::Admin).expect("admin").cert_pem, first);
-        assert_eq!(pki.ca().expect("ca"), ca);
-        assert_eq!(pki.encryption_keys().expect("keys"), key);
-    }
-
-    fn names(pki: &Pki, holder: Holder) -> Vec<String> {
-        let text = pki.identity(holder).expect("an identity").cert_pem;
-        super::Certificate::parse(&text).expect("a certificate").names
-    }
-
-    #[test]
-    fn a_lost_public_key_of_service_accounts_is_derived_again() {
-        let directory = tempfile::tempdir().expect("a directory");
-        let (pki, file) = (Pki::new(directory.path()), directory.path().join("sa.pub"));
-        let ensure = || {
-            pki.ensure(&[], &Random::from_os(), Timestamp::now())
-                .expect("created");
-            std::fs::read(&file).expect("a public key")
-        };
-        let first = ensure();
-        std::fs::remove_file(&file).expect("removed");
-        assert_eq!(ensure(), first);
-    }
-
-    #[test]
-    fn a_new_address_is_added_to_those_that_a_certificate_has() {
-        let directory = tempfile::tempdir().expect("a directory");
-        let pki = Pki::new(directory.path());
-        for address in ["10.0.0.1", "10.0.0.4"] {
-            let address = [address.parse().expect("an address")];
-            pki.ensure(&address, &Random::from_os(), Timestamp::now())
-                .expect("made");
-        }
-        for holder in [Holder::ApiServer, Holder::StoreMember] {
-            let names = names(&pki, holder);
-            for name in ["10.0.0.1", "10.0.0.4", "localhost"] {
-                assert!(names.iter().any(|n| n == name), "{name} is not in {names:?}");
-            }
-        }
-    }
-
-    #[test]
-    fn a_running_server_renews_what_is_due_and_adds_new_endpoints_only() {
-        let directory = tempfile::tempdir().expect("a directory");
-        let (pki, now) = (Pki::new(directory.path()), Timestamp::now());
-        pki.ensure(&[], &Random::from_os(), now).expect("made");
-        let wanted = Names::of(&["10.0.0.9".parse().expect("an address")]);
-        let renew = |endpoints: &[String], now| {
-            let renewed = pki.renew(&OF_SERVERS, &wanted, endpoints, now);
-            renewed.expect("renewed")
-        };
-        assert!(renew(&[], now).is_empty());
-        assert_eq!(renew(&["api.example.com".to_owned()], now), ["apiserver"]);
-        let hours = i64::try_from(VALIDITY.as_secs() / 3600 * 3 / 4).expect("small");
-        assert_eq!(renew(&[], now + hours.hours()).len(), OF_SERVERS.len());
-        let names = names(&pki, Holder::ApiServer);
-        assert!(names.iter().any(|name| name == "10.0.0.9"), "{names:?}");
-    }
-
-    #[test]
-    fn a_running_server_adds_the_name_in_its_cluster_domain() {
-        let directory = tempfile::tempdir().expect("a directory");
-        let (pki, now) = (Pki::new(directory.path()), Timestamp::now());
-        pki.ensure(&[], &Random::from_os(), now).expect("made");
-        let wanted = Names {
-            domain: "example.test".to_owned(),
-            ..Names::of(&[])
-        };
-        assert_eq!(
-            pki.renew(&OF_SERVERS, &wanted, &[], now).expect("renewed"),
-            ["apiserver"]
-        );
-        assert!(names(&pki, Holder::ApiServer).contains(&"kubernetes.default.svc.example.test".to_owned()));
-    }
-
-    #[test]
-    fn an_authority_that_is_lost_is_not_replaced_in_silence() {
-        let directory = tempfile::tempdir().expect("a directory");
-        let pki = Pki::new(directory.path());
-        pki.ensure(&[], &Random::from_os(), Timestamp::now())
-            .expect("made");
-        std::fs::remove_file(directory.path().join("ca.crt")).expect("removed");
-        let error = pki
-            .ensure(&[], &Random::from_os(), Timestamp::now())
-            .expect_err("refused");
-        assert!(error.to_string().contains("ca.crt is missing"), "{error}");
-    }
-
-    #[test]
-    fn secrets_are_for_the_owner_only() {
-        let directory = tempfile::tempdir().expect("a directory");
-        Pki::new(directory.path())
-            .ensure(&[], &Random::from_os(), Timestamp::now())
-            .expect("made");
-        for entry in std::fs::read_dir(directory.path())
-            .expect("a directory")
-            .flatten()
-        {
-            let mode = entry.metadata().expect("a file").permissions().mode() & 0o777;
-            let public = entry.path().extension().is_some_and(|e| e == "crt" || e == "pub");
-            assert_eq!(
-                mode,
-                if public { 0o644 } else { 0o600 },
-                "{}",
-                entry.path().display()
-            );
-        }
-    }
-}
+mod tests;

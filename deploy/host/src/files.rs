@@ -6,8 +6,7 @@ pub use theirs::write_theirs;
 
 use anyhow::Context as _;
 use std::fs::{File, OpenOptions};
-use std::io::ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem, Unsupported};
-use std::io::Write as _;
+use std::io::ErrorKind::{NotADirectory, NotFound, PermissionDenied, ReadOnlyFilesystem};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
@@ -17,26 +16,9 @@ pub const PUBLIC: u32 = 0o644;
 pub const SECRET: u32 = 0o600;
 const STICKY: u32 = 0o1000;
 
-/// Replaces `path` atomically: writes a temporary file next to it, syncs it and renames it. Writes are durable in call
-/// order, so after a crash a later file never exists without the earlier ones.
+/// Like [`disk::write`], with the path in the error.
 pub fn write(path: &Path, content: &[u8], mode: u32) -> anyhow::Result<()> {
-    let attempt = || -> std::io::Result<()> {
-        let beside = &with_suffix(path, "new");
-        // Remove any leftover temporary file, because it could have a different mode.
-        match std::fs::remove_file(beside) {
-            Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error),
-            _ => {}
-        }
-        let mut file = OpenOptions::new()
-            .write(true)
-            .create_new(true)
-            .mode(mode)
-            .open(beside)?;
-        file.write_all(content)?;
-        file.sync_all()?;
-        rename(beside, path)
-    };
-    attempt().with_context(|| format!("failed to write {}", path.display()))
+    disk::write(path, content, mode).with_context(|| format!("failed to write {}", path.display()))
 }
 
 /// Returns `path` with `.SUFFIX` appended.
@@ -46,34 +28,29 @@ pub fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     name.into()
 }
 
-/// Renames a file or directory, and syncs both parent directories.
-pub fn rename(from: &Path, to: &Path) -> std::io::Result<()> {
-    std::fs::rename(from, to)?;
-    sync_parent(to)?;
-    if from.parent() != to.parent() {
-        sync_parent(from)?;
-    }
+/// Like [`disk::remove_file`], with the path in the error.
+pub fn remove(path: &Path) -> anyhow::Result<()> {
+    disk::remove_file(path).with_context(|| format!("failed to remove {}", path.display()))
+}
+
+/// Renames a file that is in the way to `PATH.replaced-N`, and says so.
+pub fn set_aside(path: &Path) -> anyhow::Result<()> {
+    let mut names = (1..u32::MAX).map(|number| with_suffix(path, &format!("replaced-{number}")));
+    let aside = names.find(|name| name.symlink_metadata().is_err()).context("failed to find an unused name")?;
+    disk::rename(path, &aside).with_context(|| format!("failed to rename {}", path.display()))?;
+    eprintln!("the former {} is kept as {}", path.display(), aside.display());
     Ok(())
 }
 
-/// Removes a file durably. Succeeds if it doesn't exist.
-pub fn remove(path: &Path) -> anyhow::Result<()> {
-    match std::fs::remove_file(path) {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
-        removed => removed
-            .and_then(|()| sync_parent(path))
-            .with_context(|| format!("failed to remove {}", path.display())),
-    }
-}
-
-/// Syncs the parent directory of `path`, which makes its directory entry durable.
-fn sync_parent(path: &Path) -> std::io::Result<()> {
-    let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
-    match File::open(parent.unwrap_or(Path::new("."))).and_then(|directory| directory.sync_all()) {
-        // Some file systems can't sync directories, and a directory may be writable without being readable.
-        Err(error) if matches!(error.kind(), InvalidInput | Unsupported | PermissionDenied) => Ok(()),
-        synced => synced,
-    }
+/// Lists a directory, sorted. The list is empty if there is no directory at this path.
+pub fn entries(directory: &Path) -> anyhow::Result<Vec<PathBuf>> {
+    let listed = std::fs::read_dir(directory).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
+    let mut paths: Vec<PathBuf> = match listed {
+        Err(error) if matches!(error.kind(), NotFound | NotADirectory) => Vec::new(),
+        listed => listed.with_context(|| format!("failed to read {}", directory.display()))?,
+    };
+    paths.sort();
+    Ok(paths)
 }
 
 /// Creates a temporary file at `path` and unlinks it at once. `path` must not be in use. The content disappears when
@@ -137,7 +114,7 @@ pub fn private_directory(path: &Path) -> anyhow::Result<()> {
             .recursive(true)
             .mode(0o700)
             .create(path)?;
-        new.into_iter().try_for_each(sync_parent)?;
+        new.into_iter().try_for_each(disk::sync_parent)?;
         if path.metadata()?.mode() & STICKY != 0 {
             return Ok(());
         }
@@ -149,14 +126,19 @@ pub fn private_directory(path: &Path) -> anyhow::Result<()> {
     attempt().with_context(|| format!("failed to create {}", path.display()))
 }
 
-/// Removes a directory recursively. Succeeds if it doesn't exist.
-pub fn remove_directory(path: &Path) -> anyhow::Result<()> {
-    match std::fs::remove_dir_all(path) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            Err(error).with_context(|| format!("failed to remove {}", path.display()))
-        }
-        _ => Ok(()),
+/// Like [`private_directory`], for a directory that a flag names. One that has files and isn't named after Trireme
+/// keeps its mode, because other users may need it.
+pub fn chosen_directory(path: &Path) -> anyhow::Result<()> {
+    let is_ours = path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"trireme"));
+    if is_ours || entries(path)?.iter().all(|entry| entry.ends_with("lost+found")) {
+        private_directory(path)?;
     }
+    Ok(())
+}
+
+/// Like [`disk::remove_tree`], with the path in the error.
+pub fn remove_tree(path: &Path) -> anyhow::Result<()> {
+    disk::remove_tree(path).with_context(|| format!("failed to remove {}", path.display()))
 }
 
 #[cfg(test)]
@@ -187,5 +169,16 @@ mod tests {
         write(&path, b"earlier", PUBLIC).expect("written");
         create_secret(&path).expect("created");
         assert_eq!(mode(&path), SECRET);
+    }
+
+    #[test]
+    fn a_chosen_directory_with_other_files_keeps_its_mode() {
+        let directory = tempfile::tempdir().expect("a directory");
+        for after in [0o700, 0o755] {
+            std::fs::set_permissions(directory.path(), Permissions::from_mode(0o755)).expect("changed");
+            super::chosen_directory(directory.path()).expect("made");
+            assert_eq!(mode(directory.path()), after);
+            write(&directory.path().join("theirs"), b"", PUBLIC).expect("written");
+        }
     }
 }

@@ -399,8 +399,8 @@ impl Cluster {
             self.profile.run_directory_of(machine),
             self.profile.directory_of(machine),
         ] {
-            leftovers::unmount_below(&directory)?;
-            files::remove_directory(&directory)?;
+            ::disk::mounts::unmount_below(&directory)?;
+            files::remove_tree(&directory)?;
         }
         leftovers::remove_cgroups(&format!("trireme-{}", machine.name));
         leftovers::remove_cgroups(&disk::control_group(machine));
@@ -423,10 +423,9 @@ pub async fn up(options: &Up) -> anyhow::Result<()> {
         Some(profile) => profile,
         None => Profile::create(name, options.topology)?,
     };
-    let directory = profile.directory();
-    let planned = plan(profile, options);
+    let planned = plan(profile.clone(), options);
     if is_new && planned.is_err() {
-        files::remove_directory(&directory)?;
+        profile.forget()?;
     }
     let mut cluster = planned?;
     cluster.retire_simulators().await?;
@@ -621,9 +620,8 @@ pub async fn delete(name: &str) -> anyhow::Result<()> {
     for path in kubeconfig::paths()? {
         kubeconfig::remove(&path, &cluster.profile.context())?;
     }
-    for directory in [cluster.profile.run_directory(), cluster.profile.directory()] {
-        leftovers::unmount_below(&directory)?;
-        files::remove_directory(&directory)?;
+    for path in cluster.profile.remove()? {
+        println!("  kept {}", path.display());
     }
     println!("cluster `{name}` is deleted");
     Ok(())

@@ -171,8 +171,8 @@ impl Files {
     }
 
     fn remove(&self) -> anyhow::Result<()> {
-        trireme_host::leftovers::unmount_below(&self.directory)?;
-        files::remove_directory(&self.directory)
+        disk::mounts::unmount_below(&self.directory)?;
+        files::remove_tree(&self.directory)
     }
 }
 

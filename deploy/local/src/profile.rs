@@ -9,6 +9,7 @@
 
 pub mod regions;
 mod simulators;
+mod state;
 
 use crate::profile::regions::Regions;
 use anyhow::{Context as _, bail, ensure};
@@ -178,15 +179,13 @@ impl Profile {
     /// When its file can't be read or was written by a newer release.
     pub fn load(name: &str) -> anyhow::Result<Option<Self>> {
         check_name(name)?;
-        let path = directory(name).join("profile.json");
-        let text = match std::fs::read_to_string(&path) {
-            Ok(text) => text,
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(unreadable(error, &path)),
+        let file = state::file::<serde_json::Value>(name);
+        let value = match file.load() {
+            Err(disk::CheckpointError::Read { path, error }) => return Err(unreadable(error, &path)),
+            loaded => loaded?,
         };
-        Self::parse(&text)
-            .with_context(|| format!("failed to read {}", path.display()))
-            .map(Some)
+        let profile = value.map(|value| Self::parse(&value.to_string())).transpose();
+        profile.with_context(|| format!("failed to read {}", file.path().display()))
     }
 
     pub(crate) fn parse(text: &str) -> anyhow::Result<Self> {
@@ -210,6 +209,7 @@ impl Profile {
     /// When all slots are taken or the state directory can't be written.
     pub fn create(name: &str, topology: Option<Topology>) -> anyhow::Result<Self> {
         check_name(name)?;
+        state::refuse_remains(name)?;
         files::private_directory(Path::new(STATE_ROOT))?;
         let _slots = lock_file(&Path::new(STATE_ROOT).join("slots.lock"), "assigning a subnet")?;
         let taken: Vec<u8> = list()?.iter().map(|profile| profile.slot).collect();
@@ -304,12 +304,7 @@ impl Profile {
         if !self.simulators.is_empty() || self.large_pod_range {
             stored.version = FORMAT;
         }
-        let text = serde_json::to_string_pretty(&stored)?;
-        files::write(
-            &self.directory().join("profile.json"),
-            text.as_bytes(),
-            files::PUBLIC,
-        )
+        Ok(state::file(&self.name).save(&stored)?)
     }
 
     /// Returns advice for a user who asked for settings that this existing cluster doesn't have.

@@ -34,7 +34,7 @@ pub async fn upgrade(options: &Upgrade) -> anyhow::Result<()> {
         Some(program) => std::path::absolute(program)?,
         None => std::env::current_exe().context("failed to find the path of the running executable")?,
     };
-    let release = Release::at(program)?;
+    let release = Release::at(program, options.sha256.as_deref())?;
     let target = &options.target;
     let is_set_up = |part| config(&target.pki, part).exists();
     match target.cluster() {

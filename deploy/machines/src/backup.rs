@@ -139,10 +139,12 @@ pub async fn write(
 
     let fresh = files::with_suffix(file, "new.part");
     let packing = || -> anyhow::Result<u64> {
+        // A link with this name must not be followed.
+        files::remove(&fresh)?;
         let out = files::create_secret(&fresh)?;
         let out = contents.pack(&snapshot, out, passphrase, &access.env.random)?;
         out.sync_all()?;
-        files::rename(&fresh, file)?;
+        disk::rename(&fresh, file)?;
         Ok(out.metadata()?.len())
     };
     let bytes = packing().with_context(|| format!("failed to write {}", file.display()));

@@ -6,8 +6,8 @@ mod readiness;
 use crate::backup::schedule;
 use crate::overview::AFTER_REMOVAL;
 use crate::restart::{Restart, restart};
-use crate::{address, maintenance, rotation, servers, unfinished};
-use anyhow::{Context as _, bail};
+use crate::{address, integrity, maintenance, rotation, servers, unfinished};
+use anyhow::Context as _;
 use kvstore_server::{Member, MemberError};
 use prometheus::Registry;
 use std::process::ExitCode;
@@ -15,7 +15,7 @@ use support::panics::supervise;
 use support::traces::TraceExport;
 use support::{Env, telemetry};
 use tokio_util::sync::CancellationToken;
-use trireme_config::flags::{Agent, Command, Server, ServerRole, StoreState};
+use trireme_config::flags::{Agent, Command, Server, ServerRole};
 use trireme_config::kube_apiserver::KubeApiserver;
 use trireme_config::{configuration, machine, members};
 use trireme_host::output::explain;
@@ -106,15 +106,15 @@ where
 ///
 /// # Errors
 /// Returns the error of the first component that fails.
-pub async fn server(options: Server, cancel: CancellationToken) -> anyhow::Result<()> {
+pub async fn server(mut options: Server, cancel: CancellationToken) -> anyhow::Result<()> {
     unfinished::reject_if_restoring(&options.keys.pki)?;
     readiness::refresh_unit(machine::Part::Server, &options.file);
     rotation::machine::finish(&options)?;
+    options.store_state = integrity::check(&options)?;
     let mut supervisor = Supervisor::default();
     let known = members::known(&options.keys.pki)?;
     let mut store = None;
     if options.external.urls.is_empty() {
-        check_place(&options, &known)?;
         let member = Member::new(configuration::member(&options)?, Env::production());
         store = member.as_ref().ok().and_then(Member::cluster).map(|id| id.0);
         if member.is_err() && !machine::moving(&options.keys.pki).exists() {
@@ -127,6 +127,7 @@ pub async fn server(options: Server, cancel: CancellationToken) -> anyhow::Resul
             threads::apart(kvstore_server::runtime, own_member(server, member, stop))
         });
     }
+    integrity::record(&options);
     if !options.store_only {
         let (scheduler, controllers) = (options.scheduler(), options.controllers());
         let api = options.apiserver(&known)?;
@@ -187,22 +188,6 @@ async fn once(
         () = stop.cancelled() => Ok(()),
         () = ready.cancelled() => role.await,
     }
-}
-
-/// Fails if the server's member can't start: it has no data, knows no other member, and isn't allowed to create a new
-/// store.
-fn check_place(options: &Server, known: &[members::KnownMember]) -> anyhow::Result<()> {
-    let own = options.peer_url();
-    let alone = known.iter().all(|member| member.peer_urls.contains(&own));
-    if options.store_state == StoreState::Existing && alone && !options.data.join("CURRENT").exists() {
-        bail!(
-            "{} holds no store, and no other member is known that would have the data. This server does not begin an \
-             empty one: restore a backup, or remove {} and create a new cluster with `trireme init`",
-            options.data.display(),
-            options.keys.pki.display()
-        );
-    }
-    Ok(())
 }
 
 /// Runs a server's store member. If the store moves to dedicated machines, the server continues without a member.

@@ -93,8 +93,8 @@ pub fn kept(server_data: &Path) -> PathBuf {
 fn keep(keys: &Path, archive: &[u8]) -> anyhow::Result<PathBuf> {
     let server = server_of(&files::read(&config(keys, Part::Server))?)?;
     let directory = kept(&server.data);
-    files::private_directory(&directory)?;
+    files::chosen_directory(&directory)?;
     let file = directory.join(format!("{}.tar", hex::encode(Sha256::digest(archive))));
-    files::write(&file, archive, files::PUBLIC)?;
+    files::write(&file, archive, files::SECRET)?;
     Ok(file)
 }

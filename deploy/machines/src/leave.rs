@@ -6,19 +6,22 @@
 //!    to run.
 //! 3. The machine's server, agent and pods are stopped. Only then is the Node deleted, because a running agent would
 //!    register it again.
-//! 4. All files are removed ([`traces`]), the configuration and the marker last.
+//! 4. Trireme's own files are removed ([`removal`]), the configuration and the marker last.
 
+mod removal;
 mod traces;
 mod verdict;
 
 use crate::cli::Leave;
+use crate::ownership::{CLAIMS, OF_NODE, Ownership, Place, has_store_data};
 use crate::unfinished::LEAVE_MARKER;
 use crate::upgrade::release::previous_of;
-use crate::{processes, records, servers, systemd};
+use crate::{processes, records, rotation, servers, systemd};
 use anyhow::{Context as _, ensure};
 use apiserver_server::store_health::host;
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::Node;
+use std::path::PathBuf;
 use std::time::Duration;
 use support::Env;
 use tokio::time::timeout;
@@ -34,8 +37,6 @@ use trireme_host::steps::Steps;
 use trireme_host::{files, sudo};
 use verdict::{Copies, Membership};
 
-/// The administrator's registry settings in the PKI directory. This file is kept.
-const REGISTRIES: &str = "registries.yaml";
 const WITHOUT_RUNTIME: &str = "the container runtime has to remove the pods; --force leaves without it";
 /// How long to wait for another server to accept a connection.
 const CONNECTING: Duration = Duration::from_secs(5);
@@ -51,7 +52,7 @@ pub async fn leave(options: &Leave) -> anyhow::Result<()> {
     let pki = &options.directories.pki;
     let is_continued = pki.join(LEAVE_MARKER).exists();
     if options.directories.parts().is_empty() && !is_continued {
-        if !pki.join("ca.crt").exists() {
+        if !pki.join("ca.crt").exists() && !pki.join(CLAIMS).exists() {
             println!(
                 "this machine isn't part of a cluster: {} has no configuration",
                 pki.display()
@@ -67,7 +68,9 @@ pub async fn leave(options: &Leave) -> anyhow::Result<()> {
     }
     let machine = Leaving::read(options, is_continued)?;
     let directories = &machine.directories;
-    verdict::of_volumes(options, &traces::volumes(directories)?)?;
+    // With neither a configuration nor claims, nothing shows that the keys are ours.
+    let ownership = if is_continued { Ownership::load(directories)? } else { Ownership::survey(directories, &[])? };
+    verdict::of_volumes(options, &ownership.own(Place::Volumes)?)?;
     if let Some(agent) = machine.agent.as_ref().filter(|_| !options.force) {
         agent.runtime.reach().await.context(WITHOUT_RUNTIME)?;
     }
@@ -86,6 +89,9 @@ pub async fn leave(options: &Leave) -> anyhow::Result<()> {
             )?;
         }
         tells = departure.tells_cluster;
+        if directories.parts().is_empty() {
+            ownership.save()?;
+        }
         files::write(&pki.join(LEAVE_MARKER), b"", files::PUBLIC)?;
     }
     steps
@@ -103,10 +109,13 @@ pub async fn leave(options: &Leave) -> anyhow::Result<()> {
         let removing = async { Ok(nodeagent_server::remove_network(node).await?) };
         steps.step("removing the pod network", removing).await?;
     }
-    let removing = async { machine.remove_files(options.keep_volumes) };
-    steps
+    let removing = async { machine.remove_files(&ownership, options.keep_volumes) };
+    let kept = steps
         .step("removing keys, data and configuration", removing)
         .await?;
+    for path in kept {
+        println!("  kept {}", path.display());
+    }
     steps.finish("this machine has left its cluster");
     Ok(())
 }
@@ -146,7 +155,8 @@ impl Leaving {
 
     /// Determines whether other machines have the cluster's data. With `--force`, the member list isn't requested.
     async fn copies(&self, options: &Leave) -> Copies {
-        let has_store = self.directories.server_data.join("CURRENT").exists();
+        // A directory that can't be read may have the only copy.
+        let has_store = has_store_data(&self.directories.server_data).unwrap_or(true);
         let Some(server) = &self.server else {
             // On a worker, a store in the server data directory belongs to this cluster only if `init` or `join
             // --server` was attempted here. Such an attempt leaves the store CA's key behind.
@@ -294,24 +304,30 @@ impl Leaving {
         .await
     }
 
-    fn remove_files(&self, keep_volumes: bool) -> anyhow::Result<()> {
-        let directories = &self.directories;
+    /// Returns what is kept.
+    fn remove_files(&self, ownership: &Ownership, keep_volumes: bool) -> anyhow::Result<Vec<PathBuf>> {
+        let (directories, pki) = (&self.directories, &self.directories.pki);
+        let mut places = Vec::new();
         if self.agent.is_some() || directories.config(Part::Agent).exists() {
-            traces::remove_node_files(directories, keep_volumes)?;
+            places.extend(OF_NODE);
+            places.extend((!keep_volumes).then_some(Place::Volumes));
         }
         // Delete the store before the keys. After an interruption, the keys are what shows that the store must be
         // deleted.
-        if directories.config(Part::Server).exists() || directories.pki.join("store-ca.key").exists() {
-            traces::empty(&directories.server_data, &[])?;
+        if directories.config(Part::Server).exists() || pki.join("store-ca.key").exists() {
+            places.push(Place::Server);
         }
-        let last = [
-            directories.config(Part::Agent),
-            directories.config(Part::Server),
-            directories.pki.join(LEAVE_MARKER),
-        ];
-        let names = last.iter().filter_map(|file| file.file_name()?.to_str());
-        traces::empty(&directories.pki, &names.chain([REGISTRIES]).collect::<Vec<_>>())?;
-        last.iter().try_for_each(|file| files::remove(file))?;
-        traces::empty(&directories.pki, &[REGISTRIES])
+        places.push(Place::Keys);
+        rotation::machine::discard(pki)?;
+        places.iter().try_for_each(|place| removal::clear(ownership, *place))?;
+        // The claims outlast the marker, because a continued `leave` needs them.
+        for file in [directories.config(Part::Agent), directories.config(Part::Server), pki.join(LEAVE_MARKER), pki.join(CLAIMS)] {
+            files::remove(&file)?;
+        }
+        if places.contains(&Place::Agent) {
+            removal::remove_if_empty(&directories.agent_data);
+        }
+        removal::remove_if_empty(pki);
+        removal::kept(ownership, &places)
     }
 }

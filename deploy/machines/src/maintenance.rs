@@ -13,6 +13,7 @@ use tokio_util::sync::CancellationToken;
 use trireme_config::api;
 use trireme_config::flags::Server;
 
+pub use certificates::renew_due;
 pub use store::moved;
 
 /// The name under which these tasks are supervised. After a panic, only the task that panicked is restarted.

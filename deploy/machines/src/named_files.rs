@@ -109,7 +109,7 @@ impl NamedFiles {
             let Some(content) = &file.content else { continue };
             let content = STANDARD.decode(content);
             let content = content.with_context(|| format!("the copy of {} is damaged", path.display()))?;
-            if !path.exists() {
+            if !path.exists() && !path.is_symlink() {
                 make_parent(path)?;
                 files::write(path, &content, files::SECRET)?;
             } else if std::fs::read(path).ok() != Some(content) {
@@ -217,7 +217,7 @@ mod tests {
         let named = NamedFiles::of(&server, Path::new("/")).expect("read");
         assert_eq!(named.left_out().collect::<Vec<_>>(), [at("gone")]);
 
-        std::fs::remove_dir_all(&directory).expect("removed");
+        disk::remove_tree(&directory).expect("removed");
         assert_eq!(NamedFiles::default().missing(&server).expect("listed").len(), 2);
         let gone = Missing {
             setting: "authorization-config".to_owned(),

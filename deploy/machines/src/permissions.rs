@@ -8,7 +8,7 @@ mod kubeadm;
 use anyhow::{Context as _, bail};
 use clap::ValueEnum as _;
 use k8s_openapi::api::core::v1::ConfigMap;
-use k8s_openapi::api::rbac::v1::{ClusterRoleBinding, Role, RoleBinding};
+use k8s_openapi::api::rbac::v1::{Role, RoleBinding};
 use kube::api::{Api, Patch, PatchParams, PostParams};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -18,39 +18,12 @@ use trireme_config::flags::{CLUSTER_DOMAIN, ClusterNetwork, Cni, Server};
 /// The group that a client belongs to when it authenticates with a node join token.
 pub const JOINERS: &str = "system:bootstrappers:kubeadm:default-node-token";
 const NODES: &str = "system:nodes";
-/// The ClusterRoleBindings to create, each as its name, ClusterRole and group.
-const BINDINGS: &[(&str, &str, &str)] = &[
-    ("kubeadm:kubelet-bootstrap", "system:node-bootstrapper", JOINERS),
-    (
-        "kubeadm:node-autoapprove-bootstrap",
-        "system:certificates.k8s.io:certificatesigningrequests:nodeclient",
-        JOINERS,
-    ),
-    (
-        "kubeadm:node-autoapprove-certificate-rotation",
-        "system:certificates.k8s.io:certificatesigningrequests:selfnodeclient",
-        NODES,
-    ),
-];
 pub const SYSTEM: &str = "kube-system";
 /// Name of the settings ConfigMap, and of the Role and RoleBinding that let joining nodes read it.
 const SETTINGS: &str = "trireme-settings";
 const STORE: &str = "store";
 const DOMAIN: &str = "cluster-domain";
 const RBAC: &str = "rbac.authorization.k8s.io";
-
-/// Allows joining nodes to request certificates, which are approved automatically.
-pub async fn allow(client: &kube::Client) -> anyhow::Result<()> {
-    for (name, role, group) in BINDINGS {
-        let binding = json!({
-            "metadata": {"name": name},
-            "roleRef": {"apiGroup": RBAC, "kind": "ClusterRole", "name": role},
-            "subjects": [{"apiGroup": RBAC, "kind": "Group", "name": group}],
-        });
-        create::<ClusterRoleBinding>(&Api::all(client.clone()), binding).await?;
-    }
-    Ok(())
-}
 
 /// Settings that a machine needs before it has joined.
 pub struct Settings {

@@ -13,6 +13,7 @@ use crate::backup::archive::Contents;
 use crate::bootstrap::init;
 use crate::cli::operations::Restore;
 use crate::doctor::{self, Subject};
+use crate::ownership::Ownership;
 use crate::{address, processes, quorum, setup, systemd, unfinished};
 use anyhow::{Context as _, bail, ensure};
 pub(crate) use exchange::{Exchange, has_store};
@@ -61,6 +62,7 @@ pub async fn restore(options: &Restore) -> anyhow::Result<()> {
     } else {
         doctor::require_to_start(&subject).await?;
     }
+    let ownership = survey(&settings)?;
     let staging = async { stage(&env, &exchange, server, &contents, snapshot) };
     steps.step("restoring the store", staging).await?;
     let others = others(server, &former, &contents)?;
@@ -76,7 +78,7 @@ pub async fn restore(options: &Restore) -> anyhow::Result<()> {
             .await?;
         doctor::require_ports(&subject)?;
     }
-    let installing = install(exchange, &settings, &contents, Nodes::Stale);
+    let installing = install(exchange, ownership, &settings, &contents, Nodes::Stale);
     let remarks = steps
         .step("installing data, keys and settings", installing)
         .await?;
@@ -85,6 +87,12 @@ pub async fn restore(options: &Restore) -> anyhow::Result<()> {
         println!("  {remark}");
     }
     init::start(&steps, &settings.init, support::shutdown_signal()?).await
+}
+
+/// Notes the files that the machine has before the restore.
+pub(crate) fn survey(settings: &Settings) -> anyhow::Result<Ownership> {
+    let parts: &[Part] = if settings.agent.is_some() { &[Part::Server, Part::Agent] } else { &[Part::Server] };
+    Ownership::survey(&settings.init.machine.directories, parts)
 }
 
 fn refuse_used(directories: &Directories) -> anyhow::Result<()> {
@@ -200,6 +208,7 @@ async fn refuse_living(
 /// Replaces the machine's keys, store and configuration with the restored ones. Returns notices for the user.
 pub(crate) async fn install(
     exchange: Exchange,
+    mut ownership: Ownership,
     settings: &Settings,
     contents: &Contents,
     nodes: Nodes,
@@ -207,7 +216,7 @@ pub(crate) async fn install(
     let (server, machine) = (&settings.server, &settings.init.machine);
     let directories = &machine.directories;
     let mut remarks = contents.named.put_back(server)?;
-    remarks.extend(exchange.swap()?);
+    remarks.extend(exchange.swap(&mut ownership)?);
     setup::write_kubeconfig(&directories.pki, server)?;
     bootstrap_store(server, nodes)
         .await

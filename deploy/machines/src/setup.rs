@@ -84,7 +84,7 @@ pub fn prepare_node_of_server(machine: &Machine, server: &Server, agent: &Agent)
     let file = CertificatePurpose::Client.file(&directories.agent_data);
     if !file.exists() {
         let identity = Pki::new(&server.keys.pki).node_identity(&agent.name, Timestamp::now())?;
-        file.parent().map_or(Ok(()), files::private_directory)?;
+        file.parent().map_or(Ok(()), files::chosen_directory)?;
         let text = format!("{}{}", identity.cert_pem, identity.key_pem);
         files::write(&file, text.as_bytes(), files::SECRET)?;
     }

@@ -86,7 +86,6 @@ pub async fn put(
     hours: u32,
     source: Option<&Source<'_>>,
 ) -> anyhow::Result<()> {
-    permissions::allow(client).await?;
     let expiration = Timestamp::now()
         .checked_add(i64::from(hours).hours())?
         .strftime("%Y-%m-%dT%H:%M:%SZ")

@@ -105,3 +105,23 @@ fn a_directory_of_keys_takes_precedence_over_a_profile() {
     assert_eq!(read("trireme server list -p blue --pki /keys").profile, None);
     assert_eq!(read("trireme token list -o json").output, Output::Json);
 }
+
+#[test]
+fn a_url_is_not_taken_for_a_path() {
+    let read = |line: &str| Cli::read(["trireme"].into_iter().chain(line.split(' ')).map(Into::into));
+    for line in [
+        "backup schedule --every 6h --key-file k --folder @",
+        "backup save @",
+        "restore @",
+        "export @",
+        "init --server-data @",
+        "init --history-directory @",
+        "server --pki p --address 10.0.0.1 --data @",
+        "upgrade --binary @",
+    ] {
+        let error = read(&line.replace('@', "s3://bucket/x")).expect_err(line);
+        assert!(error.to_string().contains("not a URL"), "{line}: {error}");
+        read(&line.replace('@', "./s3://bucket/x")).expect(line);
+    }
+    read("init --container-runtime-endpoint unix:///run/c.sock --store https://s:2379").expect("URLs");
+}

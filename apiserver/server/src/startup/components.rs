@@ -103,10 +103,12 @@ pub(super) fn metrics_role() -> Value {
     })
 }
 
-pub(super) fn bindings() -> Vec<Value> {
+/// Every cluster of Trireme or kubeadm has this ClusterRoleBinding, so only a new one lacks it.
+pub(super) const KUBELET_BOOTSTRAP: &str = "kubeadm:kubelet-bootstrap";
+
+/// The bindings that get the certificates of nodes approved. As with kubeadm, an administrator may delete them.
+pub(super) fn approvals() -> Vec<Value> {
     vec![
-        binding(NETWORK_POLICIES, NETWORK_POLICIES, NODES),
-        binding("kubeadm:kubelet-bootstrap", "system:node-bootstrapper", JOINERS),
         binding(
             "kubeadm:node-autoapprove-bootstrap",
             "system:certificates.k8s.io:certificatesigningrequests:nodeclient",
@@ -117,6 +119,13 @@ pub(super) fn bindings() -> Vec<Value> {
             "system:certificates.k8s.io:certificatesigningrequests:selfnodeclient",
             NODES,
         ),
+    ]
+}
+
+pub(super) fn bindings() -> Vec<Value> {
+    vec![
+        binding(NETWORK_POLICIES, NETWORK_POLICIES, NODES),
+        binding(KUBELET_BOOTSTRAP, "system:node-bootstrapper", JOINERS),
         binding(
             CONTROLLERS,
             CONTROLLERS,

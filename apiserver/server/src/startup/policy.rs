@@ -4,6 +4,7 @@
 //! `rbac.authorization.kubernetes.io/autoupdate: "false"` is left alone. Follows pkg/registry/rbac/reconciliation
 //! (Kubernetes 1.36).
 
+use super::components::{KUBELET_BOOTSTRAP, approvals};
 use super::ensure::create_all;
 use crate::cache::Filter;
 use crate::state::State;
@@ -43,6 +44,18 @@ pub(super) async fn reconcile(state: &State, resource: &str, desired: Vec<Value>
         change_existing(state, &resource, &mut writer, namespace, name, change).await?;
     }
     create_all(state, &resource, missing).await
+}
+
+/// Turns on the automatic approval of nodes in a new cluster. Call this before the default bindings are created.
+pub(super) async fn allow_nodes_once(state: &State) -> Result<(), ApiError> {
+    let resource = state.built_in("rbac.authorization.k8s.io", "clusterrolebindings")?;
+    let cache = state.cache_of(&resource);
+    state.caches.fresh(&cache).await?;
+    let (entries, _) = cache.list(&Filter::default());
+    if entries.iter().any(|entry| entry.name.as_str() == KUBELET_BOOTSTRAP) {
+        return Ok(());
+    }
+    create_all(state, &resource, approvals()).await
 }
 
 /// Returns `present` with the missing parts of the default object added, or `None` if nothing is missing.

@@ -1,6 +1,6 @@
 //! Writes a file that belongs to the user, preserving its owner, mode, extended attributes and links.
 
-use super::{SECRET, STICKY, rename, with_suffix};
+use super::{SECRET, STICKY, with_suffix};
 use crate::sudo::{self, Owner};
 use anyhow::Context as _;
 use rustix::fs::{XattrFlags, fsetxattr, getxattr, listxattr};
@@ -108,7 +108,7 @@ fn replace(path: &Path, content: &[u8], old: Option<&Metadata>, owner: Option<Ow
         }
         file.write_all(content)?;
         file.sync_all()?;
-        rename(beside, path)
+        disk::rename(beside, path)
     };
     fill().inspect_err(|_| {
         let _it_may_be_renamed = std::fs::remove_file(beside);

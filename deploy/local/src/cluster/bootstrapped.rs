@@ -50,6 +50,10 @@ impl Cluster {
         let was_down =
             |machine: &&Machine| machine.role == Role::Server && self.processes.find(&machine.name).is_none();
         let restarted: Vec<&Machine> = there.iter().copied().filter(was_down).collect();
+        for server in &restarted {
+            // A damaged server reports that itself, and must not keep the others from starting.
+            let _reported_later = self.prepare_server(server);
+        }
         for machine in &there {
             self.start_machine(machine, None)?;
         }
@@ -133,6 +137,15 @@ impl Cluster {
                 .await?;
         }
         Ok(())
+    }
+
+    /// Renews the outdated certificates of a stopped server, so that the kubeconfig gets the new ones.
+    fn prepare_server(&self, machine: &Machine) -> anyhow::Result<()> {
+        let root = self.profile.directory_of(machine).join("root");
+        let mut server = server_of(&files::read(&root.join("etc/trireme/server.yaml"))?)?;
+        server.keys.pki = root.join(server.keys.pki.strip_prefix("/")?);
+        server.data = root.join(server.data.strip_prefix("/")?);
+        trireme_machines::integrity::prepare(&server)
     }
 
     /// Waits for servers that were down. The balancer hides that they are still starting, and so do their Nodes, which

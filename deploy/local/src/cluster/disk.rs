@@ -7,6 +7,7 @@
 use crate::cluster::Cluster;
 use crate::profile::{Machine, Profile};
 use anyhow::{Context as _, ensure};
+use disk::is_mount_point;
 use rustix::fs::{FallocateFlags, fallocate, major, minor};
 use rustix::io::Errno;
 use std::fs::{self, File};
@@ -49,15 +50,15 @@ impl<'a> Disk<'a> {
         );
         files::private_directory(&top)?;
         files::private_directory(&data)?;
-        if !image.exists() {
+        if !image.try_exists()? && !image.is_symlink() {
             let blank = image.with_extension("new");
             files::create_secret(&blank)?.set_len(u64::from(self.mebibytes) << 20)?;
             // `-m 0` reserves no blocks for root. The store runs as root and could use them.
             run("mkfs.ext4", &["-q", "-m", "0", &blank.to_string_lossy()])
                 .context("failed to create a disk; the package e2fsprogs has mkfs.ext4")?;
-            fs::rename(&blank, &image)?;
+            disk::rename(&blank, &image)?;
         }
-        if !is_mount_point(&top) {
+        if !is_mount_point(&top)? {
             run(
                 "mount",
                 &["-o", "loop", &image.to_string_lossy(), &top.to_string_lossy()],
@@ -65,7 +66,7 @@ impl<'a> Disk<'a> {
             // Remove the file that fills the disk, if any. A reboot then ends a full-disk fault, like all other faults.
             self.clear()?;
         }
-        if !is_mount_point(&data) {
+        if !is_mount_point(&data)? {
             // Bind-mount a subdirectory, so that the store doesn't see the filler file or `lost+found`.
             let inner = top.join("data");
             files::private_directory(&inner)?;
@@ -142,13 +143,13 @@ impl<'a> Disk<'a> {
         let throttle = Throttle::find()?;
         let group = throttle.root().join(control_group(self.machine));
         let limits = fs::read_to_string(group.join(throttle.file())).ok()?;
-        (!limits.trim().is_empty() && is_mount_point(&self.top())).then_some((throttle, group))
+        (!limits.trim().is_empty() && is_mount_point(&self.top()).unwrap_or(false)).then_some((throttle, group))
     }
 
     /// Checks that the disk is mounted. Otherwise a fault would hit the host's disk.
     fn ensure_mounted(&self) -> anyhow::Result<()> {
         ensure!(
-            is_mount_point(&self.top()),
+            is_mount_point(&self.top())?,
             "the disk of {} isn't mounted",
             self.machine.name
         );
@@ -176,15 +177,6 @@ pub fn control_group(machine: &Machine) -> String {
     format!("trireme-{}_disk", machine.name)
 }
 
-fn is_mount_point(directory: &Path) -> bool {
-    let device = |path: &Path| fs::metadata(path).ok().map(|metadata| metadata.dev());
-    device(directory).is_some_and(|own| {
-        directory
-            .parent()
-            .and_then(device)
-            .is_some_and(|parent| parent != own)
-    })
-}
 
 /// The kernel's block I/O controller: `blkio` in cgroup v1, `io` in cgroup v2.
 #[derive(Clone, Copy)]

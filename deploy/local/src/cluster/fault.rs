@@ -139,14 +139,11 @@ fn file(profile: &Profile) -> PathBuf {
 }
 
 fn load(profile: &Profile) -> anyhow::Result<Links> {
-    let path = file(profile);
-    match std::fs::read(&path) {
-        Ok(bytes) => {
-            serde_json::from_slice(&bytes).with_context(|| format!("failed to read {}", path.display()))
-        }
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Links::default()),
-        Err(error) => Err(error).with_context(|| format!("failed to read {}", path.display())),
-    }
+    Ok(record(profile).load()?.unwrap_or_default())
+}
+
+fn record(profile: &Profile) -> disk::Checkpoint<Links> {
+    disk::Checkpoint::new(file(profile), "run `trireme stop` and `trireme start`")
 }
 
 /// Deletes the records of network faults and delays, so that they don't apply when the network is created again.
@@ -178,7 +175,7 @@ pub async fn set_links(cluster: &Cluster, links: &Links) -> anyhow::Result<()> {
     let profile = &cluster.profile;
     files::private_directory(&profile.run_directory())?;
     switch::apply(cluster, links).await?;
-    files::write(&file(profile), &serde_json::to_vec(links)?, files::PUBLIC)
+    Ok(record(profile).save(links)?)
 }
 
 /// Like [`set_links`], but also applies bandwidth limits, which take much longer to set.

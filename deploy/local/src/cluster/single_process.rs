@@ -4,7 +4,7 @@
 use super::{CONTROL_PLANE, Cluster, START_PATIENCE};
 use crate::machine;
 use crate::profile::Machine;
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 use jiff::Timestamp;
 use std::path::PathBuf;
 use trireme_config::api;
@@ -13,7 +13,7 @@ use trireme_host::files;
 use trireme_host::output::explain;
 use trireme_host::process::Launch;
 use trireme_host::steps::Steps;
-use trireme_machines::permissions;
+use trireme_machines::integrity;
 use trireme_machines::token::Token;
 use trireme_machines::tokens::{self, TokenRole};
 
@@ -43,6 +43,17 @@ impl Cluster {
     }
 
     fn ensure_keys(&self) -> anyhow::Result<()> {
+        let (profile, store) = (&self.profile, self.profile.store());
+        // A node gets its token from a running control plane.
+        let has_run = profile.nodes.iter().any(|node| self.token_file(node).exists());
+        ensure!(
+            !has_run || integrity::has_store_data(&store)?,
+            "{} holds no store, but cluster `{}` has run before. Restore that directory; {}",
+            store.display(),
+            profile.name,
+            profile.ways_out()
+        );
+        integrity::check_before_founding(&profile.pki(), &store)?;
         let addresses = [self.profile.control_address().into()];
         Pki::new(&self.profile.pki()).ensure(&addresses, &self.env.random, Timestamp::now())
     }
@@ -87,7 +98,6 @@ impl Cluster {
     }
 
     async fn start_agents(&self, client: &kube::Client) -> anyhow::Result<()> {
-        permissions::allow(client).await?;
         let mut token = None;
         for node in &self.profile.nodes {
             let directory = self.profile.directory_of(node);

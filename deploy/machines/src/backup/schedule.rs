@@ -2,12 +2,14 @@
 //!
 //! The newest file determines the time of the last backup, so a restart neither skips nor repeats one. Without a
 //! quorum, nothing is saved or deleted. A file dated in the future comes from a wrong clock, so it is ignored and kept.
+//! A server deletes only the backups that it has recorded as its own, because clusters may share a folder.
 
 use super::super::access::Access;
 use super::{Staleness, remember, write};
 use crate::cli::operations::Schedule;
 use crate::passphrase::Passphrase;
 use anyhow::{Context as _, bail};
+use disk::Checkpoint;
 use jiff::Timestamp;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -58,7 +60,7 @@ impl Plan {
         }
         let plan = yaml::from_slice_strict(files::read(&file)?.as_bytes());
         plan.map(Some)
-            .with_context(|| format!("{} is damaged", file.display()))
+            .with_context(|| format!("{} is damaged; run `trireme backup schedule` again", file.display()))
     }
 
     /// Saves this schedule in the PKI directory `keys`, and creates the backup directory if necessary.
@@ -157,7 +159,13 @@ async fn look(keys: &Path) -> anyhow::Result<()> {
         return Ok(());
     };
     let now = Timestamp::now();
-    let saved = saved(&plan.directory, now);
+    let record = record(keys);
+    // Backups go on without the record. The earlier ones are then kept.
+    let mut own = record.load().unwrap_or_else(|error| {
+        tracing::warn!(%error, "failed to read the list of scheduled backups");
+        None
+    }).unwrap_or_default();
+    let saved = saved(&plan.directory, &own, now);
     let newest = saved.as_ref().ok().and_then(|saved| saved.last());
     publish(Some(&plan), newest.map(|(time, _)| *time));
     let mut saved = saved?;
@@ -170,6 +178,13 @@ async fn look(keys: &Path) -> anyhow::Result<()> {
     let access = Access::by_kubeconfig(&keys.join("admin.conf"))?;
     let passphrase = plan.passphrase()?;
     let path = plan.directory.join(now.strftime(NAME).to_string());
+    if path.symlink_metadata().is_ok() {
+        bail!("{} exists already", path.display());
+    }
+    // Record it first. Otherwise a record that can't be written would fill the folder with backups.
+    own.retain(|path| !matches!(path.try_exists(), Ok(false)));
+    own.push(path.clone());
+    record.save(&own)?;
     let bytes = write(&access, &path, &passphrase, Staleness::Refused)
         .await?
         .bytes;
@@ -182,8 +197,12 @@ async fn look(keys: &Path) -> anyhow::Result<()> {
     remember(&access.client, &path).await
 }
 
-/// Lists the scheduled backups in `directory` that are dated up to `now`, oldest first.
-fn saved(directory: &Path, now: Timestamp) -> anyhow::Result<Vec<(Timestamp, PathBuf)>> {
+fn record(keys: &Path) -> Checkpoint<Vec<PathBuf>> {
+    Checkpoint::new(keys.join("scheduled-backups.json"), "delete the earlier backups yourself when they aren't needed")
+}
+
+/// Lists those of the `own` backups that are in `directory` and dated up to `now`, oldest first.
+fn saved(directory: &Path, own: &[PathBuf], now: Timestamp) -> anyhow::Result<Vec<(Timestamp, PathBuf)>> {
     let mut found = Vec::new();
     for entry in
         std::fs::read_dir(directory).with_context(|| format!("failed to read {}", directory.display()))?
@@ -191,6 +210,7 @@ fn saved(directory: &Path, now: Timestamp) -> anyhow::Result<Vec<(Timestamp, Pat
         let entry = entry?;
         if let Ok(time) = time_of(&entry.file_name().to_string_lossy())
             && time <= now
+            && own.contains(&entry.path())
         {
             found.push((time, entry.path()));
         }
@@ -217,13 +237,15 @@ mod tests {
         let directory = tempfile::tempdir().expect("a directory");
         for other in [
             "mine.backup",
+            "trireme-20200101T000000Z.backup",
             "trireme-20990101T000000Z.backup",
             &format!("{name}.new.part"),
             &name,
         ] {
             std::fs::write(directory.path().join(other), "").expect("a file");
         }
-        let found = saved(directory.path(), time).expect("read");
+        let own = [&name, "trireme-20990101T000000Z.backup"].map(|name| directory.path().join(name));
+        let found = saved(directory.path(), &own, time).expect("read");
         assert_eq!(found, [(time, directory.path().join(&name))]);
     }
 }

@@ -11,7 +11,8 @@ use crate::doctor::{self, Subject};
 use crate::setup;
 use crate::token::{Token, authority_hash};
 use crate::tokens::{self, Source, TokenRole};
-use crate::{permissions, unfinished, upgrade};
+use crate::ownership::Ownership;
+use crate::{integrity, permissions, unfinished, upgrade};
 use anyhow::{Context as _, bail, ensure};
 use jiff::Timestamp;
 use proto::etcdserverpb::RangeRequest;
@@ -60,6 +61,7 @@ pub async fn init(options: &Init, cancel: CancellationToken) -> anyhow::Result<(
             !server.store_only,
             "this machine is a store member; `trireme join ADDRESS --store` starts it"
         );
+        integrity::prepare(&server)?;
         let store_files = changed_files(&options.external, &server)?;
         steps = Steps::begin("this machine is already a server:");
         reconfigure::apply(&env, machine, &machine.given).await?;
@@ -155,17 +157,16 @@ pub fn plan(options: &Init) -> anyhow::Result<Server> {
 async fn found(env: &Env, steps: &Steps, options: &Init, server: &Server) -> anyhow::Result<()> {
     let directories = &options.machine.directories;
     let pki = Pki::new(&directories.pki).with_validity(server.certificate_validity);
-    if server.data.join("CURRENT").exists() && pki.ca().is_err() {
-        bail!(
-            "{} contains a store, but {} has no keys for it: restore them, or choose another directory with --server-data",
-            server.data.display(),
-            directories.pki.display()
-        );
+    if server.external.urls.is_empty() {
+        integrity::check_before_founding(&directories.pki, &server.data)?;
     }
+    let parts: &[Part] = if options.machine.no_node { &[Part::Server] } else { &[Part::Server, Part::Agent] };
+    let mut ownership = Ownership::survey(directories, parts)?;
+    ownership.save()?;
     let mut server = server.clone();
     let keys = async {
         pki.ensure_named(&saved::names(&server)?, &env.random, Timestamp::now())?;
-        server.external = keep_files(&server.external, &directories.pki)?;
+        server.external = keep_files(&server.external, &directories.pki, &mut ownership)?;
         setup::write_kubeconfig(&directories.pki, &server)
     };
     steps.step("creating keys and certificates", keys).await?;
@@ -217,12 +218,11 @@ async fn must_be_empty(env: &Env, server: &Server) -> anyhow::Result<()> {
 }
 
 /// Copies the external store's TLS files to the PKI directory, from which they are passed to joining servers.
-fn keep_files(external: &ExternalStore, pki: &std::path::Path) -> anyhow::Result<ExternalStore> {
-    let keep = |from: &Option<PathBuf>, name: &str, mode: u32| -> anyhow::Result<Option<PathBuf>> {
+fn keep_files(external: &ExternalStore, pki: &std::path::Path, ownership: &mut Ownership) -> anyhow::Result<ExternalStore> {
+    let mut keep = |from: &Option<PathBuf>, name: &str, mode: u32| -> anyhow::Result<Option<PathBuf>> {
         let Some(from) = from else { return Ok(None) };
-        let to = pki.join(name);
-        files::write(&to, files::read(from)?.as_bytes(), mode)?;
-        Ok(Some(to))
+        ownership.put_key(name, &files::read(from)?, mode)?;
+        Ok(Some(pki.join(name)))
     };
     let [ca, cert, key] = trireme_config::pki::EXTERNAL;
     Ok(ExternalStore {

@@ -13,7 +13,8 @@ use crate::permissions::{self, Settings};
 use crate::setup;
 use crate::token::{Token, hash_of};
 use crate::tokens::{self, TokenRole};
-use crate::{address, unfinished};
+use crate::ownership::Ownership;
+use crate::{address, integrity, unfinished};
 use anyhow::{Context as _, bail, ensure};
 use jiff::Timestamp;
 use kubeclient::Credentials;
@@ -29,6 +30,8 @@ use trireme_config::{api, saved};
 use trireme_host::output::explain;
 use trireme_host::steps::Steps;
 use trireme_host::{files, ip, sudo};
+
+const TOKEN_FILE: &str = "join-token";
 
 /// Joins a cluster, or starts a machine that has joined already.
 pub async fn join(options: &Join, cancel: CancellationToken) -> anyhow::Result<()> {
@@ -84,6 +87,7 @@ async fn repeat(env: &Env, options: &Join) -> anyhow::Result<()> {
             !differs,
             "this machine has joined as a {role}; run `trireme leave` to join in another role"
         );
+        integrity::prepare(server)?;
     }
     let ca_pem = files::read(&directories.pki.join("ca.crt"))?;
     let is_ours = |token: &Token| {
@@ -220,6 +224,15 @@ impl<'a> Joining<'a> {
         })
     }
 
+    /// Notes the files that this machine has before it joins.
+    fn claim(&self) -> anyhow::Result<Ownership> {
+        let server = (self.right != TokenRole::Node).then_some(Part::Server);
+        let parts = Vec::from_iter(server.into_iter().chain(self.has_node().then_some(Part::Agent)));
+        let ownership = Ownership::survey(&self.machine.directories, &parts)?;
+        ownership.save()?;
+        Ok(ownership)
+    }
+
     fn has_node(&self) -> bool {
         self.right != TokenRole::Store && !self.machine.no_node
     }
@@ -252,18 +265,16 @@ impl<'a> Joining<'a> {
     fn agent(&self, contact: &Contact) -> Agent {
         let (server, network) = (contact.address.clone(), &contact.settings.network);
         Agent {
-            token_file: Some(self.machine.directories.pki.join("join-token")),
+            token_file: Some(self.machine.directories.pki.join(TOKEN_FILE)),
             ..self.machine.agent(&self.name, self.address, server, network)
         }
     }
 
     fn prepare_node(&self, agent: &Agent, ca_pem: &str) -> anyhow::Result<()> {
         let directories = &self.machine.directories;
-        files::private_directory(&directories.pki)?;
-        files::write(&agent.ca, ca_pem.as_bytes(), files::PUBLIC)?;
-        if let Some(file) = &agent.token_file {
-            files::write(file, self.token.bootstrap().as_bytes(), files::SECRET)?;
-        }
+        let mut ownership = self.claim()?;
+        ownership.put_key("ca.crt", ca_pem, files::PUBLIC)?;
+        ownership.put_key(TOKEN_FILE, &self.token.bootstrap(), files::SECRET)?;
         let follows = self.machine.address.is_none() && !directories.config(Part::Server).exists();
         address::note_detected(&directories.pki, follows.then_some(self.address))?;
         directories.write(Part::Agent, agent)
@@ -282,9 +293,9 @@ impl<'a> Joining<'a> {
             let first = saved::server_of(&bundle.server)
                 .context("failed to read the first server's configuration")?;
             let server = self.server(&first);
-            files::private_directory(&directories.pki)?;
+            let mut ownership = self.claim()?;
             for (name, text) in &bundle.files {
-                files::write(&directories.pki.join(name), text.as_bytes(), mode_of(name))?;
+                ownership.put_key(name, text, mode_of(name))?;
             }
             for remark in bundle.named.put_back(&server)? {
                 eprintln!("{remark}");
@@ -328,14 +339,14 @@ impl<'a> Joining<'a> {
             let mut server = self.server(&first);
             server.name = format!("{DEDICATED}{}", self.name);
             server.store_only = true;
-            files::private_directory(&directories.pki)?;
-            files::write(&directories.pki.join("ca.crt"), ca_pem.as_bytes(), files::PUBLIC)?;
+            let mut ownership = self.claim()?;
+            ownership.put_key("ca.crt", ca_pem, files::PUBLIC)?;
             for name in trireme_config::pki::SHARED_BY_STORES {
                 let text = bundle
                     .files
                     .get(name)
                     .with_context(|| format!("{name} is missing from the shared keys"))?;
-                files::write(&directories.pki.join(name), text.as_bytes(), mode_of(name))?;
+                ownership.put_key(name, text, mode_of(name))?;
             }
             pki.issue(&OF_STORES, &server.names()?, Timestamp::now())?;
             anyhow::Ok((server, first.external))

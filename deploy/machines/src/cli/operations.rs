@@ -177,6 +177,9 @@ pub struct Upgrade {
     /// Program to install [default: this one]
     #[arg(long, value_name = "FILE")]
     pub binary: Option<PathBuf>,
+    /// Refuse the program unless it has this SHA-256 digest
+    #[arg(long, value_name = "HEX")]
+    pub sha256: Option<String>,
     /// Don't wait for the cluster, and install a program that has failed on another machine
     #[arg(long)]
     pub force: bool,

@@ -18,12 +18,26 @@ const REPEAT: Duration = Duration::from_secs(24 * 3600);
 
 /// Renews certificates until dropped.
 pub async fn renew(env: &Env, server: &Server) {
-    let pki = Pki::new(&server.keys.pki).with_validity(server.certificate_validity);
-    let holders = server.holders();
+    let pki = Pki::new(&server.keys.pki);
     let look = LOOK.min(server.certificate_validity / 6);
     let mut warned: Option<Instant> = None;
     loop {
         let now = env.clock.now();
+        renew_due(server, now);
+        if warned.is_none_or(|at| at.elapsed() >= REPEAT) {
+            for (name, end) in ending(&pki, now) {
+                warned = Some(Instant::now());
+                tracing::warn!(certificate = name, %end, "a certificate expires soon and isn't renewed");
+            }
+        }
+        sleep(look).await;
+    }
+}
+
+/// Renews the certificates that need it now. A failure is only logged.
+pub fn renew_due(server: &Server, now: Timestamp) {
+    let pki = Pki::new(&server.keys.pki).with_validity(server.certificate_validity);
+    let holders = server.holders();
         // Without the CA keys, nothing can be renewed here; the administrator provides the certificates.
         if pki.can_issue(holders) {
             let renewed = server
@@ -45,14 +59,6 @@ pub async fn renew(env: &Env, server: &Server) {
                 Err(error) => tracing::warn!(error = format!("{error:#}"), "failed to renew certificates"),
             }
         }
-        if warned.is_none_or(|at| at.elapsed() >= REPEAT) {
-            for (name, end) in ending(&pki, now) {
-                warned = Some(Instant::now());
-                tracing::warn!(certificate = name, %end, "a certificate expires soon and isn't renewed");
-            }
-        }
-        sleep(look).await;
-    }
 }
 
 /// Returns the certificates that expire soon. Short-lived certificates are left out.

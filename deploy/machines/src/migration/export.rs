@@ -51,6 +51,8 @@ pub async fn export(options: &Export, open: fn(&Target) -> anyhow::Result<Access
     steps.step("taking a snapshot of its store", fetching).await?;
     let fresh = files::with_suffix(&options.file, "new.part");
     let translating = async {
+        // A link with this name must not be followed.
+        files::remove(&fresh)?;
         let out = files::create_secret(&fresh)?;
         let tally = snapshot::translate(source, &out, |key, value| migration.export(key, value))?;
         let losses: Vec<String> = tally.losses().collect();
@@ -60,7 +62,7 @@ pub async fn export(options: &Export, open: fn(&Target) -> anyhow::Result<Access
             losses.join("; ")
         );
         out.sync_all()?;
-        files::rename(&fresh, &options.file)?;
+        disk::rename(&fresh, &options.file)?;
         Ok(tally)
     };
     let tally = steps.step("translating it for kube-apiserver", translating).await;

@@ -84,10 +84,11 @@ pub async fn import(options: &Import) -> anyhow::Result<()> {
     } = translated;
     let checked = doctor::require(&Subject::planned(Some(&settings.server), None)).await;
     checked.context("nothing was changed; kube-apiserver and etcd must be stopped before an import")?;
+    let ownership = restore::survey(&settings)?;
     let exchange = Exchange::begin(directories)?;
     let staging = async { restore::stage(&env, &exchange, &settings.server, &contents, snapshot) };
     steps.step("creating the store", staging).await?;
-    let installing = restore::install(exchange, &settings, &contents, Nodes::Current);
+    let installing = restore::install(exchange, ownership, &settings, &contents, Nodes::Current);
     for remark in steps
         .step("installing data, keys and settings", installing)
         .await?

@@ -6,32 +6,33 @@
 //!    exists, they are moved into a subdirectory of it.
 //! 4. The new files are moved into place, and the marker is removed.
 
-use crate::backup::archive::key_names;
-use crate::images;
+use crate::ownership::{Ownership, has_store_data, names};
 use crate::unfinished::RESTORE_MARKER;
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 use jiff::Timestamp;
 use nodeagent_server::CertificatePurpose;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use trireme_config::machine::{Directories, Part, moving};
-use trireme_config::pki::{OF_SERVERS, Pki};
-use trireme_host::files;
+use trireme_config::pki::{MEMBERS, file_names};
+use trireme_host::files::{self, entries};
 
-const STAGE: &str = ".restore";
+const STAGE: &str = ".trireme-restore";
+/// It has another name, because the keys and the store may share a directory.
+const STORE_STAGE: &str = ".trireme-restore-store";
 const REPLACED: &str = "replaced-";
 /// Marker file of an incomplete store. `trireme kvstore snapshot restore` writes it, and so did `trireme restore` in
 /// earlier releases.
 const INCOMPLETE: &str = ".restoring";
 /// Files in the PKI directory, other than keys, that belong to the former cluster. Earlier releases left
 /// `store.snapshot` behind.
-const OF_CLUSTER: [&str; 4] = ["admin.conf", "store-members.json", "next", "store.snapshot"];
+const OF_CLUSTER: [&str; 4] = ["admin.conf", MEMBERS, "next", "store.snapshot"];
 /// The agent's list of API servers. Like the node's certificates, it belongs to the former cluster.
 const SERVER_LIST: &str = "servers";
 
-/// Whether the directory contains a complete store.
+/// Whether the directory may contain a store, even a damaged one. What an interrupted restore has left doesn't count.
 pub fn has_store(data: &Path) -> bool {
-    data.join("CURRENT").exists() && !data.join(INCOMPLETE).exists()
+    has_store_data(data).unwrap_or(true) && !data.join(INCOMPLETE).exists()
 }
 
 /// One restore attempt. Its staging directories are removed when it is dropped.
@@ -47,12 +48,15 @@ impl Exchange {
     /// # Errors
     /// Fails if another restore is running, or a directory can't be written.
     pub fn begin(directories: &Directories) -> anyhow::Result<Self> {
-        files::private_directory(&directories.pki)?;
+        files::chosen_directory(&directories.pki)?;
         let lock = File::open(&directories.pki)
             .with_context(|| format!("failed to open {}", directories.pki.display()))?;
         lock.try_lock()
             .context("another `trireme restore` is running on this machine")?;
-        files::private_directory(&directories.server_data)?;
+        files::chosen_directory(&directories.server_data)?;
+        for path in names::of_store(&directories.server_data)? {
+            ensure!(!disk::is_mount_point(&path)?, "{} is a mount point, so it can't be set aside; unmount it first", path.display());
+        }
         let exchange = Self {
             directories: directories.clone(),
             _lock: lock,
@@ -74,18 +78,19 @@ impl Exchange {
 
     /// Returns the staging directory for the new store.
     pub fn store(&self) -> PathBuf {
-        self.directories.server_data.join(STAGE)
+        self.directories.server_data.join(STORE_STAGE)
     }
 
     /// Moves the new files into place. Returns a notice for each directory in which former files were set aside.
-    pub fn swap(&self) -> anyhow::Result<Vec<String>> {
+    pub fn swap(&self, ownership: &mut Ownership) -> anyhow::Result<Vec<String>> {
         let Directories {
             pki,
             server_data,
             agent_data,
             ..
         } = &self.directories;
-        if !self.is_repeated() {
+        ownership.save()?;
+        if !self.is_repeated() || !files::read(&self.marker())?.starts_with(REPLACED) {
             let name = format!("{REPLACED}{}", Timestamp::now().strftime("%Y%m%dT%H%M%S%.3fZ"));
             files::write(&self.marker(), name.as_bytes(), files::PUBLIC)?;
         }
@@ -99,15 +104,19 @@ impl Exchange {
             .and_then(|store| set_aside(&server_data.join(&name), &store, &[]));
         let store =
             store.with_context(|| format!("failed to set aside the store in {}", server_data.display()))?;
+        ownership.forget_moved()?;
         for (stage, directory) in [(self.keys(), pki), (self.store(), server_data)] {
             let moved =
                 entries(&stage).and_then(|new| new.iter().try_for_each(|path| move_into(path, directory)));
             moved.with_context(|| format!("failed to write {}", directory.display()))?;
         }
+        // Without a node's certificate, the directory may be somebody else's.
+        if CertificatePurpose::Client.file(agent_data).exists() {
+            files::remove(&agent_data.join(SERVER_LIST))?;
+        }
         for purpose in CertificatePurpose::ALL {
             files::remove(&purpose.file(agent_data))?;
         }
-        files::remove(&agent_data.join(SERVER_LIST))?;
         let remark = |(what, directory): (&str, Option<PathBuf>)| {
             Some(format!(
                 "the former {what} in {}; delete that when it isn't needed",
@@ -135,17 +144,14 @@ impl Exchange {
     }
 
     fn clear(&self) -> anyhow::Result<()> {
-        files::remove_directory(&self.keys())?;
-        files::remove_directory(&self.store())
+        files::remove_tree(&self.keys())?;
+        files::remove_tree(&self.store())
     }
 
     /// Lists the former cluster's files in the PKI directory. The user's own files, such as a passphrase, are excluded.
     fn former_keys(&self) -> Vec<PathBuf> {
         let pki = &self.directories.pki;
-        let identities = OF_SERVERS.map(|holder| Pki::new(pki).identity_files(holder));
-        let named = key_names().chain(OF_CLUSTER).map(|name| pki.join(name));
-        named
-            .chain(identities.into_iter().flat_map(|files| [files.cert, files.key]))
+        file_names().chain(OF_CLUSTER.map(str::to_owned)).map(|name| pki.join(name))
             .chain([moving(pki)])
             .filter(|path| path.exists())
             .collect()
@@ -153,13 +159,8 @@ impl Exchange {
 
     fn former_store(&self) -> anyhow::Result<Vec<PathBuf>> {
         let data = &self.directories.server_data;
-        let stays = [self.store(), images::kept(data), data.join("lost+found")];
-        let is_replaced = |path: &Path| {
-            path.file_name()
-                .is_some_and(|name| name.to_string_lossy().starts_with(REPLACED))
-        };
-        let mut former = entries(data)?;
-        former.retain(|path| !stays.contains(path) && !is_replaced(path));
+        let mut former = names::of_store(data)?;
+        former.extend(names::matching(data, r"trireme-keys\.json")?);
         Ok(former)
     }
 }
@@ -191,25 +192,19 @@ fn set_aside(aside: &Path, moved: &[PathBuf], copied: &[PathBuf]) -> anyhow::Res
             files::write(&copy, &std::fs::read(path)?, files::SECRET)?;
         }
         moved.iter().try_for_each(|path| move_into(path, &partial))?;
-        files::rename(&partial, aside)?;
+        disk::rename(&partial, aside)?;
     }
     Ok((!entries(aside)?.is_empty()).then(|| aside.to_owned()))
 }
 
 fn move_into(path: &Path, directory: &Path) -> anyhow::Result<()> {
-    let moved = files::rename(path, &directory.join(path.file_name().unwrap_or_default()));
+    let moved = disk::rename(path, &directory.join(path.file_name().unwrap_or_default()));
     moved.with_context(|| format!("failed to move {}", path.display()))
-}
-
-fn entries(directory: &Path) -> anyhow::Result<Vec<PathBuf>> {
-    std::fs::read_dir(directory)?
-        .map(|entry| Ok(entry?.path()))
-        .collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Exchange, REPLACED, entries};
+    use super::{Exchange, Ownership, REPLACED, entries};
     use crate::unfinished::reject_if_restoring;
     use std::fs::{create_dir_all, read_to_string, write};
     use std::path::{Path, PathBuf};
@@ -240,8 +235,8 @@ mod tests {
             agent_data: at("agent"),
             agent_run: at("run"),
         };
-        let former = ["pki/ca.key", "pki/server.yaml", "data/CURRENT", "data/7.sst"];
-        let staying = ["pki/passphrase", "data/images/a.tar", "agent/volumes/v/rows"];
+        let former = ["pki/ca.key", "pki/server.yaml", "data/CURRENT", "data/000007.sst"];
+        let staying = ["pki/passphrase", "data/images/a.tar", "data/postgres/rows", "agent/volumes/v/rows"];
         for name in former.iter().chain(&staying) {
             create_dir_all(at(name).parent().expect("a directory")).expect("made");
             write(at(name), "former").expect("written");
@@ -254,19 +249,19 @@ mod tests {
 
         let first = attempt(&directories, "first");
         assert!(Exchange::begin(&directories).is_err());
-        first.swap().expect("swapped");
-        write(at("data/8.sst"), "first").expect("written");
+        first.swap(&mut Ownership::load(&directories).expect("read")).expect("swapped");
+        write(at("data/000008.sst"), "first").expect("written");
         drop(first);
         reject_if_restoring(&directories.pki).expect_err("it was interrupted");
 
         let second = attempt(&directories, "second");
         assert!(second.is_repeated());
-        assert_eq!(second.swap().expect("swapped").len(), 2);
+        assert_eq!(second.swap(&mut Ownership::load(&directories).expect("read")).expect("swapped").len(), 2);
         second.finish().expect("finished");
         reject_if_restoring(&directories.pki).expect("it is finished");
         assert_eq!([read(at("pki/ca.key")), read(at("data/CURRENT"))], ["second"; 2]);
-        assert!(!at("data/7.sst").exists() && !at("data/8.sst").exists());
-        assert_eq!(read(aside(&at("data")).join("attempt-2/8.sst")), "first");
+        assert!(!at("data/000007.sst").exists() && !at("data/000008.sst").exists());
+        assert_eq!(read(aside(&at("data")).join("attempt-2/000008.sst")), "first");
         for (directory, name) in former.map(|path| path.split_once('/').expect("a directory")) {
             assert_eq!(read(aside(&at(directory)).join(name)), "former");
         }

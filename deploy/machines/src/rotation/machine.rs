@@ -15,7 +15,7 @@ use support::Env;
 use tokio::time::sleep;
 use trireme_config::flags::Server;
 use trireme_config::machine::admin_conf;
-use trireme_config::pki::{ENCRYPTION_KEY, Pki, mode_of};
+use trireme_config::pki::{ENCRYPTION_KEY, Pki, file_names, mode_of};
 use trireme_host::files;
 
 /// Polling interval for the rotation record. Each poll reads one key, normally from the local member.
@@ -101,8 +101,8 @@ fn are_in(pki: &Path, files: &Files) -> bool {
 fn prepare(env: &Env, server: &Server, shared: &Files, step: Step) -> anyhow::Result<()> {
     let pki = &server.keys.pki;
     let next = pki.join(NEXT);
-    files::remove_directory(&next)?;
-    files::private_directory(&next)?;
+    discard(pki)?;
+    files::chosen_directory(&next)?;
     for (name, text) in shared {
         files::write(&next.join(name), text.as_bytes(), mode_of(name))?;
     }
@@ -132,23 +132,35 @@ fn prepare(env: &Env, server: &Server, shared: &Files, step: Step) -> anyhow::Re
 pub fn finish(server: &Server) -> anyhow::Result<()> {
     let pki = &server.keys.pki;
     let next = pki.join(NEXT);
-    if !next.join(COMPLETE).exists() {
+    if !is_unfinished(pki) {
         return Ok(());
     }
-    for entry in std::fs::read_dir(&next).with_context(|| format!("failed to read {}", next.display()))? {
-        let (path, name) = entry.map(|entry| (entry.path(), entry.file_name()))?;
-        let is_key = [".crt", ".pub", ".key"]
-            .iter()
-            .any(|ending| name.to_string_lossy().ends_with(ending));
-        if is_key {
-            files::rename(&path, &pki.join(&name))
+    for name in file_names() {
+        if next.join(&name).try_exists()? {
+            disk::rename(&next.join(&name), &pki.join(&name))
                 .with_context(|| format!("failed to replace {}", pki.join(&name).display()))?;
         }
     }
     if admin_conf(pki).exists() && !server.store_only {
         write_kubeconfig(pki, server)?;
     }
-    files::remove_directory(&next)
+    discard(pki)
+}
+
+/// Whether the directory may have both old and new files, until [`finish`] has run.
+pub fn is_unfinished(pki: &Path) -> bool {
+    pki.join(NEXT).join(COMPLETE).exists()
+}
+
+/// Removes the staged files, and their directory unless it has others.
+pub fn discard(pki: &Path) -> anyhow::Result<()> {
+    let next = pki.join(NEXT);
+    if next.is_dir() && !next.is_symlink() {
+        let mut names = [COMPLETE, "renewal.lock"].map(str::to_owned).into_iter().chain(file_names());
+        names.try_for_each(|name| files::remove(&next.join(name)))?;
+        let _has_other_files = std::fs::remove_dir(next);
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -2,11 +2,14 @@
 
 use anyhow::{Context as _, ensure};
 use sha2::{Digest as _, Sha256};
-use std::fs::File;
-use std::os::unix::fs::MetadataExt as _;
+use std::fs::{File, Permissions};
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use trireme_host::command;
 use trireme_host::files::{self, with_suffix};
+
+/// The mode of an installed binary, whatever its source has. Root runs it, so nobody else may write it.
+const MODE: u32 = 0o755;
 
 /// The binary to install.
 pub struct Release {
@@ -24,8 +27,15 @@ pub struct Installed {
 
 impl Release {
     /// # Errors
-    /// Fails if the file isn't a Trireme binary that runs on this machine.
-    pub fn at(path: PathBuf) -> anyhow::Result<Self> {
+    /// Fails if the file isn't a Trireme binary that runs on this machine, or doesn't have the digest `sha256`.
+    /// The digest is checked before the file is run.
+    pub fn at(path: PathBuf, sha256: Option<&str>) -> anyhow::Result<Self> {
+        let digest = digest(&path).with_context(|| format!("failed to read {}", path.display()))?;
+        ensure!(
+            sha256.is_none_or(|expected| expected.eq_ignore_ascii_case(&digest)),
+            "{} has the SHA-256 digest {digest}, not that of --sha256; nothing was installed",
+            path.display()
+        );
         let version = command::run(&path.to_string_lossy(), &["--version"])
             .with_context(|| format!("failed to run {}", path.display()))?;
         ensure!(
@@ -33,7 +43,6 @@ impl Release {
             "{} is another program, not trireme",
             path.display()
         );
-        let digest = digest(&path).with_context(|| format!("failed to read {}", path.display()))?;
         Ok(Self { path, digest })
     }
 
@@ -43,7 +52,7 @@ impl Release {
     /// # Errors
     /// Fails if the directory can't be written. The file at `path` is then unchanged.
     pub fn install(&self, path: &Path, working: Option<&Path>) -> anyhow::Result<Installed> {
-        let (fresh, kept) = (with_suffix(path, "new"), previous_of(path));
+        let (fresh, kept) = (with_suffix(path, "trireme.new"), previous_of(path));
         let installing = || {
             let is_there = self.is(path);
             let previous = working.filter(|working| !self.is(working));
@@ -51,6 +60,7 @@ impl Release {
             // Copy the new binary first. Its source may be the `.previous` file, which is about to be overwritten.
             if !is_there {
                 copy(&self.path, &fresh)?;
+                ensure!(digest(&fresh)? == self.digest, "{} has changed since it was checked", self.path.display());
             }
             if let Some(previous) = previous {
                 let previous = if is_same_file(previous, path) {
@@ -61,7 +71,7 @@ impl Release {
                 duplicate(previous, &kept)?;
             }
             if !is_there {
-                files::rename(&fresh, path)?;
+                disk::rename(&fresh, path)?;
             }
             anyhow::Ok(Installed {
                 path: path.to_owned(),
@@ -115,19 +125,21 @@ pub fn duplicate(from: &Path, to: &Path) -> anyhow::Result<()> {
     if is_same_file(from, to) {
         return Ok(());
     }
-    let partial = with_suffix(to, "part");
+    let partial = with_suffix(to, "trireme.part");
     files::remove(&partial)?;
     if from.is_symlink() || std::fs::hard_link(from, &partial).is_err() {
         copy(from, &partial)?;
     }
-    Ok(files::rename(&partial, to)?)
+    Ok(disk::rename(&partial, to)?)
 }
 
 /// Copies a file and syncs it. Without the sync, a power loss after the rename could leave an empty binary.
 fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
     files::remove(to)?;
-    std::fs::copy(from, to)?;
-    Ok(File::open(to)?.sync_all()?)
+    let mut copy = File::options().write(true).create_new(true).mode(files::SECRET).open(to)?;
+    std::io::copy(&mut File::open(from)?, &mut copy)?;
+    copy.set_permissions(Permissions::from_mode(MODE))?;
+    Ok(copy.sync_all()?)
 }
 
 fn digest(path: &Path) -> std::io::Result<String> {
@@ -140,6 +152,7 @@ fn digest(path: &Path) -> std::io::Result<String> {
 mod tests {
     use super::{Release, digest};
     use std::fs::{read_to_string, write};
+    use std::os::unix::fs::PermissionsExt as _;
     use std::path::PathBuf;
 
     fn release(path: PathBuf) -> Release {
@@ -178,5 +191,21 @@ mod tests {
         let installed = release(path.clone()).install(&path, Some(&running));
         installed.expect("installed").undo().expect("undone");
         assert_eq!(read_to_string(&path).expect("a file"), "old");
+    }
+
+    #[test]
+    fn only_the_checked_content_is_installed_and_with_a_fixed_mode() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let [path, source] = ["trireme", "trireme.new"].map(|name| directory.path().join(name));
+        write(&source, "new").expect("written");
+        std::fs::set_permissions(&source, std::fs::Permissions::from_mode(0o4777)).expect("changed");
+        let error = Release::at(source.clone(), Some(&"0".repeat(64))).err().expect("refused");
+        assert!(error.to_string().contains("--sha256"), "{error}");
+        let checked = release(source.clone());
+        checked.install(&path, None).expect("installed");
+        assert_eq!(path.metadata().expect("a file").permissions().mode() & 0o7777, 0o755);
+        write(&source, "swapped").expect("written");
+        assert!(checked.install(&path, None).is_err());
+        assert_eq!(read_to_string(path).expect("a file"), "new");
     }
 }

@@ -1,0 +1,148 @@
+//! Checks a server's files before it writes anything, so that it refuses to start instead of replacing what is lost.
+//!
+//! The store checks its own files when it opens.
+
+pub use crate::ownership::has_store_data;
+use crate::{maintenance, rotation};
+use anyhow::{bail, ensure};
+use disk::Checkpoint;
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+use std::path::Path;
+use trireme_config::flags::{Server, StoreState};
+use trireme_config::members;
+use trireme_config::pki::{ENCRYPTION_KEY, Holder, MEMBERS, Pki};
+use trireme_host::files;
+
+/// Hashes of the keys with which a server has last started. An encryption key has no structure that would show damage.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Fingerprints {
+    ca: String,
+    /// The first key encrypts.
+    encryption: Vec<String>,
+}
+
+/// Checks a server that is about to be started, and renews its outdated certificates before any client reads them.
+pub fn prepare(server: &Server) -> anyhow::Result<()> {
+    // The server finishes a rotation itself, and checks its files afterwards.
+    if !rotation::machine::is_unfinished(&server.keys.pki) {
+        check(server)?;
+        maintenance::renew_due(server, Timestamp::now());
+    }
+    Ok(())
+}
+
+/// Checks the keys and the store of a server. Returns whether it may still found a store.
+///
+/// # Errors
+/// Names the file that is missing or damaged, and the remedy.
+pub(crate) fn check(server: &Server) -> anyhow::Result<StoreState> {
+    let (pki, external) = (&server.keys.pki, &server.external);
+    let mut holders = server.holders().to_vec();
+    holders.retain(|holder| match holder {
+        Holder::StoreMember => external.urls.is_empty(),
+        Holder::StoreClient => external.is_ours() && external.store_cert.is_none(),
+        _ => true,
+    });
+    Pki::new(pki).verify(&holders)?;
+    let file = fingerprints(server);
+    if !server.store_only && let Some(last) = file.load()? {
+        ensure!(
+            Fingerprints::of(pki)?.may_follow(&last),
+            "{} is damaged or outdated: it lacks a key that has encrypted Secrets. Copy it from another server, or restore a \
+             backup with `trireme restore --replace`. If you have replaced the key on purpose, remove {}",
+            pki.join(ENCRYPTION_KEY).display(),
+            file.path().display()
+        );
+    }
+    let known = members::known(pki)?;
+    if !external.urls.is_empty() || has_store_data(&server.data)? {
+        return Ok(server.store_state);
+    }
+    let own = server.peer_url();
+    let has_run = known.iter().any(|member| member.peer_urls.contains(&own) && member.endpoint().is_some());
+    if server.store_state == StoreState::New && !has_run {
+        return Ok(StoreState::New);
+    }
+    ensure!(
+        known.iter().any(|member| !member.peer_urls.contains(&own)),
+        "{} holds no store, and no other member is known that would have the data. This server does not begin an \
+         empty one: mount its disk, restore a backup, or move {} away and create a new cluster",
+        server.data.display(),
+        pki.display()
+    );
+    Ok(StoreState::Existing)
+}
+
+/// Checks that a command that creates missing keys and a missing store would replace nothing that was lost.
+pub fn check_before_founding(pki: &Path, data: &Path) -> anyhow::Result<()> {
+    if has_store_data(data)? {
+        if let Err(error) = Pki::new(pki).require_shared() {
+            bail!("{} contains a store, but {error:#}", data.display());
+        }
+    } else if !members::known(pki)?.is_empty() {
+        bail!(
+            "{} holds no store, but this cluster has run before. Mount its disk or restore a backup. To begin an empty \
+             cluster with the same keys, remove {}",
+            data.display(),
+            pki.join(MEMBERS).display()
+        );
+    }
+    Ok(())
+}
+
+/// Records the keys of a server whose store has opened. A failure is only logged, because the disk may be full.
+pub(crate) fn record(server: &Server) {
+    let attempt = || {
+        let (file, current) = (fingerprints(server), Fingerprints::of(&server.keys.pki)?);
+        if file.load()?.as_ref() != Some(&current) {
+            if !server.data.exists() {
+                files::private_directory(&server.data)?;
+            }
+            file.save(&current)?;
+        }
+        anyhow::Ok(())
+    };
+    if !server.store_only && let Err(error) = attempt() {
+        tracing::warn!(error = format!("{error:#}"), "failed to record the fingerprints of the keys");
+    }
+}
+
+fn fingerprints(server: &Server) -> Checkpoint<Fingerprints> {
+    Checkpoint::new(server.data.join("trireme-keys.json"), "remove it; the server writes it again")
+}
+
+impl Fingerprints {
+    fn of(directory: &Path) -> anyhow::Result<Self> {
+        let (pki, hash) = (Pki::new(directory), |key: &[u8]| hex::encode(Sha256::digest(key)));
+        Ok(Self {
+            ca: hash(pki.ca_key()?.as_bytes()),
+            encryption: pki.encryption_keys()?.iter().map(|key| hash(key)).collect(),
+        })
+    }
+
+    /// A step of a rotation adds a key, reorders them, or drops one that no longer encrypts. With another CA nothing can
+    /// be said, because an earlier release may have rotated all keys without recording them.
+    fn may_follow(&self, last: &Self) -> bool {
+        let has = |key: &String| self.encryption.contains(key);
+        let only_drops = self.encryption.iter().all(|key| last.encryption.contains(key));
+        self.ca != last.ca || last.encryption.iter().all(has) || only_drops && last.encryption.first().is_some_and(has)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Fingerprints;
+
+    #[test]
+    fn keys_change_only_as_in_a_rotation() {
+        let of = |keys: &str| Fingerprints { ca: String::new(), encryption: keys.chars().map(String::from).collect() };
+        for (last, next) in [("a", "a"), ("a", "ab"), ("ab", "ba"), ("ba", "b")] {
+            assert!(of(next).may_follow(&of(last)), "{last} {next}");
+        }
+        for (last, next) in [("a", "x"), ("ba", "a"), ("ba", "bx")] {
+            assert!(!of(next).may_follow(&of(last)), "{last} {next}");
+        }
+    }
+}

@@ -1,0 +1,108 @@
+//! The names of the files that this release and earlier ones create on a machine.
+
+use super::Place;
+use regex::Regex;
+use std::path::{Path, PathBuf};
+use trireme_config::pki;
+use trireme_host::files;
+
+/// A pod's UID is a UUID, or a hash for a static pod.
+const UID: &str = "[0-9a-f-]{32,64}";
+/// The suffix of a file whose write was interrupted.
+const DRAFT: &str = ".trireme.new";
+
+/// Lists the paths below `directory` that have one of Trireme's names for this place.
+pub fn find(place: Place, directory: &Path) -> anyhow::Result<Vec<PathBuf>> {
+    let mut found = match place {
+        Place::Keys => having_name(directory, |name| pki::file_names().any(|known| known == name))?,
+        Place::Server => of_store(directory)?,
+        Place::Agent => {
+            let mut state = having_name(directory, |name| nodeagent_server::DATA_ENTRIES.contains(&name))?;
+            state.retain(|path| path.is_file());
+            state
+        }
+        _ => Vec::new(),
+    };
+    for pattern in patterns(place) {
+        found.extend(matching(directory, pattern)?);
+    }
+    Ok(found)
+}
+
+/// Lists the store's entries in a server's data directory.
+pub fn of_store(directory: &Path) -> anyhow::Result<Vec<PathBuf>> {
+    having_name(directory, kvstore_server::is_store_entry)
+}
+
+/// Directories with common names, such as `images`, are never ours as a whole. Only some of their entries are.
+fn patterns(place: Place) -> &'static [&'static str] {
+    match place {
+        Place::Keys => &[
+            r"admin\.conf|store-members\.json|scheduled-backups\.json|backup\.yaml|renewal\.lock",
+            r"join-token|detected-address|store-moves|restore-unfinished|\.trireme-restore",
+        ],
+        Place::Server => &[
+            r"trireme-keys\.json|\.trireme-restore-store",
+            r"history/[^-]+-[0-9]+-[0-9]+\.history",
+            r"images/[0-9a-f]{64}\.tar",
+        ],
+        Place::Agent => &[
+            "pods/UID",
+            r"containerd/io\.containerd\..+|tmpmounts",
+            r"images/[0-9a-f]{64}\.tar|\.upload-.+|\..+\.unpacked",
+            "logs/pods/.+_.+_UID",
+            r"pki/kubelet-(client|server)\.(pem|next)",
+        ],
+        Place::Volumes => &["pvc-[0-9a-f-]+"],
+        Place::Runtime => &[
+            r"containerd/io\.containerd\..+",
+            r"containerd\.(sock|sock\.ttrpc|toml|pid|log|next)|certs\.d|pause",
+            r"runc/k8s\.io",
+            r"handlers/.+/k8s\.io",
+            r"cni/leases|net\.d",
+        ],
+        Place::Kubelet => &[
+            "pods/UID",
+            r"plugins/kubernetes\.io/csi/.+",
+            r"plugins/.+/.+\.sock",
+            r"plugins_registry|device-plugins|pod-resources/.+\.sock",
+        ],
+        Place::Logs => &["pods/.+_.+_UID", r"containers/.+_.+_.+-[0-9a-f]{64}\.log"],
+    }
+}
+
+/// Returns the patterns of the directories that go once they are empty, innermost first.
+pub fn directories(place: Place) -> &'static [&'static str] {
+    match place {
+        Place::Keys | Place::Volumes => &[],
+        Place::Server => &["history|images"],
+        Place::Agent => &["containerd-opt/bin|lib", "logs/pods", "containerd|containerd-opt|images|logs|pki|pods|volumes"],
+        Place::Runtime => &["handlers/.+", "containerd|runc|handlers|cni"],
+        Place::Kubelet => &[
+            r"plugins/kubernetes\.io/csi",
+            "plugins/.+",
+            "pods|plugins|plugins_registry|device-plugins|pod-resources",
+        ],
+        Place::Logs => &["pods|containers"],
+    }
+}
+
+/// Lists the paths below `directory` that match `pattern`. It has a regular expression for each component.
+pub fn matching(directory: &Path, pattern: &str) -> anyhow::Result<Vec<PathBuf>> {
+    let mut found = vec![directory.to_owned()];
+    for component in pattern.split('/') {
+        let names = Regex::new(&format!("^({})$", component.replace("UID", UID)))?;
+        let below = found.iter().map(|directory| having_name(directory, |name| names.is_match(name)));
+        found = below.collect::<anyhow::Result<Vec<_>>>()?.concat();
+    }
+    Ok(found)
+}
+
+fn having_name(directory: &Path, is_known: impl Fn(&str) -> bool) -> anyhow::Result<Vec<PathBuf>> {
+    let mut entries = files::entries(directory)?;
+    entries.retain(|path| {
+        let name = path.file_name().and_then(|name| name.to_str());
+        name.is_some_and(|name| is_known(name.strip_suffix(DRAFT).unwrap_or(name)))
+    });
+    Ok(entries)
+}

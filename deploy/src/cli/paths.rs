@@ -1,0 +1,31 @@
+//! Refuses a URL where a path is expected. `s3://bucket` would otherwise become a local directory named `s3:`.
+
+use anyhow::bail;
+use clap::{ArgMatches, Command};
+use std::path::PathBuf;
+
+/// Checks all arguments whose values are paths.
+pub fn refuse_urls(command: &Command, matches: &ArgMatches) -> anyhow::Result<()> {
+    for argument in command.get_arguments() {
+        let id = argument.get_id().as_str();
+        let takes_url = argument.get_value_names().is_some_and(|names| names == ["URL"]);
+        if takes_url || !matches!(matches.try_get_many::<PathBuf>(id), Ok(Some(_))) {
+            continue;
+        }
+        // Only the scheme is quoted, because a URL may contain a password.
+        if let Some(scheme) = matches.get_raw(id).into_iter().flatten().find_map(|value| scheme(value.to_str()?)) {
+            let name = argument.get_long().map_or_else(|| id.to_uppercase(), |long| format!("--{long}"));
+            bail!("{name} must be a path on this machine, not a URL ({scheme}://); mount the storage, or copy the files");
+        }
+    }
+    let inner = matches.subcommand().and_then(|(name, matches)| Some((command.find_subcommand(name)?, matches)));
+    inner.map_or(Ok(()), |(command, matches)| refuse_urls(command, matches))
+}
+
+/// Returns the scheme of a URL (RFC 3986, section 3.1).
+fn scheme(text: &str) -> Option<&str> {
+    let (scheme, _) = text.split_once("://")?;
+    let is_valid = scheme.starts_with(|c: char| c.is_ascii_alphabetic())
+        && scheme.chars().all(|c| c.is_ascii_alphanumeric() || "+-.".contains(c));
+    is_valid.then_some(scheme)
+}
