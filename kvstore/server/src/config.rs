@@ -145,10 +145,11 @@ pub struct MemberConfig {
     pub bcrypt_cost: u32,
     /// Whether a client without a token is identified by the common name of its certificate.
     pub client_cert_auth: bool,
-    /// The size of the stored versions at which the store stops accepting more (etcd `--quota-backend-bytes`). 0
-    /// means no limit, which is the default, because unlike etcd's database file, this store doesn't degrade at a
-    /// certain size.
+    /// The size of the stored versions at which the member raises the NOSPACE alarm (etcd `--quota-backend-bytes`).
+    /// With 0, the default, only the budget applies, which follows the free space of the disk.
     pub quota_bytes: u64,
+    /// An upper limit for that budget. Reaching it raises no alarm, and small updates go on.
+    pub budget_cap_bytes: Option<u64>,
     pub auto_compaction: AutoCompaction,
     pub compaction_pace: CompactionPace,
     pub corrupt_check: CorruptCheck,
@@ -197,6 +198,7 @@ impl MemberConfig {
             bcrypt_cost: 10,
             client_cert_auth: false,
             quota_bytes: 0,
+            budget_cap_bytes: None,
             auto_compaction: AutoCompaction::Off,
             compaction_pace: CompactionPace::default(),
             corrupt_check: CorruptCheck::default(),

@@ -13,6 +13,7 @@ mod applied;
 mod directory;
 mod engine;
 mod error;
+mod inventory;
 mod log_files;
 #[cfg(feature = "simulation")]
 mod memory;
@@ -25,10 +26,11 @@ pub use applied::applied;
 pub use directory::store_directory;
 pub use engine::{Engine, SharedRead, SyncStyle};
 pub use error::StorageError;
+pub use inventory::{UNFINISHED_RESTORE, holds_store, is_store_entry, remove_store};
 pub use log_files::LogFiles;
 #[cfg(feature = "simulation")]
 pub use memory::{DiskCopy, MemoryDisk, MemoryEngine};
 pub use raft_log::{LogBug, RaftLog, decode_entry, encode_entry};
-pub use rocks::{RocksEngine, RocksOptions, UNFINISHED_RESTORE};
+pub use rocks::{RocksEngine, RocksOptions};
 pub use state_stream::{StagedState, StateDigest, check_state_format, each_state_chunk};
 pub use state_view::{StateCache, StateView};

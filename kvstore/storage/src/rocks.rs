@@ -16,6 +16,7 @@ mod wal;
 
 use crate::engine::{Engine, SharedRead, SyncStyle};
 use crate::error::StorageError;
+use crate::inventory::UNFINISHED_RESTORE;
 use crate::log_files::{LogDir, LogFiles};
 use crate::raft_log::{FORMAT, FORMAT_KEY};
 use bytes::Bytes;
@@ -41,9 +42,6 @@ const SIDE_KEY: &[u8] = b"side";
 
 /// The key that holds the path of the Raft log, if the log is outside the data directory.
 const LOG_DIR_KEY: &[u8] = b"log_folder";
-
-/// A directory with this name inside the data directory marks an unfinished restore.
-pub const UNFINISHED_RESTORE: &str = ".restoring";
 
 /// The read-ahead size of scans.
 const SCAN_READAHEAD: usize = 1 << 20;
