@@ -73,12 +73,17 @@ impl Cli {
         let arguments = minikube::defaults::expand(arguments)?;
         let mut program = help::grouped(Self::command());
         let file = config_file::named_in(&arguments);
-        let matches = program.try_get_matches_from_mut(arguments).unwrap_or_else(|error| {
-            if let Some(file) = file.filter(|_| error.kind() == ErrorKind::MissingRequiredArgument) {
-                eprintln!("trireme: {} lacks a setting; add it, or restore the file", file.display());
-            }
-            error.exit()
-        });
+        let matches = program
+            .try_get_matches_from_mut(arguments)
+            .unwrap_or_else(|error| {
+                if let Some(file) = file.filter(|_| error.kind() == ErrorKind::MissingRequiredArgument) {
+                    eprintln!(
+                        "trireme: {} lacks a setting; add it, or restore the file",
+                        file.display()
+                    );
+                }
+                error.exit()
+            });
         paths::refuse_urls(&program, &matches)?;
         let mut cli =
             Self::from_arg_matches(&matches).unwrap_or_else(|error| error.format(&mut program).exit());

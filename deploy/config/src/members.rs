@@ -3,9 +3,9 @@
 
 use crate::flags::Server;
 use crate::pki::{Holder, MEMBERS, Pki};
-use disk::Checkpoint;
 use anyhow::{Context as _, bail};
 use apiserver_server::store_health::{StoreHealth, evaluate, observe};
+use disk::Checkpoint;
 use proto::etcdserverpb::cluster_client::ClusterClient;
 use proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use proto::etcdserverpb::{

@@ -443,7 +443,10 @@ impl Pki {
 
     fn ensure_encryption_key(&self, random: &Random) -> anyhow::Result<()> {
         let path = self.path(ENCRYPTION_KEY);
-        if disk::read(&path).with_context(|| format!("failed to read {}", path.display()))?.is_some() {
+        if disk::read(&path)
+            .with_context(|| format!("failed to read {}", path.display()))?
+            .is_some()
+        {
             return Ok(());
         }
         files::write(&path, new_encryption_key(random).as_bytes(), files::SECRET)
@@ -460,8 +463,15 @@ fn read_key(path: &Path) -> anyhow::Result<rcgen::KeyPair> {
 
 /// Returns the names of all keys and certificates that a PKI directory can have.
 pub fn file_names() -> impl Iterator<Item = String> {
-    let own = OF_SERVERS.into_iter().flat_map(|holder| ["crt", "key"].map(|end| format!("{}.{end}", holder.file())));
-    SHARED.into_iter().chain(EXTERNAL).chain([VOUCHED]).map(str::to_owned).chain(own)
+    let own = OF_SERVERS
+        .into_iter()
+        .flat_map(|holder| ["crt", "key"].map(|end| format!("{}.{end}", holder.file())));
+    SHARED
+        .into_iter()
+        .chain(EXTERNAL)
+        .chain([VOUCHED])
+        .map(str::to_owned)
+        .chain(own)
 }
 
 /// Returns the mode of a file in the PKI directory. Only certificates and public keys are readable by everyone.

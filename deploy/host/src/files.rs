@@ -36,7 +36,9 @@ pub fn remove(path: &Path) -> anyhow::Result<()> {
 /// Renames a file that is in the way to `PATH.replaced-N`, and says so.
 pub fn set_aside(path: &Path) -> anyhow::Result<()> {
     let mut names = (1..u32::MAX).map(|number| with_suffix(path, &format!("replaced-{number}")));
-    let aside = names.find(|name| name.symlink_metadata().is_err()).context("failed to find an unused name")?;
+    let aside = names
+        .find(|name| name.symlink_metadata().is_err())
+        .context("failed to find an unused name")?;
     disk::rename(path, &aside).with_context(|| format!("failed to rename {}", path.display()))?;
     eprintln!("the former {} is kept as {}", path.display(), aside.display());
     Ok(())
@@ -44,7 +46,8 @@ pub fn set_aside(path: &Path) -> anyhow::Result<()> {
 
 /// Lists a directory, sorted. The list is empty if there is no directory at this path.
 pub fn entries(directory: &Path) -> anyhow::Result<Vec<PathBuf>> {
-    let listed = std::fs::read_dir(directory).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
+    let listed =
+        std::fs::read_dir(directory).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
     let mut paths: Vec<PathBuf> = match listed {
         Err(error) if matches!(error.kind(), NotFound | NotADirectory) => Vec::new(),
         listed => listed.with_context(|| format!("failed to read {}", directory.display()))?,
@@ -129,7 +132,9 @@ pub fn private_directory(path: &Path) -> anyhow::Result<()> {
 /// Like [`private_directory`], for a directory that a flag names. One that has files and isn't named after Trireme
 /// keeps its mode, because other users may need it.
 pub fn chosen_directory(path: &Path) -> anyhow::Result<()> {
-    let is_ours = path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"trireme"));
+    let is_ours = path
+        .file_name()
+        .is_some_and(|name| name.as_encoded_bytes().starts_with(b"trireme"));
     if is_ours || entries(path)?.iter().all(|entry| entry.ends_with("lost+found")) {
         private_directory(path)?;
     }

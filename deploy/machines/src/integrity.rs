@@ -2,11 +2,11 @@
 //!
 //! The store checks its own files when it opens.
 
-pub use crate::ownership::has_store_data;
 use crate::{maintenance, rotation};
 use anyhow::{bail, ensure};
 use disk::Checkpoint;
 use jiff::Timestamp;
+pub use kvstore_server::holds_store;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use std::path::Path;
@@ -47,7 +47,9 @@ pub(crate) fn check(server: &Server) -> anyhow::Result<StoreState> {
     });
     Pki::new(pki).verify(&holders)?;
     let file = fingerprints(server);
-    if !server.store_only && let Some(last) = file.load()? {
+    if !server.store_only
+        && let Some(last) = file.load()?
+    {
         ensure!(
             Fingerprints::of(pki)?.may_follow(&last),
             "{} is damaged or outdated: it lacks a key that has encrypted Secrets. Copy it from another server, or restore a \
@@ -57,11 +59,13 @@ pub(crate) fn check(server: &Server) -> anyhow::Result<StoreState> {
         );
     }
     let known = members::known(pki)?;
-    if !external.urls.is_empty() || has_store_data(&server.data)? {
+    if !external.urls.is_empty() || holds_store(&server.data) {
         return Ok(server.store_state);
     }
     let own = server.peer_url();
-    let has_run = known.iter().any(|member| member.peer_urls.contains(&own) && member.endpoint().is_some());
+    let has_run = known
+        .iter()
+        .any(|member| member.peer_urls.contains(&own) && member.endpoint().is_some());
     if server.store_state == StoreState::New && !has_run {
         return Ok(StoreState::New);
     }
@@ -77,9 +81,12 @@ pub(crate) fn check(server: &Server) -> anyhow::Result<StoreState> {
 
 /// Checks that a command that creates missing keys and a missing store would replace nothing that was lost.
 pub fn check_before_founding(pki: &Path, data: &Path) -> anyhow::Result<()> {
-    if has_store_data(data)? {
+    if holds_store(data) {
         if let Err(error) = Pki::new(pki).require_shared() {
-            bail!("{} contains a store, but {error:#}", data.display());
+            bail!(
+                "{} has files of a store, but {error:#}. A new cluster needs another directory",
+                data.display()
+            );
         }
     } else if !members::known(pki)?.is_empty() {
         bail!(
@@ -104,13 +111,21 @@ pub(crate) fn record(server: &Server) {
         }
         anyhow::Ok(())
     };
-    if !server.store_only && let Err(error) = attempt() {
-        tracing::warn!(error = format!("{error:#}"), "failed to record the fingerprints of the keys");
+    if !server.store_only
+        && let Err(error) = attempt()
+    {
+        tracing::warn!(
+            error = format!("{error:#}"),
+            "failed to record the fingerprints of the keys"
+        );
     }
 }
 
 fn fingerprints(server: &Server) -> Checkpoint<Fingerprints> {
-    Checkpoint::new(server.data.join("trireme-keys.json"), "remove it; the server writes it again")
+    Checkpoint::new(
+        server.data.join("trireme-keys.json"),
+        "remove it; the server writes it again",
+    )
 }
 
 impl Fingerprints {
@@ -127,7 +142,9 @@ impl Fingerprints {
     fn may_follow(&self, last: &Self) -> bool {
         let has = |key: &String| self.encryption.contains(key);
         let only_drops = self.encryption.iter().all(|key| last.encryption.contains(key));
-        self.ca != last.ca || last.encryption.iter().all(has) || only_drops && last.encryption.first().is_some_and(has)
+        self.ca != last.ca
+            || last.encryption.iter().all(has)
+            || only_drops && last.encryption.first().is_some_and(has)
     }
 }
 
@@ -137,7 +154,10 @@ mod tests {
 
     #[test]
     fn keys_change_only_as_in_a_rotation() {
-        let of = |keys: &str| Fingerprints { ca: String::new(), encryption: keys.chars().map(String::from).collect() };
+        let of = |keys: &str| Fingerprints {
+            ca: String::new(),
+            encryption: keys.chars().map(String::from).collect(),
+        };
         for (last, next) in [("a", "a"), ("a", "ab"), ("ab", "ba"), ("ba", "b")] {
             assert!(of(next).may_follow(&of(last)), "{last} {next}");
         }

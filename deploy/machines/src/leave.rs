@@ -13,7 +13,7 @@ mod traces;
 mod verdict;
 
 use crate::cli::Leave;
-use crate::ownership::{CLAIMS, OF_NODE, Ownership, Place, has_store_data};
+use crate::ownership::{CLAIMS, OF_NODE, Ownership, Place};
 use crate::unfinished::LEAVE_MARKER;
 use crate::upgrade::release::previous_of;
 use crate::{processes, records, rotation, servers, systemd};
@@ -21,6 +21,7 @@ use anyhow::{Context as _, ensure};
 use apiserver_server::store_health::host;
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::Node;
+use kvstore_server::holds_store;
 use std::path::PathBuf;
 use std::time::Duration;
 use support::Env;
@@ -69,7 +70,11 @@ pub async fn leave(options: &Leave) -> anyhow::Result<()> {
     let machine = Leaving::read(options, is_continued)?;
     let directories = &machine.directories;
     // With neither a configuration nor claims, nothing shows that the keys are ours.
-    let ownership = if is_continued { Ownership::load(directories)? } else { Ownership::survey(directories, &[])? };
+    let ownership = if is_continued {
+        Ownership::load(directories)?
+    } else {
+        Ownership::survey(directories, &[])?
+    };
     verdict::of_volumes(options, &ownership.own(Place::Volumes)?)?;
     if let Some(agent) = machine.agent.as_ref().filter(|_| !options.force) {
         agent.runtime.reach().await.context(WITHOUT_RUNTIME)?;
@@ -155,8 +160,7 @@ impl Leaving {
 
     /// Determines whether other machines have the cluster's data. With `--force`, the member list isn't requested.
     async fn copies(&self, options: &Leave) -> Copies {
-        // A directory that can't be read may have the only copy.
-        let has_store = has_store_data(&self.directories.server_data).unwrap_or(true);
+        let has_store = holds_store(&self.directories.server_data);
         let Some(server) = &self.server else {
             // On a worker, a store in the server data directory belongs to this cluster only if `init` or `join
             // --server` was attempted here. Such an attempt leaves the store CA's key behind.
@@ -319,9 +323,16 @@ impl Leaving {
         }
         places.push(Place::Keys);
         rotation::machine::discard(pki)?;
-        places.iter().try_for_each(|place| removal::clear(ownership, *place))?;
+        places
+            .iter()
+            .try_for_each(|place| removal::clear(ownership, *place))?;
         // The claims outlast the marker, because a continued `leave` needs them.
-        for file in [directories.config(Part::Agent), directories.config(Part::Server), pki.join(LEAVE_MARKER), pki.join(CLAIMS)] {
+        for file in [
+            directories.config(Part::Agent),
+            directories.config(Part::Server),
+            pki.join(LEAVE_MARKER),
+            pki.join(CLAIMS),
+        ] {
             files::remove(&file)?;
         }
         if places.contains(&Place::Agent) {

@@ -7,8 +7,10 @@ pub mod names;
 
 use anyhow::bail;
 use disk::Checkpoint;
+use kvstore_server::{holds_store, is_store_entry};
 use nodeagent_server::CertificatePurpose;
 use serde::{Deserialize, Serialize};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use trireme_config::machine::{Directories, Part};
 use trireme_config::pki::Pki;
@@ -50,7 +52,10 @@ pub struct Ownership {
 
 impl Ownership {
     pub fn load(directories: &Directories) -> anyhow::Result<Self> {
-        Ok(Self { directories: directories.clone(), claims: file(&directories.pki).load()?.unwrap_or_default() })
+        Ok(Self {
+            directories: directories.clone(),
+            claims: file(&directories.pki).load()?.unwrap_or_default(),
+        })
     }
 
     /// Notes what is in the directories before `parts` are set up. Nothing is written until [`Self::save`].
@@ -64,13 +69,16 @@ impl Ownership {
             ownership.claim(Place::Keys)?;
         }
         // A store or a node of Trireme is taken over, with all its files.
-        let has_our_store = has_store_data(&directories.server_data)?
-            && (directories.server_data.join("raft").is_dir() || directories.pki.join("store-ca.key").exists());
+        let has_our_store = holds_store(&directories.server_data)
+            && (directories.server_data.join("raft").is_dir()
+                || directories.pki.join("store-ca.key").exists());
         if is_new(Part::Server) && !has_our_store {
+            warn_if_shared(&directories.server_data)?;
             ownership.claim(Place::Server)?;
         }
         if is_new(Part::Agent) && !CertificatePurpose::Client.file(&directories.agent_data).exists() {
             refuse_collisions(&directories.agent_data)?;
+            warn_if_shared(&directories.agent_data)?;
             OF_NODE.into_iter().try_for_each(|place| ownership.claim(place))?;
         }
         Ok(ownership)
@@ -85,7 +93,9 @@ impl Ownership {
     /// Frees the names of foreign files that have been moved away, and saves the claims.
     pub fn forget_moved(&mut self) -> anyhow::Result<()> {
         for claim in &mut self.claims {
-            claim.foreign.retain(|path| claim.directory.join(path).symlink_metadata().is_ok());
+            claim
+                .foreign
+                .retain(|path| claim.directory.join(path).symlink_metadata().is_ok());
         }
         self.save()
     }
@@ -103,7 +113,7 @@ impl Ownership {
         }
     }
 
-    /// Lists Trireme's own files and trees in a place.
+    /// Lists Trireme's own files and trees in a place, apart from the store.
     pub fn own(&self, place: Place) -> anyhow::Result<Vec<PathBuf>> {
         let directory = self.directory(place);
         let foreign = match self.claim_of(place) {
@@ -112,8 +122,16 @@ impl Ownership {
             None => Vec::new(),
         };
         let mut paths = names::find(place, &directory)?;
-        paths.retain(|path| !foreign.contains(path));
+        paths.retain(|path| !foreign.contains(path) && !is_of_store(path));
         Ok(paths)
+    }
+
+    /// Whether the files with the store's names are ours. They could be another program's RocksDB.
+    pub fn owns_store(&self) -> bool {
+        let is_foreign =
+            |path: &PathBuf| is_of_store(path) && self.directories.server_data.join(path).is_file();
+        self.claim_of(Place::Server)
+            .is_none_or(|claim| !claim.foreign.iter().any(is_foreign))
     }
 
     /// Writes a file to the PKI directory. A foreign file with other content is set aside first.
@@ -131,7 +149,9 @@ impl Ownership {
 
     fn claim_of(&self, place: Place) -> Option<&Claim> {
         let is_here = |claim: &Claim| place == Place::Keys || claim.directory == self.directory(place);
-        self.claims.iter().find(|claim| claim.place == place && is_here(claim))
+        self.claims
+            .iter()
+            .find(|claim| claim.place == place && is_here(claim))
     }
 
     /// The first claim counts, because a repeated command finds the files of the interrupted one.
@@ -143,16 +163,30 @@ impl Ownership {
             // Nobody else writes the list of members, and it would block the next `init`.
             let foreign = foreign.filter(|path| !path.ends_with(trireme_config::pki::MEMBERS));
             let foreign = foreign.map(Path::to_owned).collect();
-            self.claims.push(Claim { place, directory, foreign });
+            self.claims.push(Claim {
+                place,
+                directory,
+                foreign,
+            });
         }
         Ok(())
     }
 }
 
-/// Whether the directory has a store, or what is left of a damaged one.
-pub fn has_store_data(directory: &Path) -> anyhow::Result<bool> {
-    let tables = names::matching(directory, r"CURRENT|[0-9]{6,}\.sst")?;
-    Ok(!tables.is_empty() || !names::matching(directory, r"raft/.+\.raft")?.is_empty())
+fn is_of_store(path: &Path) -> bool {
+    path.file_name().is_some_and(is_store_entry)
+}
+
+/// The store and the agent make their data directories private, because not all their files are.
+fn warn_if_shared(directory: &Path) -> anyhow::Result<()> {
+    let is_of_other_user = |path: &PathBuf| path.symlink_metadata().is_ok_and(|found| found.uid() != 0);
+    if files::entries(directory)?.iter().any(is_of_other_user) {
+        println!(
+            "warning: {} has files of other users, and becomes private (mode 0700); name a subdirectory to avoid that",
+            directory.display()
+        );
+    }
+    Ok(())
 }
 
 /// The agent deletes what belongs to no pod from `pods`, and overwrites `servers`.
@@ -164,7 +198,10 @@ fn refuse_collisions(data: &Path) -> anyhow::Result<()> {
         foreign.extend(names::matching(data, "servers")?);
     }
     if let Some(path) = foreign.first() {
-        bail!("{} isn't Trireme's, and the agent would replace it; choose another directory with --agent-data", path.display());
+        bail!(
+            "{} isn't Trireme's, and the agent would replace it; choose another directory with --agent-data",
+            path.display()
+        );
     }
     Ok(())
 }

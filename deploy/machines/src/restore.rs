@@ -91,7 +91,11 @@ pub async fn restore(options: &Restore) -> anyhow::Result<()> {
 
 /// Notes the files that the machine has before the restore.
 pub(crate) fn survey(settings: &Settings) -> anyhow::Result<Ownership> {
-    let parts: &[Part] = if settings.agent.is_some() { &[Part::Server, Part::Agent] } else { &[Part::Server] };
+    let parts: &[Part] = if settings.agent.is_some() {
+        &[Part::Server, Part::Agent]
+    } else {
+        &[Part::Server]
+    };
     Ownership::survey(&settings.init.machine.directories, parts)
 }
 

@@ -62,7 +62,7 @@ pub async fn bootstrap_store(server: &Server, nodes: Nodes) -> anyhow::Result<()
 /// # Errors
 /// Fails if there is no data, or the member is running.
 pub fn recover_store(server: &Server) -> anyhow::Result<Recovered> {
-    if !server.data.join("CURRENT").exists() {
+    if !kvstore_server::holds_store(&server.data) {
         bail!("{} holds no store", server.data.display());
     }
     // If the store runs on dedicated machines, record the former cluster id too, so that the existing API servers may

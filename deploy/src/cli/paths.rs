@@ -13,12 +13,23 @@ pub fn refuse_urls(command: &Command, matches: &ArgMatches) -> anyhow::Result<()
             continue;
         }
         // Only the scheme is quoted, because a URL may contain a password.
-        if let Some(scheme) = matches.get_raw(id).into_iter().flatten().find_map(|value| scheme(value.to_str()?)) {
-            let name = argument.get_long().map_or_else(|| id.to_uppercase(), |long| format!("--{long}"));
-            bail!("{name} must be a path on this machine, not a URL ({scheme}://); mount the storage, or copy the files");
+        if let Some(scheme) = matches
+            .get_raw(id)
+            .into_iter()
+            .flatten()
+            .find_map(|value| scheme(value.to_str()?))
+        {
+            let name = argument
+                .get_long()
+                .map_or_else(|| id.to_uppercase(), |long| format!("--{long}"));
+            bail!(
+                "{name} must be a path on this machine, not a URL ({scheme}://); mount the storage, or copy the files"
+            );
         }
     }
-    let inner = matches.subcommand().and_then(|(name, matches)| Some((command.find_subcommand(name)?, matches)));
+    let inner = matches
+        .subcommand()
+        .and_then(|(name, matches)| Some((command.find_subcommand(name)?, matches)));
     inner.map_or(Ok(()), |(command, matches)| refuse_urls(command, matches))
 }
 
@@ -26,6 +37,8 @@ pub fn refuse_urls(command: &Command, matches: &ArgMatches) -> anyhow::Result<()
 fn scheme(text: &str) -> Option<&str> {
     let (scheme, _) = text.split_once("://")?;
     let is_valid = scheme.starts_with(|c: char| c.is_ascii_alphabetic())
-        && scheme.chars().all(|c| c.is_ascii_alphanumeric() || "+-.".contains(c));
+        && scheme
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || "+-.".contains(c));
     is_valid.then_some(scheme)
 }

@@ -8,6 +8,7 @@ mod certificates;
 mod chaos;
 mod console;
 mod daily_work;
+mod damage;
 mod database;
 #[allow(dead_code, reason = "shared with the tests of the node agent")]
 #[path = "../../../nodeagent/server/tests/node/device_driver.rs"]

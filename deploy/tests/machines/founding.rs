@@ -80,3 +80,8 @@ pub fn status_says(server: &Machine, flags: &[&str], code: i32, texts: &[&str]) 
     println!("{said}");
     said
 }
+
+/// Whether to run whole matrices instead of fixed samples.
+pub fn is_full_matrix() -> bool {
+    std::env::var("TRIREME_FULL_MATRIX").is_ok_and(|value| value == "1")
+}

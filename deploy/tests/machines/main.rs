@@ -4,11 +4,13 @@
 //! them these tests fail.
 
 mod changes;
+mod damage;
 mod day_two;
 mod external_store;
 mod founding;
 mod keeping;
 mod keys;
+mod layouts;
 mod migration;
 mod network;
 mod no_anonymous;

@@ -52,7 +52,10 @@ pub(super) async fn allow_nodes_once(state: &State) -> Result<(), ApiError> {
     let cache = state.cache_of(&resource);
     state.caches.fresh(&cache).await?;
     let (entries, _) = cache.list(&Filter::default());
-    if entries.iter().any(|entry| entry.name.as_str() == KUBELET_BOOTSTRAP) {
+    if entries
+        .iter()
+        .any(|entry| entry.name.as_str() == KUBELET_BOOTSTRAP)
+    {
         return Ok(());
     }
     create_all(state, &resource, approvals()).await

@@ -26,7 +26,9 @@ impl Pki {
             let signed = Vec::from_iter(holders.iter().filter(|holder| holder.ca() == ca));
             if !signed.is_empty() {
                 let trusted = self.verify_authority(ca)?;
-                signed.iter().try_for_each(|holder| self.verify_identity(**holder, &trusted))?;
+                signed
+                    .iter()
+                    .try_for_each(|holder| self.verify_identity(**holder, &trusted))?;
             }
         }
         if !holders.contains(&Holder::ApiServer) {
@@ -38,7 +40,10 @@ impl Pki {
         }
         self.inspect(ENCRYPTION_KEY, COPY, |text| {
             let keys = parse_encryption_keys(text);
-            ensure!(keys.is_ok_and(|keys| !keys.is_empty()), "expected lines of 64 hexadecimal digits");
+            ensure!(
+                keys.is_ok_and(|keys| !keys.is_empty()),
+                "expected lines of 64 hexadecimal digits"
+            );
             Ok(())
         })
     }
@@ -48,17 +53,26 @@ impl Pki {
         let is_generated = |key: &str, public: &str, subject: &str| {
             let text = files::read(&self.path(key))?;
             let key = private_key(&text)?;
-            ensure!(key.algorithm() == &rcgen::PKCS_ECDSA_P256_SHA256 && key.serialize_pem().trim() == text.trim());
+            ensure!(
+                key.algorithm() == &rcgen::PKCS_ECDSA_P256_SHA256
+                    && key.serialize_pem().trim() == text.trim()
+            );
             if public.ends_with(".crt") && self.path(public).exists() {
                 let chain = certificates(&files::read(&self.path(public))?)?;
                 ensure!(parse(&chain[0])?.subject().to_string().starts_with(subject));
             }
             Ok(())
         };
-        let pairs = [("ca.key", "ca.crt", "CN=kubernetes"), ("store-ca.key", "store-ca.crt", "CN=trireme-store"), ("sa.key", "sa.pub", "")];
+        let pairs = [
+            ("ca.key", "ca.crt", "CN=kubernetes"),
+            ("store-ca.key", "store-ca.crt", "CN=trireme-store"),
+            ("sa.key", "sa.pub", ""),
+        ];
         pairs
             .into_iter()
-            .filter(|(key, public, subject)| self.path(key).exists() && is_generated(key, public, subject).is_err())
+            .filter(|(key, public, subject)| {
+                self.path(key).exists() && is_generated(key, public, subject).is_err()
+            })
             .flat_map(|(key, public, _)| [self.path(key), self.path(public)])
             .collect()
     }
@@ -108,7 +122,10 @@ impl Pki {
                 )
         };
         ensure!(
-            trusted.iter().chain(&chain[1..]).any(|block| parse(block).is_ok_and(has_signed)),
+            trusted
+                .iter()
+                .chain(&chain[1..])
+                .any(|block| parse(block).is_ok_and(has_signed)),
             "{} isn't signed by {}. If the CA is damaged, {COPY}. If the certificate is: {remedy}",
             path.display(),
             ca.display()
@@ -116,19 +133,28 @@ impl Pki {
         Ok(())
     }
 
-    fn inspect<T>(&self, name: &str, remedy: &str, parse: impl FnOnce(&str) -> anyhow::Result<T>) -> anyhow::Result<T> {
+    fn inspect<T>(
+        &self,
+        name: &str,
+        remedy: &str,
+        parse: impl FnOnce(&str) -> anyhow::Result<T>,
+    ) -> anyhow::Result<T> {
         let path = self.path(name);
         let bytes = disk::read(&path).with_context(|| format!("failed to read {}", path.display()))?;
         let bytes = bytes.with_context(|| format!("{} is missing; {remedy}", path.display()))?;
         let text = yaml::decode(&bytes).map_err(anyhow::Error::from);
-        text.and_then(|text| parse(&text)).map_err(|error| anyhow!("{} is damaged ({error}); {remedy}", path.display()))
+        text.and_then(|text| parse(&text))
+            .map_err(|error| anyhow!("{} is damaged ({error}); {remedy}", path.display()))
     }
 }
 
 /// Parses PEM. The parser itself would skip a block that is cut short.
 fn blocks(text: &str) -> anyhow::Result<Vec<Pem>> {
     let blocks = pem::parse_many(text).context("it isn't PEM")?;
-    ensure!(blocks.len() == text.matches("-----BEGIN ").count(), "it ends early");
+    ensure!(
+        blocks.len() == text.matches("-----BEGIN ").count(),
+        "it ends early"
+    );
     Ok(blocks)
 }
 
@@ -148,7 +174,9 @@ fn check_public_keys(text: &str) -> anyhow::Result<()> {
 }
 
 fn parse(block: &Pem) -> anyhow::Result<X509Certificate<'_>> {
-    Ok(X509Certificate::from_der(block.contents()).context("a certificate is invalid")?.1)
+    Ok(X509Certificate::from_der(block.contents())
+        .context("a certificate is invalid")?
+        .1)
 }
 
 fn public_key(private_pem: &str) -> anyhow::Result<Vec<u8>> {

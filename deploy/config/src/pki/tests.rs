@@ -1,135 +1,143 @@
-    use super::{Holder, Names, OF_SERVERS, Pki, VALIDITY};
-    use jiff::{Timestamp, ToSpan as _};
-    use std::os::unix::fs::PermissionsExt as _;
-    use support::Random;
 
-    #[test]
-    fn what_is_good_stays_and_what_is_due_is_renewed() {
-        let directory = tempfile::tempdir().expect("a directory");
-        let pki = Pki::new(directory.path());
-        let (now, random) = (Timestamp::now(), Random::from_os());
-        let addresses = ["10.200.0.1".parse().expect("an address")];
-        pki.ensure(&addresses, &random, now).expect("made");
-        let (ca, key) = (pki.ca().expect("ca"), pki.encryption_keys().expect("keys"));
-        let first = pki.identity(Holder::Admin).expect("admin").cert_pem;
-        pki.ensure(&addresses, &random, now).expect("kept");
-        assert_eq!(pki.identity(Holder::Admin).expect("admin").cert_pem, first);
+use super::{Holder, Names, OF_SERVERS, Pki, VALIDITY};
+use jiff::{Timestamp, ToSpan as _};
+use std::os::unix::fs::PermissionsExt as _;
+use support::Random;
 
-        let hours = i64::try_from(VALIDITY.as_secs() / 3600 * 3 / 4).expect("small");
-        pki.ensure(&addresses, &random, now + hours.hours())
-            .expect("renewed");
-        assert_ne!(pki.identity(Holder::Admin).expect("admin").cert_pem, first);
-        assert_eq!(pki.ca().expect("ca"), ca);
-        assert_eq!(pki.encryption_keys().expect("keys"), key);
-    }
+#[test]
+fn what_is_good_stays_and_what_is_due_is_renewed() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let pki = Pki::new(directory.path());
+    let (now, random) = (Timestamp::now(), Random::from_os());
+    let addresses = ["10.200.0.1".parse().expect("an address")];
+    pki.ensure(&addresses, &random, now).expect("made");
+    let (ca, key) = (pki.ca().expect("ca"), pki.encryption_keys().expect("keys"));
+    let first = pki.identity(Holder::Admin).expect("admin").cert_pem;
+    pki.ensure(&addresses, &random, now).expect("kept");
+    assert_eq!(pki.identity(Holder::Admin).expect("admin").cert_pem, first);
 
-    fn names(pki: &Pki, holder: Holder) -> Vec<String> {
-        let text = pki.identity(holder).expect("an identity").cert_pem;
-        super::Certificate::parse(&text).expect("a certificate").names
-    }
+    let hours = i64::try_from(VALIDITY.as_secs() / 3600 * 3 / 4).expect("small");
+    pki.ensure(&addresses, &random, now + hours.hours())
+        .expect("renewed");
+    assert_ne!(pki.identity(Holder::Admin).expect("admin").cert_pem, first);
+    assert_eq!(pki.ca().expect("ca"), ca);
+    assert_eq!(pki.encryption_keys().expect("keys"), key);
+}
 
-    #[test]
-    fn a_lost_public_key_of_service_accounts_is_derived_again() {
-        let directory = tempfile::tempdir().expect("a directory");
-        let (pki, file) = (Pki::new(directory.path()), directory.path().join("sa.pub"));
-        let ensure = || {
-            pki.ensure(&[], &Random::from_os(), Timestamp::now())
-                .expect("created");
-            std::fs::read(&file).expect("a public key")
-        };
-        let first = ensure();
-        std::fs::remove_file(&file).expect("removed");
-        assert_eq!(ensure(), first);
-    }
+fn names(pki: &Pki, holder: Holder) -> Vec<String> {
+    let text = pki.identity(holder).expect("an identity").cert_pem;
+    super::Certificate::parse(&text).expect("a certificate").names
+}
 
-    #[test]
-    fn a_new_address_is_added_to_those_that_a_certificate_has() {
-        let directory = tempfile::tempdir().expect("a directory");
-        let pki = Pki::new(directory.path());
-        for address in ["10.0.0.1", "10.0.0.4"] {
-            let address = [address.parse().expect("an address")];
-            pki.ensure(&address, &Random::from_os(), Timestamp::now())
-                .expect("made");
-        }
-        for holder in [Holder::ApiServer, Holder::StoreMember] {
-            let names = names(&pki, holder);
-            for name in ["10.0.0.1", "10.0.0.4", "localhost"] {
-                assert!(names.iter().any(|n| n == name), "{name} is not in {names:?}");
-            }
-        }
-    }
-
-    #[test]
-    fn a_running_server_renews_what_is_due_and_adds_new_endpoints_only() {
-        let directory = tempfile::tempdir().expect("a directory");
-        let (pki, now) = (Pki::new(directory.path()), Timestamp::now());
-        pki.ensure(&[], &Random::from_os(), now).expect("made");
-        let wanted = Names::of(&["10.0.0.9".parse().expect("an address")]);
-        let renew = |endpoints: &[String], now| {
-            let renewed = pki.renew(&OF_SERVERS, &wanted, endpoints, now);
-            renewed.expect("renewed")
-        };
-        assert!(renew(&[], now).is_empty());
-        assert_eq!(renew(&["api.example.com".to_owned()], now), ["apiserver"]);
-        let hours = i64::try_from(VALIDITY.as_secs() / 3600 * 3 / 4).expect("small");
-        assert_eq!(renew(&[], now + hours.hours()).len(), OF_SERVERS.len());
-        let names = names(&pki, Holder::ApiServer);
-        assert!(names.iter().any(|name| name == "10.0.0.9"), "{names:?}");
-    }
-
-    #[test]
-    fn a_running_server_adds_the_name_in_its_cluster_domain() {
-        let directory = tempfile::tempdir().expect("a directory");
-        let (pki, now) = (Pki::new(directory.path()), Timestamp::now());
-        pki.ensure(&[], &Random::from_os(), now).expect("made");
-        let wanted = Names {
-            domain: "example.test".to_owned(),
-            ..Names::of(&[])
-        };
-        assert_eq!(
-            pki.renew(&OF_SERVERS, &wanted, &[], now).expect("renewed"),
-            ["apiserver"]
-        );
-        assert!(names(&pki, Holder::ApiServer).contains(&"kubernetes.default.svc.example.test".to_owned()));
-    }
-
-    #[test]
-    fn an_authority_that_is_lost_is_not_replaced_in_silence() {
-        let directory = tempfile::tempdir().expect("a directory");
-        let pki = Pki::new(directory.path());
+#[test]
+fn a_lost_public_key_of_service_accounts_is_derived_again() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let (pki, file) = (Pki::new(directory.path()), directory.path().join("sa.pub"));
+    let ensure = || {
         pki.ensure(&[], &Random::from_os(), Timestamp::now())
-            .expect("made");
-        std::fs::remove_file(directory.path().join("ca.crt")).expect("removed");
-        let error = pki
-            .ensure(&[], &Random::from_os(), Timestamp::now())
-            .expect_err("refused");
-        assert!(error.to_string().contains("ca.crt is missing"), "{error}");
-    }
+            .expect("created");
+        std::fs::read(&file).expect("a public key")
+    };
+    let first = ensure();
+    std::fs::remove_file(&file).expect("removed");
+    assert_eq!(ensure(), first);
+}
 
-    #[test]
-    fn secrets_are_for_the_owner_only() {
-        let directory = tempfile::tempdir().expect("a directory");
-        Pki::new(directory.path())
-            .ensure(&[], &Random::from_os(), Timestamp::now())
+#[test]
+fn a_new_address_is_added_to_those_that_a_certificate_has() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let pki = Pki::new(directory.path());
+    for address in ["10.0.0.1", "10.0.0.4"] {
+        let address = [address.parse().expect("an address")];
+        pki.ensure(&address, &Random::from_os(), Timestamp::now())
             .expect("made");
-        for entry in std::fs::read_dir(directory.path())
-            .expect("a directory")
-            .flatten()
-        {
-            let mode = entry.metadata().expect("a file").permissions().mode() & 0o777;
-            let public = entry.path().extension().is_some_and(|e| e == "crt" || e == "pub");
-            assert_eq!(
-                mode,
-                if public { 0o644 } else { 0o600 },
-                "{}",
-                entry.path().display()
-            );
+    }
+    for holder in [Holder::ApiServer, Holder::StoreMember] {
+        let names = names(&pki, holder);
+        for name in ["10.0.0.1", "10.0.0.4", "localhost"] {
+            assert!(names.iter().any(|n| n == name), "{name} is not in {names:?}");
         }
     }
+}
+
+#[test]
+fn a_running_server_renews_what_is_due_and_adds_new_endpoints_only() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let (pki, now) = (Pki::new(directory.path()), Timestamp::now());
+    pki.ensure(&[], &Random::from_os(), now).expect("made");
+    let wanted = Names::of(&["10.0.0.9".parse().expect("an address")]);
+    let renew = |endpoints: &[String], now| {
+        let renewed = pki.renew(&OF_SERVERS, &wanted, endpoints, now);
+        renewed.expect("renewed")
+    };
+    assert!(renew(&[], now).is_empty());
+    assert_eq!(renew(&["api.example.com".to_owned()], now), ["apiserver"]);
+    let hours = i64::try_from(VALIDITY.as_secs() / 3600 * 3 / 4).expect("small");
+    assert_eq!(renew(&[], now + hours.hours()).len(), OF_SERVERS.len());
+    let names = names(&pki, Holder::ApiServer);
+    assert!(names.iter().any(|name| name == "10.0.0.9"), "{names:?}");
+}
+
+#[test]
+fn a_running_server_adds_the_name_in_its_cluster_domain() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let (pki, now) = (Pki::new(directory.path()), Timestamp::now());
+    pki.ensure(&[], &Random::from_os(), now).expect("made");
+    let wanted = Names {
+        domain: "example.test".to_owned(),
+        ..Names::of(&[])
+    };
+    assert_eq!(
+        pki.renew(&OF_SERVERS, &wanted, &[], now).expect("renewed"),
+        ["apiserver"]
+    );
+    assert!(names(&pki, Holder::ApiServer).contains(&"kubernetes.default.svc.example.test".to_owned()));
+}
+
+#[test]
+fn an_authority_that_is_lost_is_not_replaced_in_silence() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let pki = Pki::new(directory.path());
+    pki.ensure(&[], &Random::from_os(), Timestamp::now())
+        .expect("made");
+    std::fs::remove_file(directory.path().join("ca.crt")).expect("removed");
+    let error = pki
+        .ensure(&[], &Random::from_os(), Timestamp::now())
+        .expect_err("refused");
+    assert!(error.to_string().contains("ca.crt is missing"), "{error}");
+}
+
+#[test]
+fn secrets_are_for_the_owner_only() {
+    let directory = tempfile::tempdir().expect("a directory");
+    Pki::new(directory.path())
+        .ensure(&[], &Random::from_os(), Timestamp::now())
+        .expect("made");
+    for entry in std::fs::read_dir(directory.path())
+        .expect("a directory")
+        .flatten()
+    {
+        let mode = entry.metadata().expect("a file").permissions().mode() & 0o777;
+        let public = entry.path().extension().is_some_and(|e| e == "crt" || e == "pub");
+        assert_eq!(
+            mode,
+            if public { 0o644 } else { 0o600 },
+            "{}",
+            entry.path().display()
+        );
+    }
+}
 
 #[test]
 fn keys_that_were_in_use_are_never_generated_again() {
-    for name in ["ca.crt", "ca.key", "store-ca.crt", "store-ca.key", "sa.key", "encryption.key"] {
+    for name in [
+        "ca.crt",
+        "ca.key",
+        "store-ca.crt",
+        "store-ca.key",
+        "sa.key",
+        "encryption.key",
+    ] {
         let directory = tempfile::tempdir().expect("a directory");
         let (pki, path) = (Pki::new(directory.path()), directory.path().join(name));
         let ensure = || pki.ensure(&[], &Random::from_os(), Timestamp::now());
@@ -137,7 +145,10 @@ fn keys_that_were_in_use_are_never_generated_again() {
         std::fs::write(directory.path().join(super::MEMBERS), "[]").expect("written");
         std::fs::remove_file(&path).expect("removed");
         let error = ensure().expect_err("refused").to_string();
-        assert!(error.contains(&format!("/{name} is missing")) && !path.exists(), "{error}");
+        assert!(
+            error.contains(&format!("/{name} is missing")) && !path.exists(),
+            "{error}"
+        );
     }
 }
 
@@ -148,7 +159,9 @@ fn a_foreign_key_with_one_of_our_names_is_set_aside() {
     for name in ["ca.key", "admin.key"] {
         std::fs::write(at(name), "theirs").expect("written");
     }
-    Pki::new(directory.path()).ensure(&[], &Random::from_os(), Timestamp::now()).expect("made");
+    Pki::new(directory.path())
+        .ensure(&[], &Random::from_os(), Timestamp::now())
+        .expect("made");
     for name in ["ca.key.replaced-1", "admin.key.replaced-1"] {
         assert_eq!(std::fs::read(at(name)).expect("kept"), b"theirs");
     }

@@ -143,7 +143,8 @@ impl<'a> Disk<'a> {
         let throttle = Throttle::find()?;
         let group = throttle.root().join(control_group(self.machine));
         let limits = fs::read_to_string(group.join(throttle.file())).ok()?;
-        (!limits.trim().is_empty() && is_mount_point(&self.top()).unwrap_or(false)).then_some((throttle, group))
+        (!limits.trim().is_empty() && is_mount_point(&self.top()).unwrap_or(false))
+            .then_some((throttle, group))
     }
 
     /// Checks that the disk is mounted. Otherwise a fault would hit the host's disk.
@@ -176,7 +177,6 @@ impl<'a> Disk<'a> {
 pub fn control_group(machine: &Machine) -> String {
     format!("trireme-{}_disk", machine.name)
 }
-
 
 /// The kernel's block I/O controller: `blkio` in cgroup v1, `io` in cgroup v2.
 #[derive(Clone, Copy)]

@@ -47,7 +47,7 @@ impl Cluster {
         // A node gets its token from a running control plane.
         let has_run = profile.nodes.iter().any(|node| self.token_file(node).exists());
         ensure!(
-            !has_run || integrity::has_store_data(&store)?,
+            !has_run || integrity::holds_store(&store),
             "{} holds no store, but cluster `{}` has run before. Restore that directory; {}",
             store.display(),
             profile.name,

@@ -7,7 +7,15 @@ use std::path::PathBuf;
 use trireme_host::files;
 
 /// The entries that a cluster creates, apart from `profile.json`.
-const ENTRIES: [&str; 7] = ["nodes", "store", "pki", "images", "logs", "servers", "trireme.previous"];
+const ENTRIES: [&str; 7] = [
+    "nodes",
+    "store",
+    "pki",
+    "images",
+    "logs",
+    "servers",
+    "trireme.previous",
+];
 const REMEDY: &str = "restore it, or move its directory away to give the cluster up";
 
 pub(super) fn file<T>(name: &str) -> Checkpoint<T> {
@@ -18,7 +26,9 @@ pub(super) fn file<T>(name: &str) -> Checkpoint<T> {
 pub(super) fn refuse_remains(name: &str) -> anyhow::Result<()> {
     for data in ["nodes", "store"].map(|entry| directory(name).join(entry)) {
         ensure!(
-            files::entries(&data)?.iter().all(|entry| entry.ends_with("lost+found")),
+            files::entries(&data)?
+                .iter()
+                .all(|entry| entry.ends_with("lost+found")),
             "{} has files, but {} is missing; {REMEDY}",
             data.display(),
             file::<Profile>(name).path().display()

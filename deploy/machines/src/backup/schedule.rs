@@ -59,8 +59,12 @@ impl Plan {
             return Ok(None);
         }
         let plan = yaml::from_slice_strict(files::read(&file)?.as_bytes());
-        plan.map(Some)
-            .with_context(|| format!("{} is damaged; run `trireme backup schedule` again", file.display()))
+        plan.map(Some).with_context(|| {
+            format!(
+                "{} is damaged; run `trireme backup schedule` again",
+                file.display()
+            )
+        })
     }
 
     /// Saves this schedule in the PKI directory `keys`, and creates the backup directory if necessary.
@@ -161,10 +165,13 @@ async fn look(keys: &Path) -> anyhow::Result<()> {
     let now = Timestamp::now();
     let record = record(keys);
     // Backups go on without the record. The earlier ones are then kept.
-    let mut own = record.load().unwrap_or_else(|error| {
-        tracing::warn!(%error, "failed to read the list of scheduled backups");
-        None
-    }).unwrap_or_default();
+    let mut own = record
+        .load()
+        .unwrap_or_else(|error| {
+            tracing::warn!(%error, "failed to read the list of scheduled backups");
+            None
+        })
+        .unwrap_or_default();
     let saved = saved(&plan.directory, &own, now);
     let newest = saved.as_ref().ok().and_then(|saved| saved.last());
     publish(Some(&plan), newest.map(|(time, _)| *time));
@@ -198,7 +205,10 @@ async fn look(keys: &Path) -> anyhow::Result<()> {
 }
 
 fn record(keys: &Path) -> Checkpoint<Vec<PathBuf>> {
-    Checkpoint::new(keys.join("scheduled-backups.json"), "delete the earlier backups yourself when they aren't needed")
+    Checkpoint::new(
+        keys.join("scheduled-backups.json"),
+        "delete the earlier backups yourself when they aren't needed",
+    )
 }
 
 /// Lists those of the `own` backups that are in `directory` and dated up to `now`, oldest first.

@@ -8,10 +8,10 @@
 use crate::bootstrap::reconfigure;
 use crate::cli::{Init, Machine};
 use crate::doctor::{self, Subject};
+use crate::ownership::Ownership;
 use crate::setup;
 use crate::token::{Token, authority_hash};
 use crate::tokens::{self, Source, TokenRole};
-use crate::ownership::Ownership;
 use crate::{integrity, permissions, unfinished, upgrade};
 use anyhow::{Context as _, bail, ensure};
 use jiff::Timestamp;
@@ -160,7 +160,11 @@ async fn found(env: &Env, steps: &Steps, options: &Init, server: &Server) -> any
     if server.external.urls.is_empty() {
         integrity::check_before_founding(&directories.pki, &server.data)?;
     }
-    let parts: &[Part] = if options.machine.no_node { &[Part::Server] } else { &[Part::Server, Part::Agent] };
+    let parts: &[Part] = if options.machine.no_node {
+        &[Part::Server]
+    } else {
+        &[Part::Server, Part::Agent]
+    };
     let mut ownership = Ownership::survey(directories, parts)?;
     ownership.save()?;
     let mut server = server.clone();
@@ -218,7 +222,11 @@ async fn must_be_empty(env: &Env, server: &Server) -> anyhow::Result<()> {
 }
 
 /// Copies the external store's TLS files to the PKI directory, from which they are passed to joining servers.
-fn keep_files(external: &ExternalStore, pki: &std::path::Path, ownership: &mut Ownership) -> anyhow::Result<ExternalStore> {
+fn keep_files(
+    external: &ExternalStore,
+    pki: &std::path::Path,
+    ownership: &mut Ownership,
+) -> anyhow::Result<ExternalStore> {
     let mut keep = |from: &Option<PathBuf>, name: &str, mode: u32| -> anyhow::Result<Option<PathBuf>> {
         let Some(from) = from else { return Ok(None) };
         ownership.put_key(name, &files::read(from)?, mode)?;

@@ -76,7 +76,7 @@ fn prefer_large_pod_range(network: &mut ClusterNetwork, data: &Path, is_free: bo
         return None;
     }
     // The Nodes of an existing store may already have parts of the flag's default.
-    let obstacle = if data.join("CURRENT").exists() {
+    let obstacle = if kvstore_server::holds_store(data) {
         format!("{} already contains a store", data.display())
     } else if is_free {
         network.pod_cidr.v4 = LARGE_POD_CIDR;

@@ -1,12 +1,17 @@
 //! Removes Trireme's own files from a machine, and no others. What is behind a link or a mount inside a directory stays.
 
 use crate::ownership::{Ownership, Place, names};
+use anyhow::Context as _;
 use disk::{is_mount_point, mounts};
 use std::path::{Path, PathBuf};
 use trireme_host::files;
 
 /// Where persistent volumes are mounted, below the directory of a pod or of a CSI driver.
-const MOUNT_POINTS: [&str; 3] = [r"volumes/kubernetes\.io~csi/.+/mount", r"volumes/kubernetes\.io~nfs/.+", ".+/globalmount"];
+const MOUNT_POINTS: [&str; 3] = [
+    r"volumes/kubernetes\.io~csi/.+/mount",
+    r"volumes/kubernetes\.io~nfs/.+",
+    ".+/globalmount",
+];
 
 /// Removes our files in a place, and then the directories that are empty.
 pub fn clear(ownership: &Ownership, place: Place) -> anyhow::Result<()> {
@@ -16,16 +21,27 @@ pub fn clear(ownership: &Ownership, place: Place) -> anyhow::Result<()> {
         unmount_pods(&own)?;
     }
     match place {
+        Place::Server if ownership.owns_store() => kvstore_server::remove_store(&top)
+            .with_context(|| format!("failed to remove the store in {}", top.display()))?,
         Place::Agent => mounts::unmount_from_itself(&top.join("pods"))?,
-        Place::Kubelet if names::matching(&top, "pods/UID")?.iter().all(|pod| own.contains(pod)) => {
+        Place::Kubelet
+            if names::matching(&top, "pods/UID")?
+                .iter()
+                .all(|pod| own.contains(pod)) =>
+        {
             mounts::unmount_from_itself(&top)?;
         }
         _ => {}
     }
     for path in &own {
         // The logs of containers are the only links that Trireme creates.
-        let checked = if place == Place::Logs && path.is_symlink() { path.parent().unwrap_or(path) } else { path };
-        if !is_elsewhere(&top, checked)? && mounts::below(path)?.is_empty() && !has_volume_data(place, path)? {
+        let checked = if place == Place::Logs && path.is_symlink() {
+            path.parent().unwrap_or(path)
+        } else {
+            path
+        };
+        if !is_elsewhere(&top, checked)? && mounts::below(path)?.is_empty() && !has_volume_data(place, path)?
+        {
             files::remove_tree(path)?;
         }
     }
@@ -59,7 +75,9 @@ pub fn kept(ownership: &Ownership, places: &[Place]) -> anyhow::Result<Vec<PathB
 /// Unmounts what the agent and the runtime have mounted inside their trees. A mount on such a tree is the user's.
 fn unmount_pods(own: &[PathBuf]) -> anyhow::Result<()> {
     for tree in own.iter().filter(|tree| !tree.is_symlink()) {
-        files::entries(tree)?.iter().try_for_each(|entry| mounts::unmount_below(entry))?;
+        files::entries(tree)?
+            .iter()
+            .try_for_each(|entry| mounts::unmount_below(entry))?;
     }
     Ok(())
 }
@@ -76,7 +94,10 @@ fn is_elsewhere(top: &Path, path: &Path) -> anyhow::Result<bool> {
 
 /// Whether a volume's mount point has files after it was unmounted. A pod wrote them while the mount was missing.
 fn has_volume_data(place: Place, tree: &Path) -> anyhow::Result<bool> {
-    for pattern in MOUNT_POINTS.iter().filter(|_| matches!(place, Place::Kubelet | Place::Agent)) {
+    for pattern in MOUNT_POINTS
+        .iter()
+        .filter(|_| matches!(place, Place::Kubelet | Place::Agent))
+    {
         if !names::matching(tree, &format!("{pattern}/.+"))?.is_empty() {
             return Ok(true);
         }
@@ -96,7 +117,12 @@ mod tests {
 
     /// All flags name one directory.
     fn shared(top: &Path) -> Directories {
-        Directories { pki: top.into(), server_data: top.into(), agent_data: top.into(), agent_run: top.into() }
+        Directories {
+            pki: top.into(),
+            server_data: top.into(),
+            agent_data: top.into(),
+            agent_run: top.into(),
+        }
     }
 
     fn create(top: &Path, names: &str) {
@@ -107,25 +133,44 @@ mod tests {
     }
 
     fn shell(top: &Path, script: &str) -> String {
-        run("sh", &["-ec", &format!("cd \"$0\"; {script}"), &top.to_string_lossy()]).unwrap()
+        run(
+            "sh",
+            &["-ec", &format!("cd \"$0\"; {script}"), &top.to_string_lossy()],
+        )
+        .unwrap()
     }
 
     /// Returns the files that are left.
     fn leave(top: &Path) -> String {
         let ownership = Ownership::load(&shared(top)).unwrap();
-        for place in [Place::Runtime, Place::Agent, Place::Volumes, Place::Server, Place::Keys] {
+        for place in [
+            Place::Runtime,
+            Place::Agent,
+            Place::Volumes,
+            Place::Server,
+            Place::Keys,
+        ] {
             clear(&ownership, place).unwrap();
         }
-        shell(top, "find . -type f -printf '%P\\n' | LC_ALL=C sort | xargs").trim().to_owned()
+        shell(top, "find . -type f -printf '%P\\n' | LC_ALL=C sort | xargs")
+            .trim()
+            .to_owned()
     }
 
     #[test]
     fn without_claims_only_our_names_go() {
         let top = tempfile::tempdir().unwrap();
-        let theirs = "ca.crt ca.key history/1914 images/cat.tar logs/mail pki/web.pem postgres/data volumes/db/rows";
+        let theirs =
+            "ca.crt ca.key history/1914 images/cat.tar logs/mail pki/web.pem postgres/data volumes/db/rows";
         create(top.path(), theirs);
-        create(top.path(), "CURRENT 000007.sst admin.key history/a-1-2.history pki/kubelet-client.pem servers");
-        create(top.path(), &format!("{POD}/etc-hosts volumes/pvc-1/rows containerd.toml"));
+        create(
+            top.path(),
+            "CURRENT 000007.sst admin.key history/a-1-2.history pki/kubelet-client.pem servers",
+        );
+        create(
+            top.path(),
+            &format!("{POD}/etc-hosts volumes/pvc-1/rows containerd.toml"),
+        );
         assert_eq!(leave(top.path()), theirs);
     }
 
@@ -135,7 +180,10 @@ mod tests {
         let theirs = "admin.conf containerd/io.containerd.content/blob";
         create(top.path(), theirs);
         for _attempt in 0..2 {
-            Ownership::survey(&shared(top.path()), &[Part::Server, Part::Agent]).unwrap().save().unwrap();
+            Ownership::survey(&shared(top.path()), &[Part::Server, Part::Agent])
+                .unwrap()
+                .save()
+                .unwrap();
             create(top.path(), "admin.key CURRENT");
         }
         assert_eq!(leave(top.path()), format!("{theirs} foreign-files.json"));
@@ -146,7 +194,9 @@ mod tests {
         for name in ["pods/episode.mp3", "servers"] {
             let top = tempfile::tempdir().unwrap();
             create(top.path(), name);
-            let error = Ownership::survey(&shared(top.path()), &[Part::Agent]).err().unwrap();
+            let error = Ownership::survey(&shared(top.path()), &[Part::Agent])
+                .err()
+                .unwrap();
             assert!(error.to_string().contains(name), "{error}");
         }
     }
@@ -156,13 +206,19 @@ mod tests {
     fn as_root_the_mounts_of_pods_go_and_those_of_the_user_stay() {
         let top = tempfile::tempdir().unwrap();
         create(top.path(), "disk/io.containerd.content/blob");
-        shell(top.path(), &format!(
-            "mount --bind --make-shared \"$0\" \"$0\"; cd \"$0\"; mkdir -p {POD}/volumes/v volumes/pvc-1; ln -s disk containerd; \
+        shell(
+            top.path(),
+            &format!(
+                "mount --bind --make-shared \"$0\" \"$0\"; cd \"$0\"; mkdir -p {POD}/volumes/v volumes/pvc-1; ln -s disk containerd; \
              mount --rbind --make-rshared pods pods; mount --bind disk {POD}/volumes/v; mount --bind disk volumes/pvc-1"
-        ));
+            ),
+        );
         let (left, has_pods) = (leave(top.path()), top.path().join("pods").exists());
         disk::mounts::unmount_below(top.path()).unwrap();
-        assert_eq!(left, "disk/io.containerd.content/blob volumes/pvc-1/io.containerd.content/blob");
+        assert_eq!(
+            left,
+            "disk/io.containerd.content/blob volumes/pvc-1/io.containerd.content/blob"
+        );
         assert!(!has_pods);
     }
 }

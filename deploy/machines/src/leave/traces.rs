@@ -6,8 +6,8 @@ use std::path::Path;
 use std::time::Duration;
 use trireme_config::flags::Agent;
 use trireme_config::machine::Directories;
-use trireme_host::process::{self, Identity};
 use trireme_host::leftovers;
+use trireme_host::process::{self, Identity};
 
 /// Grace period for containers between SIGTERM and SIGKILL.
 const CONTAINERS: Duration = Duration::from_secs(30);

@@ -38,27 +38,27 @@ pub async fn renew(env: &Env, server: &Server) {
 pub fn renew_due(server: &Server, now: Timestamp) {
     let pki = Pki::new(&server.keys.pki).with_validity(server.certificate_validity);
     let holders = server.holders();
-        // Without the CA keys, nothing can be renewed here; the administrator provides the certificates.
-        if pki.can_issue(holders) {
-            let renewed = server
-                .names()
-                .and_then(|names| pki.renew(holders, &names, &server.shared_endpoints(), now));
-            match renewed {
-                Ok(issued) if issued.is_empty() => {}
-                Ok(issued) => {
-                    tracing::info!(?issued, "renewed the certificates");
-                    if admin_conf(&server.keys.pki).exists()
-                        && let Err(error) = write_kubeconfig(&server.keys.pki, server)
-                    {
-                        tracing::warn!(
-                            error = format!("{error:#}"),
-                            "failed to renew the administrator's kubeconfig"
-                        );
-                    }
+    // Without the CA keys, nothing can be renewed here; the administrator provides the certificates.
+    if pki.can_issue(holders) {
+        let renewed = server
+            .names()
+            .and_then(|names| pki.renew(holders, &names, &server.shared_endpoints(), now));
+        match renewed {
+            Ok(issued) if issued.is_empty() => {}
+            Ok(issued) => {
+                tracing::info!(?issued, "renewed the certificates");
+                if admin_conf(&server.keys.pki).exists()
+                    && let Err(error) = write_kubeconfig(&server.keys.pki, server)
+                {
+                    tracing::warn!(
+                        error = format!("{error:#}"),
+                        "failed to renew the administrator's kubeconfig"
+                    );
                 }
-                Err(error) => tracing::warn!(error = format!("{error:#}"), "failed to renew certificates"),
             }
+            Err(error) => tracing::warn!(error = format!("{error:#}"), "failed to renew certificates"),
         }
+    }
 }
 
 /// Returns the certificates that expire soon. Short-lived certificates are left out.

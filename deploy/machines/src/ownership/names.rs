@@ -31,7 +31,7 @@ pub fn find(place: Place, directory: &Path) -> anyhow::Result<Vec<PathBuf>> {
 
 /// Lists the store's entries in a server's data directory.
 pub fn of_store(directory: &Path) -> anyhow::Result<Vec<PathBuf>> {
-    having_name(directory, kvstore_server::is_store_entry)
+    having_name(directory, |name| kvstore_server::is_store_entry(name.as_ref()))
 }
 
 /// Directories with common names, such as `images`, are never ours as a whole. Only some of their entries are.
@@ -76,7 +76,11 @@ pub fn directories(place: Place) -> &'static [&'static str] {
     match place {
         Place::Keys | Place::Volumes => &[],
         Place::Server => &["history|images"],
-        Place::Agent => &["containerd-opt/bin|lib", "logs/pods", "containerd|containerd-opt|images|logs|pki|pods|volumes"],
+        Place::Agent => &[
+            "containerd-opt/bin|lib",
+            "logs/pods",
+            "containerd|containerd-opt|images|logs|pki|pods|volumes",
+        ],
         Place::Runtime => &["handlers/.+", "containerd|runc|handlers|cni"],
         Place::Kubelet => &[
             r"plugins/kubernetes\.io/csi",
@@ -92,7 +96,9 @@ pub fn matching(directory: &Path, pattern: &str) -> anyhow::Result<Vec<PathBuf>>
     let mut found = vec![directory.to_owned()];
     for component in pattern.split('/') {
         let names = Regex::new(&format!("^({})$", component.replace("UID", UID)))?;
-        let below = found.iter().map(|directory| having_name(directory, |name| names.is_match(name)));
+        let below = found
+            .iter()
+            .map(|directory| having_name(directory, |name| names.is_match(name)));
         found = below.collect::<anyhow::Result<Vec<_>>>()?.concat();
     }
     Ok(found)

@@ -6,10 +6,11 @@
 //!    exists, they are moved into a subdirectory of it.
 //! 4. The new files are moved into place, and the marker is removed.
 
-use crate::ownership::{Ownership, has_store_data, names};
+use crate::ownership::{Ownership, names};
 use crate::unfinished::RESTORE_MARKER;
 use anyhow::{Context as _, ensure};
 use jiff::Timestamp;
+use kvstore_server::holds_store;
 use nodeagent_server::CertificatePurpose;
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -32,7 +33,7 @@ const SERVER_LIST: &str = "servers";
 
 /// Whether the directory may contain a store, even a damaged one. What an interrupted restore has left doesn't count.
 pub fn has_store(data: &Path) -> bool {
-    has_store_data(data).unwrap_or(true) && !data.join(INCOMPLETE).exists()
+    holds_store(data) && !data.join(INCOMPLETE).exists()
 }
 
 /// One restore attempt. Its staging directories are removed when it is dropped.
@@ -55,7 +56,11 @@ impl Exchange {
             .context("another `trireme restore` is running on this machine")?;
         files::chosen_directory(&directories.server_data)?;
         for path in names::of_store(&directories.server_data)? {
-            ensure!(!disk::is_mount_point(&path)?, "{} is a mount point, so it can't be set aside; unmount it first", path.display());
+            ensure!(
+                !disk::is_mount_point(&path)?,
+                "{} is a mount point, so it can't be set aside; unmount it first",
+                path.display()
+            );
         }
         let exchange = Self {
             directories: directories.clone(),
@@ -151,7 +156,9 @@ impl Exchange {
     /// Lists the former cluster's files in the PKI directory. The user's own files, such as a passphrase, are excluded.
     fn former_keys(&self) -> Vec<PathBuf> {
         let pki = &self.directories.pki;
-        file_names().chain(OF_CLUSTER.map(str::to_owned)).map(|name| pki.join(name))
+        file_names()
+            .chain(OF_CLUSTER.map(str::to_owned))
+            .map(|name| pki.join(name))
             .chain([moving(pki)])
             .filter(|path| path.exists())
             .collect()
@@ -236,7 +243,12 @@ mod tests {
             agent_run: at("run"),
         };
         let former = ["pki/ca.key", "pki/server.yaml", "data/CURRENT", "data/000007.sst"];
-        let staying = ["pki/passphrase", "data/images/a.tar", "data/postgres/rows", "agent/volumes/v/rows"];
+        let staying = [
+            "pki/passphrase",
+            "data/images/a.tar",
+            "data/postgres/rows",
+            "agent/volumes/v/rows",
+        ];
         for name in former.iter().chain(&staying) {
             create_dir_all(at(name).parent().expect("a directory")).expect("made");
             write(at(name), "former").expect("written");
@@ -249,14 +261,22 @@ mod tests {
 
         let first = attempt(&directories, "first");
         assert!(Exchange::begin(&directories).is_err());
-        first.swap(&mut Ownership::load(&directories).expect("read")).expect("swapped");
+        first
+            .swap(&mut Ownership::load(&directories).expect("read"))
+            .expect("swapped");
         write(at("data/000008.sst"), "first").expect("written");
         drop(first);
         reject_if_restoring(&directories.pki).expect_err("it was interrupted");
 
         let second = attempt(&directories, "second");
         assert!(second.is_repeated());
-        assert_eq!(second.swap(&mut Ownership::load(&directories).expect("read")).expect("swapped").len(), 2);
+        assert_eq!(
+            second
+                .swap(&mut Ownership::load(&directories).expect("read"))
+                .expect("swapped")
+                .len(),
+            2
+        );
         second.finish().expect("finished");
         reject_if_restoring(&directories.pki).expect("it is finished");
         assert_eq!([read(at("pki/ca.key")), read(at("data/CURRENT"))], ["second"; 2]);

@@ -156,7 +156,10 @@ pub fn is_unfinished(pki: &Path) -> bool {
 pub fn discard(pki: &Path) -> anyhow::Result<()> {
     let next = pki.join(NEXT);
     if next.is_dir() && !next.is_symlink() {
-        let mut names = [COMPLETE, "renewal.lock"].map(str::to_owned).into_iter().chain(file_names());
+        let mut names = [COMPLETE, "renewal.lock"]
+            .map(str::to_owned)
+            .into_iter()
+            .chain(file_names());
         names.try_for_each(|name| files::remove(&next.join(name)))?;
         let _has_other_files = std::fs::remove_dir(next);
     }

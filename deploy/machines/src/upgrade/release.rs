@@ -60,7 +60,11 @@ impl Release {
             // Copy the new binary first. Its source may be the `.previous` file, which is about to be overwritten.
             if !is_there {
                 copy(&self.path, &fresh)?;
-                ensure!(digest(&fresh)? == self.digest, "{} has changed since it was checked", self.path.display());
+                ensure!(
+                    digest(&fresh)? == self.digest,
+                    "{} has changed since it was checked",
+                    self.path.display()
+                );
             }
             if let Some(previous) = previous {
                 let previous = if is_same_file(previous, path) {
@@ -136,7 +140,11 @@ pub fn duplicate(from: &Path, to: &Path) -> anyhow::Result<()> {
 /// Copies a file and syncs it. Without the sync, a power loss after the rename could leave an empty binary.
 fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
     files::remove(to)?;
-    let mut copy = File::options().write(true).create_new(true).mode(files::SECRET).open(to)?;
+    let mut copy = File::options()
+        .write(true)
+        .create_new(true)
+        .mode(files::SECRET)
+        .open(to)?;
     std::io::copy(&mut File::open(from)?, &mut copy)?;
     copy.set_permissions(Permissions::from_mode(MODE))?;
     Ok(copy.sync_all()?)
@@ -199,11 +207,16 @@ mod tests {
         let [path, source] = ["trireme", "trireme.new"].map(|name| directory.path().join(name));
         write(&source, "new").expect("written");
         std::fs::set_permissions(&source, std::fs::Permissions::from_mode(0o4777)).expect("changed");
-        let error = Release::at(source.clone(), Some(&"0".repeat(64))).err().expect("refused");
+        let error = Release::at(source.clone(), Some(&"0".repeat(64)))
+            .err()
+            .expect("refused");
         assert!(error.to_string().contains("--sha256"), "{error}");
         let checked = release(source.clone());
         checked.install(&path, None).expect("installed");
-        assert_eq!(path.metadata().expect("a file").permissions().mode() & 0o7777, 0o755);
+        assert_eq!(
+            path.metadata().expect("a file").permissions().mode() & 0o7777,
+            0o755
+        );
         write(&source, "swapped").expect("written");
         assert!(checked.install(&path, None).is_err());
         assert_eq!(read_to_string(path).expect("a file"), "new");

@@ -1,0 +1,42 @@
+//! A local cluster replaces nothing that it has lost, and `trireme delete` removes only its own files.
+
+use crate::world::{World, text};
+use std::fs;
+use std::path::Path;
+
+#[test]
+fn a_local_cluster_replaces_nothing_that_is_lost_and_deletes_only_its_own_files() {
+    let world = World::up("damage", 1);
+    world.kubectl(&["create", "secret", "generic", "kept", "--from-literal=key=value"]);
+    world.trireme(&["stop"]);
+    let state = Path::new("/var/lib/trireme").join(&world.profile);
+    // The lock on subnets isn't held here, so `profile.json` stays: another test's cluster could take the subnet.
+    for name in ["store", "pki", "pki/encryption.key", "pki/sa.key"] {
+        let (path, aside) = (state.join(name), state.join("aside"));
+        fs::rename(&path, &aside).expect("moved");
+        for command in ["start", "up", "start"] {
+            let output = world.trireme_command(&[command]).output().expect("trireme");
+            let said = text(&output.stderr);
+            assert!(
+                !output.status.success() && said.contains(&*path.to_string_lossy()),
+                "{name}: {said}"
+            );
+            assert!(!path.exists(), "{name}");
+        }
+        fs::rename(&aside, &path).expect("moved back");
+    }
+    world.trireme(&["start"]);
+    assert_eq!(
+        world.kubectl(&["get", "secret", "kept", "-o=jsonpath={.data.key}"]),
+        "dmFsdWU="
+    );
+
+    let (backup, linked) = (state.join("my.backup"), world.file("linked", "theirs"));
+    fs::write(&backup, "theirs").expect("written");
+    std::os::unix::fs::symlink(linked.parent().expect("a directory"), state.join("store/link"))
+        .expect("a link");
+    assert!(world.trireme(&["delete"]).contains("my.backup"));
+    assert!(linked.exists());
+    fs::remove_file(backup).expect("it is kept");
+    fs::remove_dir(state).expect("nothing else is left");
+}
