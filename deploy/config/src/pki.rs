@@ -386,7 +386,7 @@ impl Pki {
         let mut request = holder.request(names, self.validity);
         // The API server's chain includes the CA certificate, because a joining machine only knows the CA's hash.
         let shown = (holder == Holder::ApiServer).then_some(authority.cert_pem());
-        if files.cert.exists() && files.key.exists() {
+        if files.cert.exists() {
             let text = files::read(&files.cert)?;
             let present =
                 Certificate::parse(&text).with_context(|| format!("{} is damaged", files.cert.display()))?;
@@ -398,7 +398,14 @@ impl Pki {
                 && request.organizations.iter().all(|group| present.organizations.contains(group))
                 && shown.is_none_or(|authority| text.contains(authority.trim()));
             let outdated = support::tls::is_outdated(&text) && authority.is_issuer_of(&text);
-            if complete && !anew && !outdated && !present.is_due(now) {
+            // A crash between the two writes below leaves a key that doesn't fit.
+            let fits = files::read(&files.key)
+                .and_then(|key| is_key_of(&key, &text))
+                .unwrap_or(false);
+            if !fits && files.key.exists() {
+                files::set_aside(&files.key)?;
+            }
+            if complete && fits && !anew && !outdated && !present.is_due(now) {
                 return Ok(false);
             }
             for name in present.names {

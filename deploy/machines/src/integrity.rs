@@ -33,7 +33,8 @@ pub fn prepare(server: &Server) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Checks the keys and the store of a server. Returns whether it may still found a store.
+/// Checks the keys and the store of a server. Returns whether it may still found a store. If all else is intact, a
+/// certificate that has lost its key is reissued.
 ///
 /// # Errors
 /// Names the file that is missing or damaged, and the remedy.
@@ -45,7 +46,7 @@ pub(crate) fn check(server: &Server) -> anyhow::Result<StoreState> {
         Holder::StoreClient => external.is_ours() && external.store_cert.is_none(),
         _ => true,
     });
-    Pki::new(pki).verify(&holders)?;
+    let keyless = Pki::new(pki).verify(&holders)?;
     let file = fingerprints(server);
     if !server.store_only
         && let Some(last) = file.load()?
@@ -58,8 +59,22 @@ pub(crate) fn check(server: &Server) -> anyhow::Result<StoreState> {
             file.path().display()
         );
     }
+    let state = check_store(server)?;
+    if !keyless.is_empty() {
+        let pki = Pki::new(pki).with_validity(server.certificate_validity);
+        let issued = pki.issue_anew(&keyless, &server.names()?, Timestamp::now())?;
+        tracing::warn!(
+            ?issued,
+            "reissued certificates whose keys were missing or damaged"
+        );
+    }
+    Ok(state)
+}
+
+fn check_store(server: &Server) -> anyhow::Result<StoreState> {
+    let pki = &server.keys.pki;
     let known = members::known(pki)?;
-    if !external.urls.is_empty() || holds_store(&server.data) {
+    if !server.external.urls.is_empty() || holds_store(&server.data) {
         return Ok(server.store_state);
     }
     let own = server.peer_url();

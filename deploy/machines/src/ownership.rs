@@ -78,7 +78,6 @@ impl Ownership {
         }
         if is_new(Part::Agent) && !CertificatePurpose::Client.file(&directories.agent_data).exists() {
             refuse_collisions(&directories.agent_data)?;
-            warn_if_shared(&directories.agent_data)?;
             OF_NODE.into_iter().try_for_each(|place| ownership.claim(place))?;
         }
         Ok(ownership)
@@ -177,7 +176,7 @@ fn is_of_store(path: &Path) -> bool {
     path.file_name().is_some_and(is_store_entry)
 }
 
-/// The store and the agent make their data directories private, because not all their files are.
+/// The store makes its directory private, because RocksDB's files aren't.
 fn warn_if_shared(directory: &Path) -> anyhow::Result<()> {
     let is_of_other_user = |path: &PathBuf| path.symlink_metadata().is_ok_and(|found| found.uid() != 0);
     if files::entries(directory)?.iter().any(is_of_other_user) {

@@ -27,7 +27,7 @@ const SAMPLE: [(&str, Damage); 12] = [
     ("encryption.key", Flipped),
     ("encryption.key", Older),
     ("apiserver-store-client.crt", Flipped),
-    ("scheduler.key", Emptied),
+    ("apiserver.key", Older),
     ("server.yaml", Emptied),
     ("store-members.json", Flipped),
     ("trireme-keys.json", Cut),
@@ -48,6 +48,7 @@ fn a_damaged_server_has_all_data_or_refuses_and_changes_nothing() {
         members.contains(":2379").then_some(()).ok_or(members)
     });
     server.stop();
+    server.run("cp", &["-a", "/etc/trireme", "/var/backups"]);
 
     let script = "find /etc/trireme /var/lib/trireme-server/trireme-keys.json /var/lib/trireme-server/history -type f -size +0 | sort";
     let (mut cases, mut refused) = (0, 0);
@@ -63,6 +64,8 @@ fn a_damaged_server_has_all_data_or_refuses_and_changes_nothing() {
                 println!("{file}: {damage:?}");
                 refused += (0..STARTS).filter(|_| refuses_or_serves(&server, name)).count();
                 cases += 1;
+                // A start may have reissued the other half of a pair.
+                server.run("cp", &["-a", "/var/backups/trireme", "/etc"]);
                 fs::write(server.path(file), &intact).expect("repaired");
             }
         }

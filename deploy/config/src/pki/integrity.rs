@@ -18,21 +18,25 @@ impl Pki {
     }
 
     /// Checks the certificates of `holders` and their CAs. With the API server, checks its other keys too.
+    /// Returns the holders that have lost only their key, and can be reissued with all their names.
     ///
     /// # Errors
     /// Names the first file that is missing or damaged, and the remedy.
-    pub fn verify(&self, holders: &[Holder]) -> anyhow::Result<()> {
+    pub fn verify(&self, holders: &[Holder]) -> anyhow::Result<Vec<Holder>> {
+        let mut keyless = Vec::new();
         for ca in ["ca", "store-ca"] {
             let signed = Vec::from_iter(holders.iter().filter(|holder| holder.ca() == ca));
             if !signed.is_empty() {
                 let trusted = self.verify_authority(ca)?;
-                signed
-                    .iter()
-                    .try_for_each(|holder| self.verify_identity(**holder, &trusted))?;
+                for holder in signed {
+                    if !self.verify_identity(*holder, &trusted)? {
+                        keyless.push(*holder);
+                    }
+                }
             }
         }
         if !holders.contains(&Holder::ApiServer) {
-            return Ok(());
+            return Ok(keyless);
         }
         self.inspect("sa.key", COPY, |text| Ok(private_key(text)?))?;
         if self.path("sa.pub").exists() {
@@ -45,7 +49,8 @@ impl Pki {
                 "expected lines of 64 hexadecimal digits"
             );
             Ok(())
-        })
+        })?;
+        Ok(keyless)
     }
 
     /// Returns the files of CAs and signing keys that Trireme can't have generated, judging by their form.
@@ -100,16 +105,20 @@ impl Pki {
         Ok(trusted)
     }
 
-    fn verify_identity(&self, holder: Holder, trusted: &[Pem]) -> anyhow::Result<()> {
+    /// Returns whether the key is intact.
+    fn verify_identity(&self, holder: Holder, trusted: &[Pem]) -> anyhow::Result<bool> {
         let (cert, key) = (format!("{}.crt", holder.file()), format!("{}.key", holder.file()));
         let (path, ca) = (self.path(&cert), self.pair(holder.ca()).cert);
         let remedy = format!(
             "to issue it again, remove {cert} and {key}, and run `trireme keys renew`, or the `trireme keys` or `trireme up` that created them"
         );
         let chain = self.inspect(&cert, &remedy, certificates)?;
+        let fits = self
+            .inspect(&key, &remedy, public_key)
+            .is_ok_and(|key| certifies(&chain[0], &key));
         ensure!(
-            certifies(&chain[0], &self.inspect(&key, &remedy, public_key)?),
-            "{} doesn't belong to {}; {remedy}",
+            fits || self.can_issue(&[holder]),
+            "{} is missing, damaged or doesn't belong to {}; {remedy}",
             self.path(&key).display(),
             path.display()
         );
@@ -130,7 +139,7 @@ impl Pki {
             path.display(),
             ca.display()
         );
-        Ok(())
+        Ok(fits)
     }
 
     fn inspect<T>(

@@ -1,4 +1,3 @@
-
 use super::{Holder, Names, OF_SERVERS, Pki, VALIDITY};
 use jiff::{Timestamp, ToSpan as _};
 use std::os::unix::fs::PermissionsExt as _;
