@@ -18,33 +18,12 @@ const REPEAT: Duration = Duration::from_secs(24 * 3600);
 
 /// Renews certificates until dropped.
 pub async fn renew(env: &Env, server: &Server) {
-    let pki = Pki::new(&server.keys.pki).with_validity(server.certificate_validity);
-    let holders = server.holders();
+    let pki = Pki::new(&server.keys.pki);
     let look = LOOK.min(server.certificate_validity / 6);
     let mut warned: Option<Instant> = None;
     loop {
         let now = env.clock.now();
-        // Without the CA keys, nothing can be renewed here; the administrator provides the certificates.
-        if pki.can_issue(holders) {
-            let renewed = server
-                .names()
-                .and_then(|names| pki.renew(holders, &names, &server.shared_endpoints(), now));
-            match renewed {
-                Ok(issued) if issued.is_empty() => {}
-                Ok(issued) => {
-                    tracing::info!(?issued, "renewed the certificates");
-                    if admin_conf(&server.keys.pki).exists()
-                        && let Err(error) = write_kubeconfig(&server.keys.pki, server)
-                    {
-                        tracing::warn!(
-                            error = format!("{error:#}"),
-                            "failed to renew the administrator's kubeconfig"
-                        );
-                    }
-                }
-                Err(error) => tracing::warn!(error = format!("{error:#}"), "failed to renew certificates"),
-            }
-        }
+        renew_due(server, now);
         if warned.is_none_or(|at| at.elapsed() >= REPEAT) {
             for (name, end) in ending(&pki, now) {
                 warned = Some(Instant::now());
@@ -52,6 +31,33 @@ pub async fn renew(env: &Env, server: &Server) {
             }
         }
         sleep(look).await;
+    }
+}
+
+/// Renews the certificates that need it now. A failure is only logged.
+pub fn renew_due(server: &Server, now: Timestamp) {
+    let pki = Pki::new(&server.keys.pki).with_validity(server.certificate_validity);
+    let holders = server.holders();
+    // Without the CA keys, nothing can be renewed here; the administrator provides the certificates.
+    if pki.can_issue(holders) {
+        let renewed = server
+            .names()
+            .and_then(|names| pki.renew(holders, &names, &server.shared_endpoints(), now));
+        match renewed {
+            Ok(issued) if issued.is_empty() => {}
+            Ok(issued) => {
+                tracing::info!(?issued, "renewed the certificates");
+                if admin_conf(&server.keys.pki).exists()
+                    && let Err(error) = write_kubeconfig(&server.keys.pki, server)
+                {
+                    tracing::warn!(
+                        error = format!("{error:#}"),
+                        "failed to renew the administrator's kubeconfig"
+                    );
+                }
+            }
+            Err(error) => tracing::warn!(error = format!("{error:#}"), "failed to renew certificates"),
+        }
     }
 }
 
