@@ -1,15 +1,15 @@
 //! Chooses the addresses of a Service and writes its status.
 
-use super::ports::{HOST_PORTS, Port, Taken, node_ports, service_ports};
+use super::ports::{HOST_PORTS, Port, Taken, describe, held_ports, node_ports, service_ports};
 use crate::action::{Action, Plan};
 use crate::endpoints::SERVICE_NAME;
 use crate::node_state;
 use crate::object::MetaView;
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{LoadBalancerIngress, LoadBalancerStatus, Node, Pod, Service};
+use k8s_openapi::api::core::v1::{LoadBalancerIngress, LoadBalancerStatus, Node, Pod, PortStatus, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -74,9 +74,11 @@ pub fn depends_on(service: &Service, node: &Node) -> bool {
     current.len() < MAX_ADDRESSES || address(node).is_some_and(|address| current.contains(&address))
 }
 
-/// The ports that a Service takes or wants on the nodes: its node ports, and its own ports if it is balanced.
+/// The ports that a Service takes or wants on the nodes: its node ports, and its own ports if it is balanced or has
+/// external IPs.
 pub fn claimed_ports(service: &Service) -> BTreeSet<Port> {
-    let served = is_balanced(service).then(|| service_ports(service));
+    let served =
+        (is_balanced(service) || external_ips(service).next().is_some()).then(|| service_ports(service));
     node_ports(service).chain(served.into_iter().flatten()).collect()
 }
 
@@ -96,7 +98,8 @@ pub fn plan(observed: &Observed) -> Plan {
         ("False", "NoNode", text)
     };
     let same = mark(service).is_some_and(|mark| mark.status == status && mark.message == message);
-    if same && chosen == current {
+    let is_recorded = chosen.is_empty() || held_ports(service) == service_ports(service);
+    if same && chosen == current && is_recorded {
         return Plan::nothing();
     }
     let condition = Condition {
@@ -136,10 +139,20 @@ pub fn withdraw(service: &Service) -> Plan {
 fn write(service: &Service, addresses: &[IpAddr], condition: Option<Condition>) -> Action {
     let mut updated = service.clone();
     let status = updated.status.get_or_insert_default();
-    if self::addresses(service) != addresses {
+    if self::addresses(service) != addresses || (condition.is_some() && !addresses.is_empty()) {
+        let ports = service_ports(service)
+            .into_iter()
+            .map(|(protocol, port)| PortStatus {
+                port,
+                protocol: protocol.to_ascii_uppercase(),
+                error: None,
+            });
+        // Only the first address lists the ports, so that a Service with thousands of them still fits into the store.
+        let mut ports = Some(ports.collect());
         let ingress = addresses.iter().map(|address| LoadBalancerIngress {
             ip: Some(address.to_string()),
             ip_mode: Some("VIP".to_owned()),
+            ports: ports.take(),
             ..LoadBalancerIngress::default()
         });
         status.load_balancer = Some(LoadBalancerStatus {
@@ -157,8 +170,11 @@ fn choose(observed: &Observed, current: &[IpAddr]) -> (Vec<IpAddr>, Vec<String>)
     let service = observed.service.as_ref();
     let ports = service_ports(service);
     if let Some((port, other)) = holder(observed, &ports) {
-        let (namespace, name) = (other.metadata.namespace(), other.metadata.name());
-        let text = format!("port {} by Service {namespace}/{name}", format_port(&port));
+        let text = format!(
+            "port {} by {}",
+            format_port(&port),
+            describe("Service", &other.metadata, service)
+        );
         return (Vec::new(), vec![text]);
     }
     let serving = is_local(service).then(|| nodes_with_endpoints(observed));
@@ -176,8 +192,12 @@ fn choose(observed: &Observed, current: &[IpAddr]) -> (Vec<IpAddr>, Vec<String>)
         .collect();
     nodes.sort_by_key(|node| node.metadata.name());
     let (mut free, mut conflicts) = (Vec::new(), Vec::new());
+    let external = taken_by_external_ips(observed, current);
     for node in nodes {
-        match taken.first(node, &ports) {
+        match taken
+            .first(node, &ports)
+            .or_else(|| external.get(&address(node)?).cloned())
+        {
             Some((port, who)) => {
                 let name = node.metadata.name();
                 conflicts.push(format!("port {} on node {name} by {who}", format_port(&port)));
@@ -195,31 +215,76 @@ fn choose(observed: &Observed, current: &[IpAddr]) -> (Vec<IpAddr>, Vec<String>)
 
 /// Finds a port in `ports` that another Service holds, as a NodePort or as a LoadBalancer with precedence.
 fn holder<'a>(observed: &'a Observed, ports: &BTreeSet<Port>) -> Option<(Port, &'a Service)> {
-    let own = &observed.service.metadata;
-    let rank = |service: &Service| {
-        // A Service that already has addresses takes precedence. Among equals, the older Service wins.
-        let waits = addresses(service).is_empty();
-        let meta = &service.metadata;
-        (
-            waits,
-            meta.created_at(),
-            meta.namespace().to_owned(),
-            meta.name().to_owned(),
-        )
-    };
+    let (own, standing) = (&observed.service.metadata, Standing::of(&observed.service));
     let others = observed.services.iter().map(AsRef::as_ref);
     let mut others = others.filter(|other: &&Service| other.metadata.uid() != own.uid());
-    let own_rank = rank(&observed.service);
     others.find_map(|other| {
-        let was_first = is_balanced(other) && !has_other_balancer(other) && rank(other) < own_rank;
-        let served = was_first.then(|| service_ports(other)).into_iter().flatten();
-        Some((
-            node_ports(other)
-                .chain(served)
-                .find(|port| ports.contains(port))?,
-            other,
-        ))
+        let rival = Standing::of(other);
+        let competes = is_balanced(other) && !has_other_balancer(other);
+        let served = competes.then(|| service_ports(other)).into_iter().flatten();
+        let served = served.filter(|port| rival.rank(port) < standing.rank(port));
+        let allocated = node_ports(other).filter(|port| !standing.held.contains(port));
+        Some((allocated.chain(served).find(|port| ports.contains(port))?, other))
     })
+}
+
+/// What decides between Services that want the same port.
+struct Standing<'a> {
+    service: &'a Service,
+    held: BTreeSet<Port>,
+    waits: bool,
+}
+
+impl<'a> Standing<'a> {
+    fn of(service: &'a Service) -> Self {
+        Self {
+            service,
+            held: held_ports(service),
+            waits: addresses(service).is_empty(),
+        }
+    }
+
+    /// Whether the Service may be serving the port. A status that an earlier release wrote lists no ports.
+    fn may_hold(&self, port: &Port) -> bool {
+        !self.waits && (self.held.is_empty() || self.held.contains(port))
+    }
+
+    /// The lowest rank wins: the Service that has the port, then one that has addresses, then the older one.
+    fn rank(&self, port: &Port) -> impl Ord + use<'a> {
+        let meta = &self.service.metadata;
+        let claim = (!self.held.contains(port), !self.may_hold(port), self.waits);
+        (claim, meta.created_at(), meta.namespace(), meta.name())
+    }
+}
+
+/// Returns the addresses at which a Service of another namespace already serves one of the ports, by its `externalIPs`.
+fn taken_by_external_ips(observed: &Observed, current: &[IpAddr]) -> BTreeMap<IpAddr, (Port, String)> {
+    let service = observed.service.as_ref();
+    let (wanted, standing) = (service_ports(service), Standing::of(service));
+    let mut taken = BTreeMap::new();
+    let others = observed.services.iter();
+    for other in others.filter(|other| other.metadata.namespace() != service.metadata.namespace()) {
+        let common = &service_ports(other) & &wanted;
+        let new = common.iter().find(|port| !standing.may_hold(port));
+        for address in external_ips(other) {
+            let port = if current.contains(&address) {
+                new
+            } else {
+                common.first()
+            };
+            let who = describe("Service", &other.metadata, service);
+            taken.extend(port.map(|port| (address, (port.clone(), who))));
+        }
+    }
+    taken
+}
+
+fn external_ips(service: &Service) -> impl Iterator<Item = IpAddr> {
+    let texts = service
+        .spec
+        .iter()
+        .flat_map(|spec| spec.external_ips.iter().flatten());
+    texts.filter_map(|text| text.parse().ok())
 }
 
 /// Whether another load balancer controller has assigned the Service's addresses.

@@ -4,6 +4,7 @@ use crate::endpoints;
 use crate::object::MetaView;
 use crate::pod_state;
 use k8s_openapi::api::core::v1::{Node, Pod, Service};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The node annotation in which the agent lists the host's listening ports, such as `tcp/22,tcp/10250`.
@@ -18,6 +19,25 @@ pub fn service_ports(service: &Service) -> BTreeSet<Port> {
     ports
         .map(|port| (protocol(port.protocol.as_ref()), port.port))
         .collect()
+}
+
+/// The ports that a Service was given, as its status records them. Its author can't write there.
+pub fn held_ports(service: &Service) -> BTreeSet<Port> {
+    let balancer = service.status.as_ref().and_then(|s| s.load_balancer.as_ref());
+    let ingress = balancer.into_iter().flat_map(|b| b.ingress.iter().flatten());
+    let ports = ingress.flat_map(|ingress| ingress.ports.iter().flatten());
+    ports
+        .map(|port| (protocol(Some(&port.protocol)), port.port))
+        .collect()
+}
+
+/// Describes an object to those who can read `reader`. They learn no names from other namespaces.
+pub fn describe(kind: &str, object: &ObjectMeta, reader: &Service) -> String {
+    if object.namespace() == reader.metadata.namespace() {
+        format!("{kind} {}/{}", object.namespace(), object.name())
+    } else {
+        format!("a {kind} of another namespace")
+    }
 }
 
 /// The node ports of a Service. Those of an ExternalName Service are neither allocated nor served.
@@ -93,8 +113,7 @@ impl<'a> Taken<'a> {
             if self.is_behind(pod) {
                 return None;
             }
-            let (namespace, name) = (pod.metadata.namespace(), pod.metadata.name());
-            return Some(format!("pod {namespace}/{name}"));
+            return Some(describe("pod", &pod.metadata, self.service));
         }
         Some("the machine itself".to_owned())
     }

@@ -184,3 +184,61 @@ fn with_the_local_policy_only_nodes_with_endpoints_are_named() {
     )];
     assert_eq!(given(&plan(&world)), ["10.0.0.2"]);
 }
+
+/// Plans `service` while `other` exists.
+fn beside(service: &Arc<Service>, other: &Arc<Service>) -> Plan {
+    let mut world = observed(service);
+    world.services.push(Arc::clone(other));
+    plan(&world)
+}
+
+#[test]
+fn an_older_service_that_adds_a_port_neither_takes_it_nor_learns_who_has_it() {
+    let old = after(&plan(&observed(&service("old", 80, json!({})))));
+    let old = object(merged(
+        json!(old),
+        json!({"spec": {"ports": [{"port": 80}, {"port": 443}]}}),
+    ));
+    let elsewhere = json!({"metadata": {"namespace": "b", "creationTimestamp": ago(5)}});
+    let holder = after(&plan(&observed(&service("new", 443, elsewhere))));
+    assert_eq!(beside(&holder, &old), Plan::nothing());
+    // Earlier releases listed no ports in the status.
+    let ingress = json!([{"ip": "10.0.0.1"}, {"ip": "10.0.0.2"}]);
+    let unlisted = object(merged(
+        json!(holder),
+        json!({"status": {"loadBalancer": {"ingress": ingress}}}),
+    ));
+    assert_eq!(after(&beside(&unlisted, &old)).status, holder.status);
+    for holder in [holder, unlisted] {
+        assert_eq!(
+            story(&beside(&old, &holder))[1..],
+            [
+                "event PortConflict: Ports of the load balancer are taken: port 443/TCP by a Service of another namespace"
+            ]
+        );
+    }
+}
+
+#[test]
+fn external_ips_and_node_ports_keep_a_port_only_if_they_were_first() {
+    let web = service("web", 443, json!({}));
+    let served = after(&plan(&observed(&web)));
+    for (spec, left) in [
+        (
+            json!({"type": "ClusterIP", "externalIPs": ["10.0.0.1"]}),
+            &["10.0.0.2"][..],
+        ),
+        (
+            json!({"type": "NodePort", "ports": [{"port": 1, "nodePort": 443}]}),
+            &[],
+        ),
+    ] {
+        let other = service(
+            "other",
+            443,
+            json!({"metadata": {"namespace": "b"}, "spec": spec}),
+        );
+        assert_eq!(given(&beside(&web, &other)), left);
+        assert_eq!(beside(&served, &other), Plan::nothing());
+    }
+}
