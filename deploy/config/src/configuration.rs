@@ -1,5 +1,6 @@
 //! Builds each component's configuration from the command-line flags and the files in the PKI directory.
 
+mod local_server;
 mod server;
 
 use crate::flags::{
@@ -21,6 +22,7 @@ use nodeagent_server::{NetworkPlugin, NodeAgentConfig, PodRoutesConfig};
 use scheduler_server::{Configuration, SchedulerConfig};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
+use std::sync::Arc;
 use std::time::Duration;
 use support::Env;
 use support::tls::{ClientTls, IdentityFiles, TlsFiles, TlsPolicy, Trust};
@@ -193,6 +195,7 @@ pub fn pod_routes(options: &ApiServer) -> anyhow::Result<Option<(ClientConfig, P
             .into_iter()
             .chain(pods.v6.map(Into::into))
             .collect(),
+        stores: options.stores.clone(),
         encrypts_pods: options.network.cni == Cni::Wireguard,
         service_cidr: options.network.service_cidr.v4,
     };
@@ -244,6 +247,9 @@ pub fn agent(options: &Agent) -> anyhow::Result<NodeAgentConfig> {
         options.directories.run.clone(),
     );
     config.api_servers = api_servers(options);
+    if let Some(pki) = options.ca.parent() {
+        config.local_server = Some(Arc::new(local_server::ServerFiles(pki.into())));
+    }
     config.labels = options.place.labels();
     config.ca_pem = Some(files::read(&options.ca)?);
     if let Some(file) = &options.token_file

@@ -59,6 +59,7 @@ fn workloads_run_by_the_clock_by_load_and_by_policy() {
     ]);
     world.apply(BUSY, &[]);
     a_load_balancer_has_an_address(&world);
+    no_service_takes_a_port_from_its_owner(&world);
     a_policy_is_felt(&world);
     resolvers_are_read_from_the_cluster(&world);
     a_cron_job_runs(&world);
@@ -94,6 +95,37 @@ fn a_load_balancer_has_an_address(world: &World) {
     });
     world.kubectl(&["delete", "service", "web"]);
     world.kubectl_until(&["get", "service", "second", "-o", path], |ip| ip == address);
+}
+
+/// The Service `second` has port 80 of the only node.
+fn no_service_takes_a_port_from_its_owner(world: &World) {
+    let words = |line: &'static str| Vec::from_iter(line.split(' '));
+    world.kubectl(&words("create namespace other"));
+    world.kubectl(&words("-n other create service loadbalancer tls --tcp=443"));
+    let ask = words("-n other get service tls -o jsonpath={.status.loadBalancer.ingress[*].ip}");
+    let address = world.kubectl_until(&ask, |ip| !ip.is_empty());
+    let ports = r#"{"spec": {"ports": [{"name": "a", "port": 80}, {"name": "b", "port": 443}]}}"#;
+    world.kubectl(&["patch", "service", "second", "-p", ports]);
+    world.kubectl_until(&words("describe service second"), |text| {
+        text.contains("443/TCP by a Service of another namespace")
+    });
+    assert_eq!(world.kubectl(&ask).trim(), address.trim());
+
+    let server = world.kubectl(&words(
+        "get endpointslice kubernetes -o jsonpath={.endpoints[0].addresses[0]}",
+    ));
+    let external = format!("--external-ip={}", server.trim());
+    world.kubectl(&[
+        "expose",
+        "deployment",
+        "web",
+        "--name=api",
+        "--port=2379",
+        &external,
+    ]);
+    world.kubectl_until(&words("describe service api"), |text| {
+        text.contains("belongs to the control plane")
+    });
 }
 
 fn a_policy_is_felt(world: &World) {

@@ -31,6 +31,7 @@ mod limits;
 mod name_resolution;
 mod network_policy;
 mod observation;
+mod owners;
 mod pod_model;
 mod pod_routes;
 mod pod_state;
@@ -87,14 +88,15 @@ pub use network_policy::{
     plan as plan_policies, policy_rules_probe,
 };
 pub use observation::{ContainerState, ObservedContainer, ObservedSandbox, PodObservation};
+pub use owners::{Held, KEY_ANNOTATION, OVERLAY_PORT, Owner, PublicKey, Reservations, WIREGUARD_PORT};
 pub use pod_model::{
     ContainerKind, PodContainer, PodModel, RestartPolicy, has_files, is_critical, is_read_only,
 };
 pub use pod_routes::{
-    Carrier, KEY_ANNOTATION, Link, Links, NeighbourChanges, OVERLAY, OVERLAY_ID, OVERLAY_PORT, POD_BRIDGE,
-    Peer, PodRoute, PodRoutes, PublicKey, ROUTE_PROTOCOL, RouteChanges, RouteOrigin, TUNNEL, TUNNEL_TABLE,
-    TunnelState, Uplink, WIREGUARD_PORT, bridge_repairs, device_changes, encrypt, neighbour_changes,
-    plan as plan_pod_routes, route_changes, unreachable_ranges,
+    Carrier, Link, Links, NeighbourChanges, OVERLAY, OVERLAY_ID, POD_BRIDGE, Peer, PodRoute, PodRoutes,
+    ROUTE_PROTOCOL, RouteChanges, RouteOrigin, TUNNEL, TUNNEL_TABLE, TunnelState, Uplink, bridge_repairs,
+    device_changes, encrypt, harmful_routes_removal, held, neighbour_changes, plan as plan_pod_routes,
+    route_changes, unreachable_ranges,
 };
 pub use pod_state::{
     CrashBackoff, PodState, SHUT_DOWN, TerminationCause, TrackedContainer, WHOLE_POD, Waiting,
@@ -106,7 +108,7 @@ pub use probe::{
 };
 pub use proxy::{
     ClientMap, HealthCheck, ProxySettings, Ruleset, RulesetChange, ServiceLimitError, StaleFlow,
-    TABLE as PROXY_TABLE, UdpEndpoints, netlink_outcome,
+    TABLE as PROXY_TABLE, UdpEndpoints, control_plane_bypass, netlink_outcome,
 };
 pub use registries::{Registries, RegistriesError, RegistriesFile, toml_string};
 pub use runtime_spec::{

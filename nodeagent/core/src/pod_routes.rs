@@ -6,19 +6,22 @@
 //!   isn't a node, such as an API server, can take part too.
 
 mod devices;
+mod leftovers;
 mod links;
 mod table;
 mod wireguard;
 
 pub use devices::{NeighbourChanges, bridge_repairs, device_changes, neighbour_changes};
+pub use leftovers::{harmful_routes_removal, held};
 pub use links::{Link, Links, Uplink};
 pub use table::{ROUTE_PROTOCOL, RouteChanges, TUNNEL_TABLE, route_changes, unreachable_ranges};
-pub use wireguard::{KEY_ANNOTATION, Peer, PublicKey, TunnelState, WIREGUARD_PORT, encrypt};
+pub use wireguard::{Peer, TunnelState, encrypt};
 
+use crate::owners::{Held, Machine, NodeOwners, PublicKey, Reservations};
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use k8s_openapi::api::core::v1::Node;
-use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 /// The bridge that connects the pods of a node in the built-in network.
@@ -29,8 +32,6 @@ pub const OVERLAY: &str = "trireme-pods";
 pub const TUNNEL: &str = "trireme-wg";
 /// The overlay's VXLAN network identifier.
 pub const OVERLAY_ID: u32 = 177;
-/// The default VXLAN port of Linux and flannel. IANA's 4789 is often used by the underlying network.
-pub const OVERLAY_PORT: u16 = 8472;
 
 /// The machine that the routes are for.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -39,8 +40,8 @@ pub struct RouteOrigin {
     pub node_name: Option<String>,
     pub address: Ipv4Addr,
     pub uplink: Uplink,
-    /// The cluster's pod CIDRs, one for each family.
-    pub cluster: Vec<IpNet>,
+    pub reserved: Reservations,
+    pub held: Held,
 }
 
 /// How packets are transported to another node.
@@ -81,6 +82,11 @@ pub struct PodRoutes {
     pub others: BTreeMap<Ipv4Net, PodRoute>,
     /// Nodes whose pods can't be reached, with the reason.
     pub unreachable: BTreeMap<String, String>,
+    /// Nodes that report the address of another Node, with that Node. Their pods are routed all the same, because the
+    /// other Node may be left over from a machine that had the address before.
+    pub shared_addresses: BTreeMap<String, String>,
+    /// The addresses of all Nodes.
+    pub machines: BTreeSet<IpAddr>,
     /// The WireGuard peers. `None` if the cluster doesn't encrypt pod traffic.
     pub peers: Option<BTreeMap<PublicKey, Peer>>,
 }
@@ -88,6 +94,23 @@ pub struct PodRoutes {
 impl PodRoutes {
     pub fn uses_overlay(&self) -> bool {
         self.others.values().any(PodRoute::uses_overlay)
+    }
+
+    /// Returns a message for each Node that doesn't get all that it claims.
+    pub fn problems(&self) -> BTreeMap<String, String> {
+        let shared = self.shared_addresses.iter().map(|(node, owner)| {
+            (
+                node.clone(),
+                format!("Node {node} reports the address of node {owner}; delete the wrong Node"),
+            )
+        });
+        let unreachable = self.unreachable.iter().map(|(node, reason)| {
+            (
+                node.clone(),
+                format!("Pods of node {node} can't be reached: {reason}"),
+            )
+        });
+        shared.chain(unreachable).collect()
     }
 
     /// Returns this node's pod CIDRs.
@@ -117,87 +140,65 @@ impl RouteOrigin {
         };
         // With IPv6, keep the MTU at 1280 or more, even if the encapsulated packets must then be fragmented. The kernel
         // disables IPv6 on a device with a smaller MTU.
-        let has_v6 = self.cluster.iter().any(|range| range.addr().is_ipv6());
+        let has_v6 = self.reserved.pods.iter().any(|range| range.addr().is_ipv6());
         let least = if has_v6 { 1280 } else { 576 };
         self.uplink.mtu.saturating_sub(headers).max(least)
     }
 }
 
 pub fn plan(nodes: &[Arc<Node>], origin: &RouteOrigin) -> PodRoutes {
-    let mut plan = PodRoutes::default();
-    let subnets = &origin.uplink.subnets;
-    let is_here =
-        |address: Ipv4Addr| address == origin.address || subnets.iter().any(|link| link.addr() == address);
-    for node in nodes {
-        let name = node.metadata.name.clone().unwrap_or_default();
-        let Some(text) = node.spec.as_ref().and_then(|s| s.pod_cidr.as_deref()) else {
+    let machine = Machine {
+        node_name: origin.node_name.as_deref(),
+        address: origin.address,
+        subnets: &origin.uplink.subnets,
+        reserved: &origin.reserved,
+        held: &origin.held,
+    };
+    let owners = NodeOwners::new(nodes, &machine);
+    let refused = owners.refused.iter();
+    let mut plan = PodRoutes {
+        unreachable: refused
+            .map(|(node, why)| ((*node).to_owned(), why.to_string()))
+            .collect(),
+        machines: owners.addresses.keys().copied().collect(),
+        ..PodRoutes::default()
+    };
+    for claim in &owners.granted {
+        let Some(node_address) = claim.address else {
             continue;
         };
-        let named = origin.node_name.as_ref() == Some(&name);
-        let Ok(range) = text.parse::<Ipv4Net>() else {
-            plan.unreachable
-                .insert(name, format!("its podCIDR {text:?} is not an IPv4 CIDR"));
-            continue;
-        };
-        let range = range.trunc();
-        let both = node.spec.iter().flat_map(|s| s.pod_cidrs.iter().flatten());
-        let range_v6 = both.filter_map(|text| text.parse::<Ipv6Net>().ok()).next();
-        if named {
-            (plan.own, plan.own_v6) = (Some(range), range_v6);
-            continue;
-        }
-        let addresses = node.status.iter().flat_map(|s| s.addresses.iter().flatten());
-        let mut internal = addresses.filter(|a| a.type_ == "InternalIP");
-        let Some(address) = internal.find_map(|a| a.address.parse::<Ipv4Addr>().ok()) else {
-            // The node has just registered and has no address in its status yet.
-            continue;
-        };
-        if is_here(address) {
-            // The routes are for an API server that shares this machine with the node, so the node's pods are local.
-            if origin.node_name.is_none() {
-                (plan.own, plan.own_v6) = (Some(range), range_v6);
-            } else {
-                let text = format!("it has this node's address {address}");
-                plan.unreachable.insert(name, text);
+        // This is the agent's own Node, or that of the agent on an API server's machine.
+        if claim.is_here {
+            if plan.own.is_none() {
+                (plan.own, plan.own_v6) = (Some(claim.range), claim.range_v6);
             }
             continue;
         }
-        if address.is_loopback() || address.is_unspecified() || address.is_multicast() {
-            let text = format!("its address {address} is not routable");
-            plan.unreachable.insert(name, text);
-            continue;
+        let (node, address) = (claim.name.to_owned(), IpAddr::V4(node_address));
+        if let Some(owner) = owners.addresses.get(&address).filter(|owner| **owner != node) {
+            plan.shared_addresses.insert(node.clone(), (*owner).to_owned());
         }
-        if let Some(other) = plan.others.get(&range) {
-            let text = format!("its podCIDR {range} is also used by node {}", other.node);
-            plan.unreachable.insert(name, text);
-            continue;
-        }
-        let carrier = if subnets.iter().any(|link| link.contains(&address)) {
-            Carrier::Link
-        } else {
-            Carrier::Overlay
-        };
+        let is_on_link = machine.subnets.iter().any(|link| link.contains(&address));
         let route = PodRoute {
-            node: name,
-            node_address: address,
-            carrier,
-            range_v6,
+            node,
+            node_address,
+            carrier: if is_on_link {
+                Carrier::Link
+            } else {
+                Carrier::Overlay
+            },
+            range_v6: claim.range_v6,
         };
-        plan.others.insert(range, route);
-    }
-    if let Some(own) = plan.own
-        && let Some(other) = plan.others.remove(&own)
-    {
-        plan.unreachable
-            .insert(other.node, format!("its podCIDR {own} is this node's own"));
+        plan.others.insert(claim.range, route);
     }
     plan
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Carrier, RouteOrigin, Uplink, plan};
+    use super::{Carrier, Held, Links, Reservations, RouteOrigin, TunnelState, Uplink, held, plan};
     use k8s_openapi::api::core::v1::Node;
+    use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
     use serde_json::json;
     use std::sync::Arc;
 
@@ -205,6 +206,15 @@ mod tests {
         let node = json!({"metadata": {"name": name}, "spec": {"podCIDR": range},
             "status": {"addresses": [{"type": "InternalIP", "address": address}]}});
         Arc::new(serde_json::from_value(node).expect("a node"))
+    }
+
+    /// Makes each Node older than the next.
+    pub(super) fn by_age<const N: usize>(mut nodes: [Arc<Node>; N]) -> [Arc<Node>; N] {
+        for (second, node) in (0..).zip(&mut nodes) {
+            Arc::make_mut(node).metadata.creation_timestamp =
+                jiff::Timestamp::from_second(second).ok().map(Time);
+        }
+        nodes
     }
 
     pub(super) fn origin(name: Option<&str>) -> RouteOrigin {
@@ -215,7 +225,14 @@ mod tests {
                 subnets: vec!["10.0.0.1/24".parse().expect("a link")],
                 ..Uplink::default()
             },
-            cluster: vec!["10.244.0.0/16".parse().expect("a range")],
+            reserved: Reservations {
+                address: "10.0.0.1".parse().ok(),
+                pods: vec!["10.244.0.0/16".parse().expect("a range")],
+                services: vec!["10.96.0.0/16".parse().expect("a range")],
+                servers: ["10.7.0.1:2379".parse().expect("a server")].into(),
+                ..Reservations::default()
+            },
+            held: Held::default(),
         }
     }
 
@@ -297,7 +314,80 @@ mod tests {
         assert_eq!(all(&origin), [1500, 1450, 1440]);
         origin.uplink.mtu = 1280;
         assert_eq!(all(&origin), [1280, 1230, 1220]);
-        origin.cluster.push("fd00:244::/48".parse().expect("a range"));
+        origin
+            .reserved
+            .pods
+            .push("fd00:244::/48".parse().expect("a range"));
         assert_eq!(all(&origin), [1280; 3]);
+    }
+
+    /// With 10.160, the machine hasn't been told the cluster's range.
+    #[test]
+    fn a_harmful_pod_cidr_is_refused_on_every_machine_including_its_own() {
+        for pods in ["10.244", "10.160"] {
+            let of_b = ["2.0/24", "2.128/25", "0.0/20"].map(|end| format!("{pods}.{end}"));
+            let others = [
+                "10.0.0.128/25",
+                "10.7.0.0/24",
+                "10.9.0.0/24",
+                "10.96.0.0/24",
+                "127.0.0.0/24",
+                "169.254.169.0/24",
+                "0.0.0.0/0",
+                "64.0.0.0/3",
+            ];
+            for range in of_b.iter().map(String::as_str).chain(others) {
+                let nodes = by_age([node("b", &of_b[0], "10.9.0.2"), node("a", range, "10.0.0.200")]);
+                for name in [None, Some("a"), Some("c")] {
+                    let plan = plan(&nodes, &origin(name));
+                    assert_eq!(Vec::from_iter(plan.unreachable.keys()), ["a"], "{range}");
+                    assert_eq!((plan.own, plan.others.len()), (None, 1), "{range}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn pod_cidrs_outside_the_configured_range_pass_only_if_the_oldest_node_has_one() {
+        let inside = || node("inside", "10.244.2.0/24", "10.0.0.2");
+        let outside = || node("outside", "10.160.3.0/24", "10.0.0.3");
+        let refused = |nodes| Vec::from_iter(plan(&by_age(nodes), &origin(None)).unreachable.into_values());
+        assert_eq!(
+            refused([inside(), outside()]),
+            ["its podCIDR 10.160.3.0/24 is outside the cluster's pod range"]
+        );
+        assert!(refused([outside(), inside()]).is_empty());
+        assert!(plan(&[outside()], &origin(Some("outside"))).own.is_some());
+    }
+
+    #[test]
+    fn the_node_that_has_the_route_keeps_it_against_an_older_one() {
+        for (owned, range, address) in [
+            ("10.244.2.0/24", "10.244.2.0/24", "10.0.0.3"),
+            ("10.244.2.0/24", "10.244.2.0/25", "10.0.0.3"),
+            ("10.244.2.0/24", "10.244.3.0/24", "10.244.2.7"),
+            ("10.160.2.0/24", "10.160.3.0/24", "10.160.2.7"),
+        ] {
+            let nodes = by_age([node("old", range, address), node("owner", owned, "10.0.0.2")]);
+            let (mut origin, route) = (origin(None), format!("{owned} via 10.0.0.2 dev eth0"));
+            origin.held = held(&route, &TunnelState::default(), &Links::default());
+            assert_eq!(
+                Vec::from_iter(plan(&nodes, &origin).unreachable.into_keys()),
+                ["old"]
+            );
+        }
+    }
+
+    #[test]
+    fn an_address_among_the_pods_of_another_node_is_refused_after_a_boot_too() {
+        let nodes = by_age([
+            node("old", "10.244.3.0/24", "10.244.2.7"),
+            node("b", "10.244.2.0/24", "10.0.0.2"),
+        ]);
+        let refused = plan(&nodes, &origin(None)).unreachable.into_values();
+        assert_eq!(
+            Vec::from_iter(refused),
+            ["its address 10.244.2.7 conflicts with node b"]
+        );
     }
 }

@@ -3,7 +3,7 @@
 //! Code that reads a further field of these objects must keep that field here.
 
 use crate::network_policy::container_ports;
-use crate::pod_routes::KEY_ANNOTATION;
+use crate::owners::KEY_ANNOTATION;
 use crate::proxy::PROXY_LABELS;
 use k8s_openapi::api::core::v1::{
     Container, Namespace, Node, NodeSpec, NodeStatus, Pod, PodSpec, PodStatus, Service,
@@ -88,7 +88,9 @@ pub fn trim_namespace(namespace: Namespace) -> Namespace {
 
 /// Drops what neither the proxy, DNS nor the variables of containers read.
 pub fn trim_service(service: &mut Service) {
+    let created = service.metadata.creation_timestamp.take();
     trim_proxied(&mut service.metadata);
+    service.metadata.creation_timestamp = created;
     if let Some(spec) = &mut service.spec {
         spec.selector = None;
     }

@@ -177,6 +177,7 @@ impl NodeAgent {
                 }
             }
         };
+        let reserved = node::reserve(&config, host.as_ref(), machine_network.as_ref()).await;
         let secure = config.ca_pem.is_some();
         let credentials = if secure {
             Credentials::Certificate(node::client_identity(&config, &env).await?)
@@ -216,6 +217,7 @@ impl NodeAgent {
             volumes_reported: watch::Sender::new(Vec::new()),
             shutting_down: CancellationToken::new(),
             rule_states: RuleStates::default(),
+            reserved,
             policy_gate: OnceLock::new(),
             zone: watch::Sender::new(None),
             images,
@@ -261,6 +263,7 @@ impl NodeAgent {
         }
         if let Some(nft) = machine_network {
             tasks.spawn(forever(node::reconcile_machine_network(shared(), nft)));
+            tasks.spawn(supervised("server lookup", shared(), node::reserve_new_servers));
             tasks.spawn(supervised(
                 "name server update",
                 shared(),
@@ -371,6 +374,7 @@ async fn watch_api_servers(context: Arc<Context>, slices: Arc<Informer<EndpointS
         }
     };
     let follow = context.connections.servers().sync_with(&slices, |list| {
+        node::reserve_published_servers(&context, list);
         context.connections.learn(list);
         learned.send_replace(list.to_vec());
     });

@@ -23,6 +23,8 @@ pub struct NodeAgentConfig {
     pub node_ip: IpAddr,
     /// `host:port` of each API server.
     pub api_servers: Vec<String>,
+    /// Describes the server on this machine, if there is one.
+    pub local_server: Option<Arc<dyn LocalServer>>,
     /// The cluster's CA certificates. With `None`, the agent's client and server use plain HTTP, as in simulations.
     pub ca_pem: Option<String>,
     /// The bootstrap token, which authenticates the node until the node has its own certificate.
@@ -108,6 +110,12 @@ pub struct NodeAgentConfig {
     pub(crate) simulated: Option<SimulatedNode>,
 }
 
+/// A server that shares the agent's machine, and whose traffic therefore passes the agent's routes and rules.
+pub trait LocalServer: std::fmt::Debug + Send + Sync {
+    /// Returns the current `host:port` of the server's own addresses and of its store. This method may block.
+    fn endpoints(&self) -> Vec<String>;
+}
+
 /// What the endpoints of a simulated node need.
 #[derive(Debug, Clone)]
 pub(crate) struct SimulatedNode {
@@ -169,6 +177,7 @@ impl NodeAgentConfig {
             node_name: node_name.to_owned(),
             node_ip,
             api_servers: vec!["127.0.0.1:6443".to_owned()],
+            local_server: None,
             ca_pem: None,
             bootstrap_token: None,
             token: None,

@@ -20,7 +20,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::{Client, Resource as _};
 use kubeclient::{EventKind, EventRecorder, Store};
 use nodeagent_core::{
-    ContainerKind, DnsSettings, NodeInfo, NodeResources, PodModel, Registries, StatusInputs,
+    ContainerKind, DnsSettings, NodeInfo, NodeResources, PodModel, Registries, Reservations, StatusInputs,
 };
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -66,6 +66,8 @@ pub(crate) struct Context {
     /// Cancelled when the machine shuts down. The node then reports that it isn't ready.
     pub shutting_down: CancellationToken,
     pub rule_states: RuleStates,
+    /// The ranges, addresses and ports that no object gets.
+    pub reserved: watch::Sender<Reservations>,
     /// Set if the agent enforces NetworkPolicies.
     pub policy_gate: OnceLock<Gate>,
     /// The zone label of the Node object.

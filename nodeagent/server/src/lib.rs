@@ -50,7 +50,8 @@ mod unix_server;
 
 pub use agent::NodeAgent;
 pub use config::{
-    ContainerdConfig, ExternalRuntime, HandlerError, NetworkPlugin, NodeAgentConfig, RuntimeHandler,
+    ContainerdConfig, ExternalRuntime, HandlerError, LocalServer, NetworkPlugin, NodeAgentConfig,
+    RuntimeHandler,
 };
 pub use dns_server::{DNS_PORT, DnsServer, DnsServerConfig};
 pub use host::{

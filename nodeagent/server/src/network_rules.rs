@@ -5,6 +5,7 @@ use crate::nftables::{Interference, TableState};
 use crate::rule_states::{RuleState, Rules};
 use kube::Resource;
 use kubeclient::{EventKind, Store};
+use nodeagent_core::{PodModel, SandboxConfig};
 use std::collections::BTreeSet;
 use std::fmt::Display;
 
@@ -48,7 +49,22 @@ impl Rules {
     }
 }
 
-/// Emits one event for each version of a Service or NetworkPolicy for which no rules can be generated.
+/// Removes the host ports that the cluster itself needs from a new sandbox. The pod runs without them, because its
+/// controller would replace a rejected pod again and again.
+pub(crate) fn drop_reserved_host_ports(context: &Context, model: &PodModel, sandbox: &mut SandboxConfig) {
+    sandbox.port_mappings.retain(|mapping| {
+        let Some(owner) = context.reserved.borrow().host_port_owner(mapping) else {
+            return true;
+        };
+        let (port, protocol) = (mapping.host_port, &mapping.protocol);
+        tracing::warn!(port, protocol, %owner, "failed to forward a reserved host port");
+        let message = format!("Host port {port}/{protocol} isn't forwarded: it belongs to {owner}");
+        context.warn(model, None, "NetworkRulesRefused", &message);
+        false
+    });
+}
+
+/// Emits one event for each version of a Service or NetworkPolicy whose rules are refused.
 #[derive(Default)]
 pub(crate) struct RejectionEvents(BTreeSet<(String, Option<String>)>);
 
@@ -61,6 +77,17 @@ impl RejectionEvents {
         store: &Store<K>,
         rejected: impl IntoIterator<Item = (impl AsRef<str>, impl Display)>,
     ) {
+        self.report_as("passes no traffic", context, store, rejected);
+    }
+
+    /// Like [`Self::report`], with `effect` as the description of what happens to the object.
+    pub fn report_as<K: Resource<DynamicType = ()>>(
+        &mut self,
+        effect: &str,
+        context: &Context,
+        store: &Store<K>,
+        rejected: impl IntoIterator<Item = (impl AsRef<str>, impl Display)>,
+    ) {
         let reported = std::mem::take(&mut self.0);
         for (key, reason) in rejected {
             let Some(object) = store.get(key.as_ref()) else {
@@ -69,7 +96,8 @@ impl RejectionEvents {
             let version = (key.as_ref().to_owned(), object.meta().resource_version.clone());
             if !reported.contains(&version) {
                 let (kind, node) = (K::kind(&()), &context.config.node_name);
-                let message = format!("This {kind} passes no traffic on node {node}: {reason}");
+                tracing::warn!(object = version.0, %reason, "failed to write all rules of a {kind}");
+                let message = format!("This {kind} {effect} on node {node}: {reason}");
                 context.recorder.event(
                     object.object_ref(&()),
                     EventKind::Warning,

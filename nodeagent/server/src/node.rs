@@ -8,6 +8,7 @@ mod machine_network;
 mod name_servers;
 mod pressure;
 mod registration;
+mod reservations;
 mod routes;
 mod status;
 
@@ -19,5 +20,6 @@ pub(crate) use lease::renew_lease;
 pub(crate) use machine_network::reconcile_machine_network;
 pub(crate) use name_servers::{name_servers, watch_name_servers};
 pub(crate) use registration::register;
+pub(crate) use reservations::{reserve, reserve_new_servers, reserve_published_servers};
 pub(crate) use routes::sync_pod_routes;
 pub(crate) use status::{KUBELET_VERSION, report_status};

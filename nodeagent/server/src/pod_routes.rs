@@ -4,19 +4,25 @@
 
 mod nodes;
 mod reconciler;
+mod server_addresses;
 mod server_keys;
 
 pub(crate) use nodes::{SIMULATED_LABEL, watch_nodes};
 pub(crate) use reconciler::{Pass, RouteReconciler, RouteSettings};
+pub(crate) use server_addresses::{literal_addresses, resolve};
 
 use crate::host::network::{FENCE_TABLE, KernelRoutes};
 use crate::nftables::{Nft, RulesetSink as _};
 use crate::tasks;
 use ipnet::{IpNet, Ipv4Net};
-use kube::Client;
+use k8s_openapi::api::core::v1::Node;
+use kube::{Client, Resource as _};
+use kubeclient::{EventKind, EventRecorder};
+use nodeagent_core::Reservations;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 use support::Env;
+use tokio::sync::watch;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
@@ -34,6 +40,8 @@ pub struct PodRoutesConfig {
     /// The cluster's pod CIDRs, one for each family.
     pub pod_ranges: Vec<IpNet>,
     pub service_cidr: Ipv4Net,
+    /// `host:port` of the store's members. No route to pods may cover them.
+    pub stores: Vec<String>,
     /// Whether pod traffic between machines is encrypted with WireGuard.
     pub encrypts_pods: bool,
 }
@@ -65,17 +73,36 @@ async fn sync_routes(client: &Client, env: &Env, config: &PodRoutesConfig) {
     let settings = RouteSettings {
         node_name: None,
         address: config.address,
-        cluster: config.pod_ranges.clone(),
         encrypts: config.encrypts_pods,
     };
-    let nodes = watch_nodes(client, env, false);
+    let reserved = Reservations {
+        address: Some(config.address.into()),
+        pods: config.pod_ranges.clone(),
+        services: vec![config.service_cidr.into()],
+        servers: resolve(&config.stores).await,
+        ..Reservations::default()
+    };
     let table = KernelRoutes::default();
-    let mut reconciler = RouteReconciler::new(settings, &table, nodes.store(), client, env).await;
+    settings.remove_harmful_routes(&table, &reserved).await;
+    let (nodes, reserved) = (watch_nodes(client, env, false), watch::channel(reserved).1);
+    let mut reconciler = RouteReconciler::new(settings, reserved, &table, nodes.store(), client, env).await;
+    let recorder = EventRecorder::new(
+        client.clone(),
+        env,
+        "pod-routes",
+        Some(&config.address.to_string()),
+    );
     let mut failure = None;
     loop {
         match reconciler.next().await {
             Ok(pass) => {
                 failure = None;
+                for (name, text) in pass.new_problems {
+                    let mut node = Node::default().object_ref(&());
+                    // `kubectl describe` also finds events that have the node's name as their UID.
+                    (node.name, node.uid) = (Some(name.clone()), Some(name));
+                    recorder.event(node, EventKind::Warning, "PodRouteFailed", text);
+                }
                 if let Some(key) = pass.key.filter(|key| Some(*key) != reconciler.server_key()) {
                     let publish = server_keys::publish(client, config.address, key);
                     reconciler

@@ -118,7 +118,16 @@ impl ServiceProxy {
         let mut backoff = Backoff::new(RETRY_FIRST, RECHECK, context.env.random.clone());
         let mut health = HealthServers::new(&context.env);
         let mut rejections = RejectionEvents::default();
+        let mut conflicts = RejectionEvents::default();
+        let mut reservations = context.reserved.subscribe();
+        reservations.mark_changed();
         loop {
+            if reservations.has_changed().unwrap_or(false) {
+                let reserved = reservations.borrow_and_update().clone();
+                for table in &mut self.tables {
+                    table.rules.set_reservations(&reserved);
+                }
+            }
             while let Some(change) = service_changes.try_recv() {
                 self.take_service(&change);
             }
@@ -140,6 +149,8 @@ impl ServiceProxy {
                 &context.services,
                 self.tables.iter().flat_map(|table| table.rules.rejected()),
             );
+            let refused = self.tables.iter().flat_map(|table| table.rules.conflicts());
+            conflicts.report_as("isn't fully served", &context, &context.services, refused);
             let pause = if result.is_ok() {
                 backoff.reset();
                 RECHECK * context.config.recheck_slowdown
@@ -160,6 +171,7 @@ impl ServiceProxy {
                 () = service_changes.ready() => {}
                 () = slice_changes.ready() => {}
                 Ok(()) = zones.changed() => {}
+                Ok(()) = reservations.changed() => reservations.mark_changed(),
             }
             tokio::time::sleep_until(rested).await;
         }

@@ -229,7 +229,7 @@ async fn keep(address: &str, encrypts_pods: bool) {
     let server = Server::start(&api, &env, Faults::NONE).await;
     let node = |name: &str, address: &str, range: &str, key: &str| {
         let node = json!({"apiVersion": "v1", "kind": "Node", "spec": {"podCIDR": range},
-            "metadata": {"name": name, "annotations": {KEY_ANNOTATION: key}},
+            "metadata": {"name": name, "creationTimestamp": "2026-01-01T00:00:00Z", "annotations": {KEY_ANNOTATION: key}},
             "status": {"addresses": [{"type": "InternalIP", "address": address}]}});
         api.put("nodes", "", name, node);
     };
@@ -240,25 +240,20 @@ async fn keep(address: &str, encrypts_pods: bool) {
             node(name, address, &format!("{pods}.0/24"), "");
         }
     }
+    // These ranges cover the machines of each subnet, and the pod of `b`.
+    node("x", "10.1.0.200", "10.1.0.0/25", "");
+    node("y", "10.1.0.201", "10.2.0.0/24", "");
+    node("z", "10.1.0.202", "10.244.2.0/25", "");
     // This API applies patches only to objects that exist.
     for kind in ["roles", "rolebindings"] {
         api.put(kind, "kube-system", KEYS, json!({}));
     }
     api.put("configmaps", "kube-system", KEYS, json!({}));
-    let client = ClientConfig {
-        servers: vec![server.address.clone()],
-        ca_pem: None,
-        credentials: Credentials::Anonymous,
-        user_agent: "test".to_owned(),
-    };
-    let client = kubeclient::client(&env, &client).expect("a client");
-    let config = PodRoutesConfig {
-        address: address.parse().expect("an address"),
-        pod_ranges: vec!["10.244.0.0/16".parse().expect("a range")],
-        service_cidr: "10.96.0.0/16".parse().expect("a range"),
+    tokio::spawn(keep_with(
+        server.address.clone(),
+        address.to_owned(),
         encrypts_pods,
-    };
-    tokio::spawn(keep_pod_routes(client, env, config, CancellationToken::new()));
+    ));
     if encrypts_pods {
         let dir = std::path::PathBuf::from(std::env::var(DIR).expect("a directory"));
         let own = || {
@@ -287,12 +282,64 @@ async fn keep(address: &str, encrypts_pods: bool) {
     std::future::pending().await
 }
 
+async fn keep_with(server: String, address: String, encrypts_pods: bool) {
+    let env = Env::production();
+    let client = ClientConfig {
+        servers: vec![server],
+        ca_pem: None,
+        credentials: Credentials::Anonymous,
+        user_agent: "test".to_owned(),
+    };
+    let client = kubeclient::client(&env, &client).expect("a client");
+    let config = PodRoutesConfig {
+        address: address.parse().expect("an address"),
+        pod_ranges: vec!["10.244.0.0/16".parse().expect("a range")],
+        service_cidr: "10.96.0.0/16".parse().expect("a range"),
+        stores: vec!["10.2.0.3:2379".to_owned()],
+        encrypts_pods,
+    };
+    keep_pod_routes(client, env, config, CancellationToken::new()).await;
+}
+
+#[tokio::test]
+async fn routes_that_cut_off_the_cluster_are_removed_without_an_api_server() {
+    if let Ok(address) = std::env::var(INSIDE) {
+        let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+        return keep_with(
+            silent.local_addr().expect("an address").to_string(),
+            address,
+            false,
+        )
+        .await;
+    }
+    let mut world = World::new("l");
+    for (machine, range) in [
+        ("a", "10.244.2.0/24"),
+        ("a", "10.1.0.0/25"),
+        ("b", "10.1.0.0/24"),
+        ("server", "10.2.0.0/24"),
+    ] {
+        let command = format!("ip route replace {range} via 10.1.0.200 proto 177");
+        world.ask(machine, &command).expect("a route");
+    }
+    world.start_all();
+    for (from, to) in [("a", "10.1.0.2"), ("server", "10.2.0.3")] {
+        world.until(from, &format!("curl -s --max-time 1 http://{to}:8080/"), PAGE);
+    }
+    world.until("b", "ip route show proto kernel", "10.1.0.0/24");
+    world.until("a", "ip route show proto 177", "10.244.2.0/24");
+}
+
 #[tokio::test]
 async fn pods_are_reached_from_every_machine_and_unknown_ones_from_none() {
     if let Ok(address) = std::env::var(INSIDE) {
         return keep(&address, false).await;
     }
     let mut world = World::new("p");
+    let foreign = "10.244.2.0/24 via 10.1.0.254";
+    world
+        .ask("a", &format!("ip route add {foreign}"))
+        .expect("a route");
     world.start_all();
     assert!(world.is_page_captured(|| world.all_reach_all_pods()));
     for (from, _, _) in MACHINES {
@@ -302,6 +349,8 @@ async fn pods_are_reached_from_every_machine_and_unknown_ones_from_none() {
             "{from} sends it on"
         );
     }
+
+    world.until("a", "ip route show", foreign);
 
     // Each repair comes sooner than the periodic check, which `until` wouldn't wait for.
     for (machine, damage) in [

@@ -11,6 +11,8 @@ mod churn;
 mod odd_objects;
 #[path = "network/packets.rs"]
 mod packets;
+#[path = "network/reserved.rs"]
+mod reserved;
 
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;

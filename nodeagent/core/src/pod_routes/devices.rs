@@ -4,7 +4,8 @@
 
 use super::links::{Link, Links};
 use super::table::after;
-use super::{Carrier, OVERLAY, OVERLAY_ID, OVERLAY_PORT, POD_BRIDGE, PodRoutes, RouteOrigin, TUNNEL};
+use super::{Carrier, OVERLAY, OVERLAY_ID, POD_BRIDGE, PodRoutes, RouteOrigin, TUNNEL};
+use crate::owners::OVERLAY_PORT;
 use ipnet::IpNet;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};

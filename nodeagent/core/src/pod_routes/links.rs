@@ -43,7 +43,7 @@ pub struct Uplink {
     pub device: Option<String>,
     pub mtu: u32,
     /// The addresses and subnets of all devices, except the loopback and those of the pod network.
-    pub subnets: Vec<Ipv4Net>,
+    pub subnets: Vec<IpNet>,
 }
 
 impl Default for Uplink {
@@ -65,17 +65,25 @@ impl Links {
         self.0.iter().any(|link| link.master.as_deref() == Some(bridge))
     }
 
+    /// Returns the devices that may lead to other machines.
+    pub(super) fn outer(&self) -> impl Iterator<Item = &Link> {
+        self.0.iter().filter(|link| !INNER.contains(&link.name.as_str()))
+    }
+
     /// Describes the uplink that has `address`. If no external device has it, as with NAT or a loopback address,
     /// packets may use any device, so the smallest MTU applies.
     pub fn uplink(&self, address: Ipv4Addr) -> Uplink {
-        let outer = || self.0.iter().filter(|link| !INNER.contains(&link.name.as_str()));
-        let own = outer().find(|link| link.subnets().any(|subnet| subnet.addr() == address));
-        let in_use = outer().filter(|link| link.is_up() && link.subnets().next().is_some());
+        let own = self
+            .outer()
+            .find(|link| link.subnets().any(|subnet| subnet.addr() == address));
+        let in_use = self
+            .outer()
+            .filter(|link| link.is_up() && link.subnets().next().is_some());
         let mtu = own.or_else(|| in_use.min_by_key(|link| link.mtu));
         Uplink {
             device: own.map(|link| link.name.clone()),
             mtu: mtu.map_or(ETHERNET_MTU, |link| link.mtu),
-            subnets: outer().flat_map(Link::subnets).collect(),
+            subnets: self.outer().flat_map(Link::addresses).collect(),
         }
     }
 }
@@ -102,7 +110,7 @@ impl Link {
         marked.filter_map(Address::net).collect()
     }
 
-    fn subnets(&self) -> impl Iterator<Item = Ipv4Net> {
+    pub(super) fn subnets(&self) -> impl Iterator<Item = Ipv4Net> {
         self.addresses().filter_map(|address| match address {
             IpNet::V4(subnet) => Some(subnet),
             IpNet::V6(_) => None,

@@ -4,7 +4,7 @@
 
 use super::devices::gateway_v6;
 use super::{Carrier, OVERLAY, PodRoutes, RouteOrigin, TUNNEL};
-use ipnet::{IpNet, Ipv4Net};
+use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -19,13 +19,13 @@ pub const TUNNEL_TABLE: u8 = 177;
 pub type RouteChanges = Vec<(String, Option<String>)>;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Table {
+pub(super) enum Table {
     Main,
     Tunnel,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Target {
+pub(super) enum Target {
     Unreachable,
     Gateway(IpAddr),
     Overlay(IpAddr),
@@ -33,10 +33,10 @@ enum Target {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Route {
-    table: Table,
-    range: IpNet,
-    target: Target,
+pub(super) struct Route {
+    pub table: Table,
+    pub range: IpNet,
+    pub target: Target,
     source: Option<Ipv4Addr>,
 }
 
@@ -49,13 +49,28 @@ pub fn route_changes(origin: &RouteOrigin, plan: &PodRoutes, routes: &str, rules
     let stale = present.iter().filter(|route| !keys.contains(&route.key()));
     let missing = wanted.iter().filter(|(route, _)| !present.contains(route));
     let mut changes = RouteChanges::new();
-    changes.extend(missing.map(|(route, node)| (route.command("replace"), node.map(str::to_owned))));
+    // `replace` would destroy another program's route to the same destination. `prepend` only hides it.
+    let ours: BTreeSet<_> = present.iter().map(Route::key).collect();
+    let verb = |route: &Route| {
+        if ours.contains(&route.key()) {
+            "replace"
+        } else {
+            "prepend"
+        }
+    };
+    changes.extend(missing.map(|(route, node)| (route.command(verb(route)), node.map(str::to_owned))));
     changes.extend(stale.map(|route| (route.command("del"), None)));
 
     let sources = rules.lines().filter_map(|line| range(after(line, "from")?));
     let present: BTreeSet<IpNet> = sources.collect();
     let encrypts = |range: &&IpNet| plan.peers.is_some() && range.addr().is_ipv4();
-    let wanted: BTreeSet<IpNet> = origin.cluster.iter().filter(encrypts).map(IpNet::trunc).collect();
+    let wanted: BTreeSet<IpNet> = origin
+        .reserved
+        .pods
+        .iter()
+        .filter(encrypts)
+        .map(IpNet::trunc)
+        .collect();
     let rule = |verb: &str, range: &IpNet| {
         let command = format!("rule {verb} from {range} table {TUNNEL_TABLE} priority {TUNNEL_TABLE}");
         (command, None)
@@ -111,7 +126,7 @@ fn wanted<'a>(origin: &RouteOrigin, plan: &'a PodRoutes) -> BTreeMap<Route, Opti
         .map(|route| route.range)
         .chain(plan.own_ranges())
         .collect();
-    let unreachable = origin.cluster.iter().map(IpNet::trunc);
+    let unreachable = origin.reserved.pods.iter().map(IpNet::trunc);
     let unreachable = unreachable.filter(|range| !taken.contains(range));
     wanted.extend(unreachable.map(|range| (main(range, Target::Unreachable), None)));
     wanted
@@ -123,7 +138,7 @@ impl Route {
         (self.table, self.range)
     }
 
-    fn command(&self, verb: &str) -> String {
+    pub(super) fn command(&self, verb: &str) -> String {
         let range = self.range;
         let mut command = match self.target {
             Target::Unreachable => format!("route {verb} unreachable {range}"),
@@ -141,7 +156,7 @@ impl Route {
         format!("{command} proto {ROUTE_PROTOCOL}")
     }
 
-    fn parse(line: &str) -> Option<Self> {
+    pub(super) fn parse(line: &str) -> Option<Self> {
         let unreachable = line.strip_prefix("unreachable ");
         let gateway = after(line, "via").and_then(|gateway| gateway.parse().ok());
         let target = match (gateway, after(line, "dev")) {
@@ -153,7 +168,12 @@ impl Route {
         };
         Some(Self {
             table: after(line, "table").map_or(Table::Main, |_| Table::Tunnel),
-            range: range(unreachable.unwrap_or(line).split_whitespace().next()?)?,
+            range: match unreachable.unwrap_or(line).split_whitespace().next()? {
+                // Only IPv6 routes have a preference.
+                "default" if after(line, "pref").is_some() => Ipv6Net::default().into(),
+                "default" => Ipv4Net::default().into(),
+                destination => range(destination)?,
+            },
             target,
             source: after(line, "src").and_then(|source| source.parse().ok()),
         })
@@ -196,7 +216,7 @@ mod tests {
             10.244.3.0/24 via 10.9.0.3 dev trireme-pods onlink \n";
         assert!(commands(&three_nodes(), shown, "").is_empty());
         assert_eq!(commands(&three_nodes(), "", "").len(), 3);
-        assert_eq!(unreachable_ranges(shown), origin(None).cluster);
+        assert_eq!(unreachable_ranges(shown), origin(None).reserved.pods);
 
         let changed = shown.replace("10.0.0.2", "10.0.0.7")
             + "10.0.0.2 dev trireme-wg table 177 scope link \n\

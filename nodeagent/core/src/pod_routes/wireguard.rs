@@ -5,50 +5,30 @@
 //!   machine's ports through the tunnel, and lets an API server that isn't a node reach pods.
 
 use super::{Carrier, PodRoutes};
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use crate::owners::{Held, PublicKey, WIREGUARD_PORT};
 use ipnet::{IpNet, Ipv4Net};
 use k8s_openapi::api::core::v1::Node;
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
-
-/// The annotation in which a node publishes its key.
-pub const KEY_ANNOTATION: &str = "trireme.io/wireguard-public-key";
-/// The UDP port for WireGuard, the same as Cilium's. The usual port, 51820, is often taken by a VPN on the machine.
-pub const WIREGUARD_PORT: u16 = 51871;
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct PublicKey([u8; 32]);
-
-impl PublicKey {
-    pub fn parse(text: &str) -> Option<Self> {
-        STANDARD.decode(text).ok()?.try_into().ok().map(Self)
-    }
-
-    pub fn of_node(node: &Node) -> Option<Self> {
-        Self::parse(node.metadata.annotations.as_ref()?.get(KEY_ANNOTATION)?)
-    }
-}
-
-impl fmt::Display for PublicKey {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(&STANDARD.encode(self.0))
-    }
-}
 
 /// A WireGuard peer: another machine of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Peer {
     pub address: Ipv4Addr,
+    /// Whether packets for `address` itself go to this peer. Several Nodes may report an address, but one owns it.
+    pub owns_address: bool,
     pub pods: Vec<IpNet>,
 }
 
 impl Peer {
     fn allowed(&self) -> BTreeSet<IpNet> {
         let own = IpNet::V4(Ipv4Net::from(self.address));
-        self.pods.iter().copied().chain([own]).collect()
+        self.pods
+            .iter()
+            .copied()
+            .chain(self.owns_address.then_some(own))
+            .collect()
     }
 }
 
@@ -57,42 +37,63 @@ pub fn encrypt(
     mut plan: PodRoutes,
     nodes: &[Arc<Node>],
     servers: &BTreeMap<Ipv4Addr, PublicKey>,
+    held: &Held,
 ) -> PodRoutes {
     let nodes = nodes
         .iter()
         .filter_map(|node| Some((node.metadata.name.as_deref()?, node)));
     let nodes: BTreeMap<&str, &Arc<Node>> = nodes.collect();
-    // A machine has only one key. If two Nodes have its address, the older one is stale.
-    let mut routes: Vec<_> = plan.others.values().collect();
-    routes.sort_by_key(|route| Some(&nodes.get(route.node.as_str())?.metadata.creation_timestamp));
-    let published = routes.iter().filter_map(|route| {
-        let key = PublicKey::of_node(nodes.get(route.node.as_str())?)?;
-        Some((route.node_address, key))
-    });
-    let mut keys: BTreeMap<Ipv4Addr, PublicKey> = published.collect();
-    keys.extend(servers);
-
+    let peer = |address, owns_address| Peer {
+        address,
+        owns_address,
+        pods: Vec::new(),
+    };
     let mut peers = BTreeMap::new();
-    for (address, key) in &keys {
-        let (address, pods) = (*address, Vec::new());
-        peers.entry(*key).or_insert(Peer { address, pods });
+    for (address, key) in servers {
+        peers.entry(*key).or_insert(peer(*address, true));
     }
-    plan.others.retain(|range, route| {
-        let peer = keys.get(&route.node_address).and_then(|key| peers.get_mut(key));
-        let reason = match peer {
-            Some(peer) if peer.address == route.node_address => {
-                peer.pods.push(IpNet::V4(*range));
-                peer.pods
-                    .extend(route.range_v6.map(|range| IpNet::V6(range.trunc())));
-                route.carrier = Carrier::WireGuard;
-                return true;
-            }
-            Some(peer) => format!("its WireGuard key is also used by {}", peer.address),
-            None => "it has published no WireGuard key".to_owned(),
-        };
-        plan.unreachable.insert(route.node.clone(), reason);
-        false
+    let published = |name: &str| PublicKey::of_node(nodes.get(name)?);
+    let mut routes = Vec::from_iter(std::mem::take(&mut plan.others));
+    // A key stays with the Node that has it. Otherwise the older Node gets it.
+    routes.sort_by_cached_key(|(range, route)| {
+        let is_held = published(&route.node).is_some_and(|key| held.keys.contains(&((*range).into(), key)));
+        (
+            !is_held,
+            nodes
+                .get(route.node.as_str())
+                .map(|node| &node.metadata.creation_timestamp),
+        )
     });
+    for (range, mut route) in routes {
+        let owns_address = !plan.shared_addresses.contains_key(&route.node);
+        // A machine has only one key, so a server's node uses that of the server.
+        let of_server = servers.get(&route.node_address).copied();
+        let Some(key) = of_server
+            .filter(|_| owns_address)
+            .or_else(|| published(&route.node))
+        else {
+            plan.unreachable
+                .insert(route.node, "it has published no WireGuard key".to_owned());
+            continue;
+        };
+        if let Some(other) = peers.get(&key).filter(|_| of_server != Some(key)) {
+            let reason = format!("its WireGuard key is also used by {}", other.address);
+            plan.unreachable.insert(route.node, reason);
+            continue;
+        }
+        let pods = &mut peers
+            .entry(key)
+            .or_insert(peer(route.node_address, owns_address))
+            .pods;
+        pods.extend(
+            [IpNet::V4(range)]
+                .into_iter()
+                .chain(route.range_v6.map(IpNet::V6)),
+        );
+        pods.sort();
+        route.carrier = Carrier::WireGuard;
+        plan.others.insert(range, route);
+    }
     plan.peers = Some(peers);
     plan
 }
@@ -102,7 +103,7 @@ pub fn encrypt(
 pub struct TunnelState {
     pub key: Option<PublicKey>,
     port: Option<u16>,
-    peers: BTreeMap<PublicKey, BTreeSet<IpNet>>,
+    pub(super) peers: BTreeMap<PublicKey, BTreeSet<IpNet>>,
 }
 
 impl TunnelState {
@@ -146,9 +147,10 @@ impl TunnelState {
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::{node, origin};
-    use super::super::{Carrier, PodRoutes, plan};
-    use super::{KEY_ANNOTATION, PublicKey, TunnelState, encrypt};
+    use super::super::tests::{by_age, node, origin};
+    use super::super::{Carrier, Links, PodRoutes, held, plan};
+    use super::{TunnelState, encrypt};
+    use crate::owners::{Held, KEY_ANNOTATION, PublicKey};
     use std::collections::BTreeMap;
     use std::sync::Arc;
 
@@ -170,7 +172,12 @@ mod tests {
         });
         let nodes: Vec<_> = nodes.collect();
         let servers = BTreeMap::from([([10, 0, 0, 9].into(), key(9))]);
-        encrypt(plan(&nodes, &origin(Some("a"))), &nodes, &servers)
+        encrypt(
+            plan(&nodes, &origin(Some("a"))),
+            &nodes,
+            &servers,
+            &Held::default(),
+        )
     }
 
     #[test]
@@ -212,5 +219,36 @@ mod tests {
         );
         let new = TunnelState::parse("(none)\t(none)\t0\toff\n");
         assert_eq!((new.key, new.changes(&peers).len()), (None, 3));
+    }
+
+    #[test]
+    fn a_node_takes_neither_the_address_nor_the_key_of_another() {
+        let keyed = |name, range, address, byte| {
+            let mut node = Arc::unwrap_or_clone(node(name, range, address));
+            node.metadata.annotations = Some([(KEY_ANNOTATION.to_owned(), key(byte).to_string())].into());
+            Arc::new(node)
+        };
+        let present = format!(
+            "\n{}\t(none)\t10.0.0.3:51871\t10.244.3.0/24,10.0.0.3/32\n",
+            key(3)
+        );
+        let wanted = TunnelState::parse(&present).peers;
+        for (address, byte) in [("10.0.0.3", 2), ("10.0.0.2", 3), ("10.0.0.3", 3)] {
+            let owner = || keyed("owner", "10.244.3.0/24", "10.0.0.3", 3);
+            let other = || keyed("other", "10.244.2.0/24", address, byte);
+            for (nodes, dump) in [([owner(), other()], ""), ([other(), owner()], present.as_str())] {
+                let (nodes, mut origin) = (by_age(nodes), origin(Some("a")));
+                origin.held = held("", &TunnelState::parse(dump), &Links::default());
+                let plan = encrypt(plan(&nodes, &origin), &nodes, &BTreeMap::new(), &origin.held);
+                assert_eq!(Vec::from_iter(plan.problems().into_keys()), ["other"]);
+                let mut peers = plan.peers.expect("peers");
+                assert_eq!(peers.remove(&key(3)).expect("a peer").allowed(), wanted[&key(3)]);
+                assert!(
+                    peers
+                        .values()
+                        .all(|peer| peer.allowed().is_disjoint(&wanted[&key(3)]))
+                );
+            }
+        }
     }
 }

@@ -6,6 +6,9 @@ use super::part::{
 };
 use super::settings::ProxySettings;
 use super::structure::MASQUERADE_MARK;
+use crate::family::Family;
+use crate::owners::Reservations;
+use std::collections::BTreeSet;
 
 /// The one table of each family that the proxy owns; nothing else is touched.
 pub const TABLE: &str = "trireme-proxy";
@@ -15,6 +18,9 @@ const DNAT_PRIORITY: i32 = -100;
 const SNAT_PRIORITY: i32 = 100;
 
 /// Returns the `nft` statements that recreate the table with only its fixed hooks, maps and sets.
+///
+/// The chain `to_loopback` is the kubelet's rule for CVE-2020-8558 (`pkg/kubelet/kubelet_network_linux.go`). Host ports
+/// need `route_localnet`, with which pods could otherwise reach programs that listen only on the node's loopback.
 pub(super) fn frame(settings: &ProxySettings) -> String {
     let (ip, address) = (settings.family.header(), settings.family.address_type());
     let loopback = settings.family.loopback();
@@ -84,10 +90,25 @@ pub(super) fn frame(settings: &ProxySettings) -> String {
          {reject_unknown}\n\
          }}\n\
          chain forward {{\ntype filter hook forward priority 0; policy accept;\nct state new jump refuse\n}}\n\
-         chain input {{\ntype filter hook input priority 0; policy accept;\nct state new jump refuse\n}}\n\
+         chain to_loopback {{\nct state established,related return\nct status dnat return\ndrop\n}}\n\
+         chain input {{\ntype filter hook input priority 0; policy accept;\n\
+         {ip} daddr {loopback} iifname != \"lo\" jump to_loopback\nct state new jump refuse\n}}\n\
          chain local_output {{\ntype filter hook output priority 0; policy accept;\nct state new jump refuse\n}}\n\
          }}\n"
     )
+}
+
+/// Returns an `nft` transaction that lets the control plane's traffic pass the table of an earlier process, until that
+/// table is replaced. It fails if there is no table.
+pub fn control_plane_bypass(reserved: &Reservations, family: Family) -> Option<String> {
+    let servers = reserved.control_plane().filter(|server| family.has(server.ip()));
+    let servers: BTreeSet<String> = servers
+        .map(|server| format!("{} . {}", server.ip(), server.port()))
+        .collect();
+    let (ip, servers) = (family.header(), Vec::from_iter(servers).join(", "));
+    let rule =
+        |chain| format!("insert rule {ip} {TABLE} {chain} {ip} daddr . tcp dport {{ {servers} }} return\n");
+    (!servers.is_empty()).then(|| ["sources", "dispatch", "refuse"].map(rule).concat())
 }
 
 /// Returns two base chains that send the first packet of a connection to `chain`. The kernel runs the second one only if

@@ -8,11 +8,13 @@ use super::part::{
 };
 use super::settings::ProxySettings;
 use super::structure::{Balancing, Match, Structure};
+use crate::family::Family;
+use crate::owners::{Basis, Claims, Frontend, Refusals, protocol_keyword};
 use crate::ranges::{Ranges, port_number, range_of};
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -34,29 +36,77 @@ pub(super) fn part<'a>(
     settings: &ProxySettings,
     service: &Service,
     slices: impl Iterator<Item = &'a Arc<EndpointSlice>> + Clone,
+    refused: &Refusals,
 ) -> Part {
     let mut part = Part::default();
-    let Some(spec) = service.spec.as_ref().filter(|_| is_proxied(service)) else {
+    let Some(spec) = served_spec(service, settings.family) else {
         return part;
     };
-    let has_family = |families: &Vec<String>| families.iter().any(|name| name == settings.family.name());
-    if !spec.ip_families.as_ref().is_none_or(has_family) {
-        return part;
-    }
     let ports = spec.ports.iter().flatten();
     for port in ports.filter(|port| port_number(port.port).is_some()) {
         let backends = Backends::read(slices.clone(), port, settings);
-        add_port(&mut part, settings, service, spec, port, &backends);
+        add_port(&mut part, settings, service, spec, port, &backends, refused);
     }
     part
 }
 
-fn protocol(port: &ServicePort) -> &'static str {
-    match port.protocol.as_deref() {
-        Some("UDP") => "udp",
-        Some("SCTP") => "sctp",
-        _ => "tcp",
+/// Returns the frontends that a Service wants, each on its strongest basis.
+pub(super) fn claims(service: &Service, family: Family) -> Claims {
+    let Some(spec) = served_spec(service, family) else {
+        return Claims::default();
+    };
+    let balancer = service.status.as_ref().and_then(|s| s.load_balancer.as_ref());
+    let ingress = balancer.into_iter().flat_map(|b| b.ingress.iter().flatten());
+    let confirmed = ingress.flat_map(|ingress| ingress.ports.iter().flatten());
+    let confirmed: BTreeSet<_> = confirmed
+        .map(|port| (protocol_keyword(Some(&port.protocol)), port.port))
+        .collect();
+    let (own, balanced) = (cluster_addresses(spec), balancer_addresses(service));
+    let external = external_addresses(service, spec);
+    let mut frontends = BTreeMap::new();
+    for port in spec.ports.iter().flatten() {
+        // Most controllers list no ports, and so assign all of them.
+        let is_confirmed = confirmed.is_empty() || confirmed.contains(&(protocol(port), port.port));
+        for address in own.union(&external).filter(|address| family.has(**address)) {
+            let basis = match (own.contains(address), balanced.contains(address)) {
+                (true, _) => Basis::Allocated,
+                (false, true) if is_confirmed => Basis::Assigned,
+                (false, true) => Basis::Requested,
+                (false, false) => Basis::External,
+            };
+            frontends.extend(frontend_of(port, Some(*address)).map(|frontend| (frontend, basis)));
+        }
+        frontends.extend(frontend_of(port, None).map(|frontend| (frontend, Basis::Allocated)));
     }
+    let health = spec
+        .health_check_node_port
+        .and_then(|port| Frontend::new(None, None, port));
+    frontends.extend(health.map(|frontend| (frontend, Basis::Allocated)));
+    Claims {
+        created_at: service.metadata.creation_timestamp.as_ref().map(|time| time.0),
+        frontends: frontends.into_iter().collect(),
+    }
+}
+
+/// Returns the port at this address, or its node port if there is no address.
+fn frontend_of(port: &ServicePort, address: Option<IpAddr>) -> Option<Frontend> {
+    let number = address.map_or(port.node_port, |_| Some(port.port))?;
+    Frontend::new(address, port.protocol.as_deref(), number)
+}
+
+fn is_granted(refused: &Refusals, port: &ServicePort, address: Option<IpAddr>) -> bool {
+    frontend_of(port, address).is_some_and(|frontend| !refused.contains_key(&frontend))
+}
+
+/// Returns the Service's spec if the Service gets rules of this family.
+fn served_spec(service: &Service, family: Family) -> Option<&ServiceSpec> {
+    let spec = service.spec.as_ref().filter(|_| is_proxied(service))?;
+    let has_family = |families: &Vec<String>| families.iter().any(|name| name == family.name());
+    spec.ip_families.as_ref().is_none_or(has_family).then_some(spec)
+}
+
+fn protocol(port: &ServicePort) -> &'static str {
+    protocol_keyword(port.protocol.as_deref())
 }
 
 /// Whether the Service is served by this proxy and not by another one.
@@ -81,6 +131,7 @@ fn add_port(
     spec: &ServiceSpec,
     port: &ServicePort,
     backends: &Backends,
+    refused: &Refusals,
 ) {
     let protocol = protocol(port);
     let stays = spec.session_affinity.as_deref() == Some("ClientIP");
@@ -103,8 +154,12 @@ fn add_port(
     let external_local = spec.external_traffic_policy.as_deref() == Some("Local");
     let frontend = |address: IpAddr| format!("{address} . {protocol} . {}", port.port);
     let is_own = |address: &IpAddr| settings.served_locally.contains(address) && backends.is_empty();
-    let usable =
-        |address: &IpAddr| settings.family.has(*address) && !is_own(address) && !address.is_unspecified();
+    let usable = |address: &IpAddr| {
+        settings.family.has(*address)
+            && !is_own(address)
+            && !address.is_unspecified()
+            && is_granted(refused, port, Some(*address))
+    };
 
     for address in cluster_addresses(spec).into_iter().filter(usable) {
         let chosen = backends.for_policy(internal_local);
@@ -167,7 +222,7 @@ fn add_port(
             &chosen,
         );
     }
-    if let Some(node_port) = port.node_port.and_then(port_number) {
+    if let Some(node_port) = port.node_port.filter(|_| is_granted(refused, port, None)) {
         let fallback_set = if backends.is_empty() {
             REJECTED_PORTS
         } else {
@@ -305,25 +360,34 @@ pub(super) fn udp_endpoints<'a>(
     settings: &ProxySettings,
     service: &Service,
     slices: impl Iterator<Item = &'a Arc<EndpointSlice>> + Clone,
+    refused: &Refusals,
 ) -> UdpEndpoints {
     let mut found = UdpEndpoints::default();
-    let Some(spec) = service.spec.as_ref().filter(|_| is_proxied(service)) else {
+    let Some(spec) = served_spec(service, settings.family) else {
         return found;
     };
     let ports = spec.ports.iter().flatten();
     for port in ports.filter(|port| protocol(port) == "udp") {
         let serving = Backends::read(slices.clone(), port, settings).serving();
+        // A refused frontend has no endpoints, so that only the flows that were sent to the Service end.
+        let behind = |address| {
+            if is_granted(refused, port, address) {
+                serving.clone()
+            } else {
+                BTreeSet::new()
+            }
+        };
         let number = |port: Option<i32>| port_number(port?);
         let addresses = cluster_addresses(spec)
             .into_iter()
             .chain(external_addresses(service, spec));
         for address in addresses.filter(|address| settings.family.has(*address)) {
             if let Some(number) = number(Some(port.port)) {
-                found.insert((Some(address), number), serving.clone());
+                found.insert((Some(address), number), behind(Some(address)));
             }
         }
         if let Some(number) = number(port.node_port) {
-            found.insert((None, number), serving);
+            found.insert((None, number), behind(None));
         }
     }
     found

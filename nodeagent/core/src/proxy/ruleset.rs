@@ -7,13 +7,14 @@
 use super::clients::ClientMap;
 use super::flows::UdpEndpoints;
 use super::frame::{TABLE, frame};
-use super::frontends::{part, proxied_service, udp_endpoints};
+use super::frontends::{claims, part, proxied_service, udp_endpoints};
 use super::health::{HealthCheck, health_check, health_port};
 use super::limits::{ServiceLimitError, ServiceSizes};
 use super::messages::Messages;
 use super::part::{Part, kernel_elements};
 use super::settings::ProxySettings;
 use super::structure::Structure;
+use crate::owners::{Frontend, FrontendOwners, Refusals, Reservations};
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,6 +35,7 @@ struct Inputs {
     service: Option<Arc<Service>>,
     /// The Service's EndpointSlices by `namespace/name`.
     slices: BTreeMap<String, Arc<EndpointSlice>>,
+    refused: Refusals,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -44,7 +46,7 @@ struct TrackedService {
 }
 
 /// The Services that need one map element, each with the value that it needs. There can be several, because Services
-/// can share pods or external addresses. The Service whose name sorts last wins.
+/// can share pods, and within a namespace also external addresses. The Service whose name sorts last wins.
 type Claims = Vec<(ServiceKey, String)>;
 
 /// The changed elements by map or set, each with its previous value.
@@ -63,6 +65,9 @@ pub struct Ruleset {
     merged_zone: Option<String>,
     /// The shared chains in the kernel, each with the number of Services that use it.
     structures: BTreeMap<Structure, usize>,
+    owners: FrontendOwners,
+    /// The Services that don't get all of their frontends, each with a description.
+    conflicts: BTreeMap<ServiceKey, String>,
     sizes: ServiceSizes,
     rejected: BTreeMap<ServiceKey, ServiceLimitError>,
     /// The UDP frontends whose endpoints changed in the last update, including frontends that no longer exist.
@@ -114,6 +119,19 @@ impl Ruleset {
             self.settings.zone = zone;
             self.changed.extend(self.services.keys().cloned());
         }
+    }
+
+    /// Sets the addresses and ports that no Service gets.
+    pub fn set_reservations(&mut self, reserved: &Reservations) {
+        self.owners.reserved.clone_from(reserved);
+        self.update_refusals(Vec::from_iter(self.services.keys().cloned()));
+    }
+
+    /// The Services that the last transaction left without some of their frontends, each with a description.
+    pub fn conflicts(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.conflicts
+            .iter()
+            .map(|(key, text)| (key.as_ref(), text.as_str()))
     }
 
     /// The whole ruleset as one transaction that replaces whatever the table held.
@@ -207,7 +225,15 @@ impl Ruleset {
     /// endpoints.
     pub fn health_checks(&self) -> impl Iterator<Item = (u16, HealthCheck)> {
         self.health_ports.iter().filter_map(|(key, port)| {
-            let Inputs { service, slices } = &self.services.get(key.as_str())?.now;
+            if self
+                .owners
+                .reserved
+                .port_owner(Frontend::new(None, None, (*port).into())?)
+                .is_some()
+            {
+                return None;
+            }
+            let Inputs { service, slices, .. } = &self.services.get(key.as_str())?.now;
             let check = health_check(service.as_deref()?, slices.values(), &self.settings.node_name);
             Some((*port, check))
         })
@@ -271,9 +297,46 @@ impl Ruleset {
         self.changed.extend(flipped.cloned());
     }
 
+    /// Enters the frontends of the changed Services in the table of owners.
+    fn claim_frontends(&mut self) {
+        let mut affected = self.changed.clone();
+        for key in &self.changed {
+            let service = self
+                .services
+                .get(key)
+                .and_then(|tracked| tracked.now.service.as_deref());
+            let service = service.filter(|_| !self.rejected.contains_key(key));
+            let claims = service.map(|service| claims(service, self.settings.family));
+            affected.extend(self.owners.claim(key, claims.unwrap_or_default()));
+        }
+        self.update_refusals(affected);
+    }
+
+    /// Marks those of `services` as changed that gain or lose a frontend.
+    fn update_refusals(&mut self, services: impl IntoIterator<Item = ServiceKey>) {
+        for key in services {
+            let refused = self.owners.refusals(&key);
+            let tracked = self.services.get_mut(&key);
+            let Some(tracked) = tracked.filter(|tracked| tracked.now.refused != refused) else {
+                continue;
+            };
+            self.conflicts.remove(&key);
+            if let Some((frontend, owner)) = refused.first_key_value() {
+                let mut text = format!("{frontend} belongs to {owner}");
+                if refused.len() > 1 {
+                    let _ = write!(text, " (and {} more)", refused.len() - 1);
+                }
+                self.conflicts.insert(Arc::clone(&key), text);
+            }
+            tracked.now.refused = refused;
+            self.changed.insert(key);
+        }
+    }
+
     /// Updates the elements. Also returns whether the endpoints of UDP frontends have changed.
     fn merge(&mut self) -> (Touched, bool) {
         self.apply_limits();
+        self.claim_frontends();
         let mut touched = Touched::new();
         let mut changes_udp_endpoints = false;
         self.left = UdpEndpoints::default();
@@ -370,12 +433,13 @@ impl Ruleset {
 
 impl Inputs {
     fn part(&self, settings: &ProxySettings) -> Part {
-        let part = |service: &Arc<Service>| part(settings, service, self.slices.values());
+        let part = |service: &Arc<Service>| part(settings, service, self.slices.values(), &self.refused);
         self.service.as_ref().map(part).unwrap_or_default()
     }
 
     fn udp_endpoints(&self, settings: &ProxySettings) -> UdpEndpoints {
-        let endpoints = |service: &Arc<Service>| udp_endpoints(settings, service, self.slices.values());
+        let endpoints =
+            |service: &Arc<Service>| udp_endpoints(settings, service, self.slices.values(), &self.refused);
         self.service.as_ref().map(endpoints).unwrap_or_default()
     }
 }

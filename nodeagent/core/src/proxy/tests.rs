@@ -5,6 +5,7 @@ use super::frontends::SERVICE_NAME;
 use super::ruleset::Ruleset;
 use super::settings::ProxySettings;
 use crate::family::Family;
+use crate::owners::Reservations;
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use serde_json::{Value, json};
@@ -168,8 +169,8 @@ fn a_ruleset_that_followed_changes_equals_a_new_one() {
     let mut kernel = BTreeSet::new();
     let (mut services, mut slices) = (BTreeMap::new(), BTreeMap::new());
     for _ in 0..400 {
-        let name = format!("s{}", pick(4));
-        let key = format!("ns/{name}");
+        let (namespace, name) = (format!("ns{}", pick(2)), format!("s{}", pick(2)));
+        let key = format!("{namespace}/{name}");
         if pick(2) == 0 {
             let new = (pick(4) > 0).then(|| {
                 let protocol = ["TCP", "UDP"][usize::from(pick(3) == 0)];
@@ -189,6 +190,7 @@ fn a_ruleset_that_followed_changes_equals_a_new_one() {
                 let mut slice = slice(&chosen).as_ref().clone();
                 let labels = slice.metadata.labels.as_mut().expect("labels");
                 labels.insert(SERVICE_NAME.to_owned(), name);
+                slice.metadata.namespace = Some(namespace);
                 Arc::new(slice)
             });
             let old: Option<Arc<EndpointSlice>> = slices.insert(key.clone(), new.clone()).flatten();
@@ -430,4 +432,55 @@ fn changing_affinity_timeouts_leave_no_pile_of_chains() {
         chains -= text.matches("delete chain").count();
     }
     assert!(chains <= 260, "{chains}");
+}
+
+#[test]
+fn a_service_loses_only_the_frontends_that_are_reserved_and_only_while_they_are() {
+    let spec = json!({"clusterIP": "10.96.0.5", "externalIPs": ["10.0.0.1"], "healthCheckNodePort": 2379,
+        "ports": [{"port": 6443, "nodePort": 2380}]});
+    let mut rules = ruleset(&service(spec), &slice(&[("10.244.1.2", "n1", true)]));
+    let before = rules.full();
+    rules.set_reservations(&Reservations {
+        address: "10.0.0.1".parse().ok(),
+        servers: ["10.0.0.1:6443".parse().expect("a server")].into(),
+        ..Reservations::default()
+    });
+    let text = rules.full();
+    assert!(text.contains("10.96.0.5 . tcp . 6443") && !text.contains("10.0.0.1") && !text.contains("2380"));
+    assert_eq!(rules.health_checks().count(), 0);
+    let conflict = "port 2379/TCP belongs to the control plane (and 2 more)";
+    assert_eq!(Vec::from_iter(rules.conflicts()), [("ns/web", conflict)]);
+    rules.set_reservations(&Reservations::default());
+    assert_eq!(rules.full(), before);
+    assert_eq!(rules.conflicts().count(), 0);
+}
+
+/// CVE-2020-8554.
+#[test]
+fn a_service_takes_no_address_and_port_from_another_namespace() {
+    let external = || json!({"spec": {"externalIPs": ["192.0.2.1"]}});
+    let balanced = |port: u16| {
+        let ingress = json!({"ip": "192.0.2.1", "ports": [{"port": port, "protocol": "TCP"}]});
+        json!({"status": {"loadBalancer": {"ingress": [ingress]}}})
+    };
+    let made = |mut service: Value, year: u16| {
+        service["metadata"] = json!({"creationTimestamp": format!("{year}-01-01T00:00:00Z")});
+        service["spec"]["ports"] = json!([{"port": 443}]);
+        Arc::new(serde_json::from_value::<Service>(service).expect("a service"))
+    };
+    for (owner, other, year) in [
+        (json!({"spec": {"clusterIP": "192.0.2.1"}}), external(), 2020),
+        (balanced(443), external(), 2020),
+        (balanced(443), balanced(8080), 2020),
+        (external(), external(), 2022),
+    ] {
+        let mut rules = ruleset(&made(owner, 2021), &slice(&[("10.244.1.2", "n1", true)]));
+        rules.set_service("a/web", Some(made(other, year)));
+        assert_eq!(rules.change(), None);
+        let conflict = "port 443/TCP of 192.0.2.1 belongs to another Service";
+        assert_eq!(Vec::from_iter(rules.conflicts()), [("a/web", conflict)]);
+        rules.set_service("ns/web", None);
+        rules.change().expect("a change");
+        assert_eq!(element(&rules, "rejected", "192.0.2.1 . tcp . 443"), Some(""));
+    }
 }

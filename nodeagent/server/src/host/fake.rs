@@ -6,9 +6,9 @@ use super::{
     PodNetwork,
 };
 use async_trait::async_trait;
-use ipnet::{IpNet, Ipv4Net};
+use ipnet::IpNet;
 use nodeagent_core::{
-    ClassShares, FileEntry, Headroom, LinuxResources, NfsShare, NodeResources, PodCgroups, PodRoutes,
+    ClassShares, FileEntry, Headroom, Held, LinuxResources, NfsShare, NodeResources, PodCgroups, PodRoutes,
     RouteOrigin, Uplink,
 };
 use parking_lot::Mutex;
@@ -127,12 +127,13 @@ async fn serve_probe(mut stream: tokio::io::DuplexStream) -> io::Result<()> {
 
 #[async_trait]
 impl RouteTable for FakeHost {
-    /// Returns a fixed uplink, because all simulated nodes are on the same network link.
-    async fn uplink(&self, _address: Ipv4Addr) -> io::Result<Uplink> {
-        Ok(Uplink {
-            subnets: vec![Ipv4Net::default()],
-            ..Uplink::default()
-        })
+    async fn observe(&self, _address: Ipv4Addr) -> io::Result<(Uplink, Held)> {
+        Ok(Default::default())
+    }
+
+    /// A simulated machine starts without routes, and its packets don't follow them.
+    async fn remove_harmful(&self, _origin: &RouteOrigin) -> io::Result<()> {
+        Ok(())
     }
 
     async fn set(&self, _origin: &RouteOrigin, routes: &PodRoutes) -> io::Result<RoutesSet> {

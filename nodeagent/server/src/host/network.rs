@@ -17,7 +17,7 @@ pub use removal::remove_network;
 pub(crate) use routes::KernelRoutes;
 
 use async_trait::async_trait;
-use nodeagent_core::{PodRoutes, PublicKey, RouteOrigin, Uplink};
+use nodeagent_core::{Held, PodRoutes, PublicKey, RouteOrigin, Uplink};
 use std::collections::BTreeMap;
 use std::io;
 use std::net::Ipv4Addr;
@@ -28,8 +28,10 @@ pub(crate) const FENCE_TABLE: &str = "trireme-fence";
 /// The machine's routes to pods, with the devices that they need.
 #[async_trait]
 pub trait RouteTable: Send + Sync {
-    /// Returns the uplink of the machine that has this address.
-    async fn uplink(&self, address: Ipv4Addr) -> io::Result<Uplink>;
+    /// Returns the uplink of the machine that has this address, and whom its present routes lead to.
+    async fn observe(&self, address: Ipv4Addr) -> io::Result<(Uplink, Held)>;
+    /// Removes those of our routes and addresses that take reserved traffic.
+    async fn remove_harmful(&self, origin: &RouteOrigin) -> io::Result<()>;
     /// Compares the kernel's state with the plan, and changes what differs.
     async fn set(&self, origin: &RouteOrigin, routes: &PodRoutes) -> io::Result<RoutesSet>;
     /// Waits until devices, addresses or routes may have changed since the previous call. This method is cancel safe.

@@ -1,14 +1,17 @@
 //! Publishes the ports that the machine's own programs use, so that no LoadBalancer Service takes them over.
 
 use crate::context::Context;
+use crate::host::NodeHost;
 use k8s_openapi::api::core::v1::Node;
 use kube::api::{Api, Patch, PatchParams};
-use nodeagent_core::{HostPort, SocketTable, host_ports, reserved_ports};
+use nodeagent_core::{HostPort, Reservations, SocketTable, host_ports, reserved_ports};
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::error::Error;
+use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
+use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
 
 /// The annotation that lists the machine's ports for the load balancer controller, such as `tcp/22,tcp/10250`.
@@ -60,13 +63,25 @@ pub(super) async fn used_ports(context: &Context) -> String {
 }
 
 async fn open_ports(context: &Context) -> BTreeSet<HostPort> {
+    reserve_listeners(context.host.as_ref(), context.config.node_ip, &context.reserved).await
+}
+
+/// Returns the ports that are open at `address`, and reserves those that the cluster needs.
+pub(super) async fn reserve_listeners(
+    host: &dyn NodeHost,
+    address: IpAddr,
+    reserved: &watch::Sender<Reservations>,
+) -> BTreeSet<HostPort> {
     let mut ports = BTreeSet::new();
     for (kind, path) in TABLES {
         // A machine without IPv6 has no `tcp6` and `udp6` tables.
-        if let Ok(table) = context.host.read_file(Path::new(path)).await {
+        if let Ok(table) = host.read_file(Path::new(path)).await {
             let table = String::from_utf8_lossy(&table);
-            ports.extend(host_ports(kind, &table, context.config.node_ip));
+            ports.extend(host_ports(kind, &table, address));
         }
+    }
+    for (_, port) in ports.iter().filter(|(kind, _)| *kind == SocketTable::Tcp) {
+        reserved.send_if_modified(|reserved| reserved.note_listener(*port));
     }
     ports
 }

@@ -96,6 +96,9 @@ async fn repair(
     is_thorough: bool,
 ) -> io::Result<Vec<&'static str>> {
     let mut repaired = sysctls::enable_forwarding(&context.config.families())?;
+    if context.config.network_plugin.is_none() {
+        sysctls::ignore_routers_among_pods()?;
+    }
     // Only the thorough check logs a failure, which would otherwise be logged every second.
     if let Err(error) = sysctls::track_half_closed_connections()
         && is_thorough

@@ -1,5 +1,6 @@
 //! Sets up the pod network: configures this node's pod CIDR for the runtime, and routes to those of other nodes.
 
+use crate::NodeAgentConfig;
 use crate::context::Context;
 use crate::pod_routes::{Pass, RouteReconciler, RouteSettings, SIMULATED_LABEL, watch_nodes};
 use crate::rule_states::Rules;
@@ -14,24 +15,25 @@ use std::sync::Arc;
 /// Keeps the pod network and routes in sync with the Nodes, until dropped.
 pub(crate) async fn sync_pod_routes(context: Arc<Context>) {
     let config = &context.config;
-    let (None, IpAddr::V4(address)) = (&config.network_plugin, config.node_ip) else {
+    let Some(settings) = route_settings(config) else {
         if config.network_plugin.is_none() {
             Rules::PodRoutes.report(&context, &Err("nodes need an IPv4 address"));
         }
         // A third-party plugin sets up the network. Don't return, because the agent ends with any of its tasks.
         return std::future::pending().await;
     };
-    let settings = RouteSettings {
-        node_name: Some(config.node_name.clone()),
-        address,
-        cluster: config.pod_ranges(),
-        encrypts: config.encrypts_pods,
-    };
     let is_simulated = config.labels.contains_key(SIMULATED_LABEL);
     let nodes = watch_nodes(&context.client, &context.env, is_simulated);
     let table = context.host.route_table();
-    let mut reconciler =
-        RouteReconciler::new(settings, table, nodes.store(), &context.client, &context.env).await;
+    let mut reconciler = RouteReconciler::new(
+        settings,
+        context.reserved.subscribe(),
+        table,
+        nodes.store(),
+        &context.client,
+        &context.env,
+    )
+    .await;
     loop {
         let result = match reconciler.next().await {
             Ok(pass) => {
@@ -51,10 +53,29 @@ pub(crate) async fn sync_pod_routes(context: Arc<Context>) {
     }
 }
 
+/// Returns `None` if the agent sets no routes.
+pub(super) fn route_settings(config: &NodeAgentConfig) -> Option<RouteSettings> {
+    let (None, IpAddr::V4(address)) = (&config.network_plugin, config.node_ip) else {
+        return None;
+    };
+    Some(RouteSettings {
+        node_name: Some(config.node_name.clone()),
+        address,
+        encrypts: config.encrypts_pods,
+    })
+}
+
 async fn finish(context: &Context, pass: &Pass) -> std::io::Result<()> {
-    for (node, reason) in &pass.newly_unreachable {
-        let text = format!("Pods of node {node} can't be reached: {reason}");
-        context.node_event(EventKind::Warning, "PodRouteFailed", text);
+    context
+        .reserved
+        .send_if_modified(|reserved| reserved.nodes.replace(pass.machines.clone()) != reserved.nodes);
+    for text in pass.new_problems.values() {
+        context.node_event(EventKind::Warning, "PodRouteFailed", text.clone());
+    }
+    if let Some(reason) = &pass.own_refusal {
+        return Err(std::io::Error::other(format!(
+            "this Node is refused: {reason}; check --pod-cidr, or delete the Node and restart its agent"
+        )));
     }
     if pass.own.is_empty() {
         return Ok(());

@@ -232,6 +232,7 @@ pub(super) async fn create_sandbox(
         return failed("FailedCreatePodContainer", text);
     }
     let mut config = sandbox_of(context, model, attempt);
+    crate::network_rules::drop_reserved_host_ports(context, model, &mut config);
     match isolation(context, model).await {
         Ok((handler, users)) => {
             config.runtime_handler = handler;

@@ -6,12 +6,13 @@ use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
 use kube::Client;
 use kubeclient::{Changes, Store};
-use nodeagent_core::{PodRoutes, PublicKey, RouteOrigin, encrypt, plan_pod_routes};
-use std::collections::BTreeMap;
+use nodeagent_core::{PodRoutes, PublicKey, Reservations, RouteOrigin, encrypt, plan_pod_routes};
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 use support::Env;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
 
 /// How often the kernel's state is checked even without a notification.
@@ -30,8 +31,32 @@ pub(crate) struct RouteSettings {
     /// The node's name. `None` in an API server.
     pub node_name: Option<String>,
     pub address: Ipv4Addr,
-    pub cluster: Vec<IpNet>,
     pub encrypts: bool,
+}
+
+impl RouteSettings {
+    /// Removes the routes that take reserved traffic. This needs no API server.
+    pub async fn remove_harmful_routes(&self, table: &dyn RouteTable, reserved: &Reservations) {
+        let removal = async {
+            table
+                .remove_harmful(&self.origin(table, reserved.clone()).await?)
+                .await
+        };
+        if let Err(error) = removal.await {
+            tracing::warn!(%error, "failed to remove harmful routes to pods");
+        }
+    }
+
+    async fn origin(&self, table: &dyn RouteTable, reserved: Reservations) -> io::Result<RouteOrigin> {
+        let (uplink, held) = table.observe(self.address).await?;
+        Ok(RouteOrigin {
+            node_name: self.node_name.clone(),
+            address: self.address,
+            uplink,
+            reserved,
+            held,
+        })
+    }
 }
 
 /// The result of reconciling the kernel's routes once.
@@ -41,18 +66,23 @@ pub(crate) struct Pass {
     pub pod_mtu: u32,
     /// The machine's WireGuard key.
     pub key: Option<PublicKey>,
-    /// The nodes that became unreachable in this pass, or whose reason changed, each with the reason.
-    pub newly_unreachable: BTreeMap<String, String>,
+    /// Why this node doesn't get its pod CIDRs.
+    pub own_refusal: Option<String>,
+    /// The addresses of all Nodes.
+    pub machines: BTreeSet<IpAddr>,
+    /// A message for each node that has a different problem than in the previous pass.
+    pub new_problems: BTreeMap<String, String>,
 }
 
 pub(crate) struct RouteReconciler<'a> {
     settings: RouteSettings,
+    reserved: watch::Receiver<Reservations>,
     table: &'a dyn RouteTable,
     nodes: &'a Store<Node>,
     changes: Changes<Node>,
     servers: Option<ServerKeys>,
     applied: Option<(RouteOrigin, PodRoutes)>,
-    unreachable: BTreeMap<String, String>,
+    problems: BTreeMap<String, String>,
     /// When a change of the Nodes or servers was last compared with the routes.
     planned_at: Instant,
     passed_at: Instant,
@@ -64,6 +94,7 @@ impl<'a> RouteReconciler<'a> {
     /// `nodes` must be trimmed, so that every difference between two versions of a Node is one that routes read.
     pub async fn new(
         settings: RouteSettings,
+        reserved: watch::Receiver<Reservations>,
         table: &'a dyn RouteTable,
         nodes: &'a Store<Node>,
         client: &Client,
@@ -78,12 +109,13 @@ impl<'a> RouteReconciler<'a> {
         };
         Self {
             settings,
+            reserved,
             table,
             nodes,
             changes,
             servers,
             applied: None,
-            unreachable: BTreeMap::new(),
+            problems: BTreeMap::new(),
             planned_at: Instant::now(),
             passed_at: Instant::now(),
             due_at: Instant::now(),
@@ -154,26 +186,39 @@ impl<'a> RouteReconciler<'a> {
     /// Reconciles the routes once. Also returns whether the pass must be repeated.
     async fn pass(&mut self) -> io::Result<(Pass, bool)> {
         self.applied = None;
-        let origin = RouteOrigin {
-            node_name: self.settings.node_name.clone(),
-            address: self.settings.address,
-            uplink: self.table.uplink(self.settings.address).await?,
-            cluster: self.settings.cluster.clone(),
-        };
+        let reserved = self.reserved.borrow().clone();
+        let origin = self.settings.origin(self.table, reserved).await?;
         let plan = self.plan(&origin);
+        let own_refusal = origin
+            .node_name
+            .as_ref()
+            .and_then(|own| plan.unreachable.get(own))
+            .cloned();
+        if own_refusal.is_some() {
+            // The runtime may still have the refused range, and give it to the bridge with each new pod.
+            self.settings
+                .remove_harmful_routes(self.table, &origin.reserved)
+                .await;
+        }
         let set = self.table.set(&origin, &plan).await?;
-        let mut unreachable = plan.unreachable.clone();
-        unreachable.extend(set.rejected);
-        let before = std::mem::replace(&mut self.unreachable, unreachable.clone());
-        unreachable.retain(|node, reason| before.get(node) != Some(reason));
-        for (node, reason) in &unreachable {
-            tracing::warn!(node, reason, "failed to route to the pods of a node");
+        let rejected = PodRoutes {
+            unreachable: set.rejected,
+            ..PodRoutes::default()
+        };
+        let mut problems = plan.problems();
+        problems.extend(rejected.problems());
+        let before = std::mem::replace(&mut self.problems, problems.clone());
+        problems.retain(|node, reason| before.get(node) != Some(reason));
+        for (node, reason) in &problems {
+            tracing::warn!(node, reason, "failed to route to a node");
         }
         let pass = Pass {
             own: plan.own_ranges(),
             pod_mtu: plan.pod_mtu(&origin),
             key: set.key,
-            newly_unreachable: unreachable,
+            own_refusal,
+            machines: plan.machines.clone(),
+            new_problems: problems,
         };
         self.applied = Some((origin, plan));
         Ok((pass, set.is_new_key))
@@ -183,7 +228,7 @@ impl<'a> RouteReconciler<'a> {
         let nodes = self.nodes.list();
         let plan = plan_pod_routes(&nodes, origin);
         match &self.servers {
-            Some(servers) => encrypt(plan, &nodes, &servers.others(origin.address)),
+            Some(servers) => encrypt(plan, &nodes, &servers.others(origin.address), &origin.held),
             None => plan,
         }
     }

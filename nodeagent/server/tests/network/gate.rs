@@ -231,3 +231,46 @@ async fn a_policy_with_unreadable_peers_allows_nothing() {
     assert_eq!(kernel.containers_at_first(ISOLATES), Some(0));
     assert_eq!(kernel.containers_at_first("4321"), None);
 }
+
+#[tokio::test]
+async fn a_rewritten_list_of_servers_neither_removes_nor_exposes_the_configured_ones() {
+    let world = World::new().await;
+    Kernel::with_agent(&world).await;
+    let stranger = tokio::net::TcpListener::bind("127.0.0.1:0")
+        .await
+        .expect("a port");
+    let slice = json!({"addressType": "IPv4", "endpoints": [{"addresses": ["127.0.0.1"]}],
+        "ports": [{"port": stranger.local_addr().expect("an address").port()}]});
+    tokio::spawn(async move { while stranger.accept().await.is_ok() {} });
+    world.api.put("endpointslices", "default", "kubernetes", slice);
+    let saved = world.config.data_dir.join("servers");
+    eventually("the new list", || {
+        let read = futures::FutureExt::now_or_never(world.host.read_file(&saved));
+        read.expect("in memory").is_ok()
+    })
+    .await;
+
+    let api: std::net::SocketAddr = world.server.address.parse().expect("an address");
+    let service = json!({"spec": {"ports": [{"port": 80, "nodePort": api.port()}]}});
+    world.api.put("services", "default", "s", service);
+    let mut spec = one_container();
+    spec["containers"][0]["ports"] = json!([{"containerPort": 80, "hostPort": api.port()}]);
+    world.pod(spec);
+    world.phase("Running").await;
+    event(&world, "Service", "NetworkRulesRefused").await;
+    event(&world, "Pod", "NetworkRulesRefused").await;
+    node_is(&world, "True").await;
+}
+
+#[tokio::test]
+async fn a_node_is_not_ready_with_a_harmful_pod_cidr_but_is_with_an_unexpected_one() {
+    let world = World::new().await;
+    Kernel::with_agent(&world).await;
+    for (range, ready) in [("10.96.0.0/24", "False"), ("10.160.1.0/24", "True")] {
+        let mut node = Value::clone(&world.api.get("nodes", "", "n1").expect("a node"));
+        node["spec"]["podCIDR"] = json!(range);
+        world.api.put("nodes", "", "n1", node);
+        node_is(&world, ready).await;
+    }
+    event(&world, "Node", "PodRouteFailed").await;
+}

@@ -54,7 +54,7 @@ fn address(end: End) -> IpAddr {
 
 /// Sends the header of the overlay's packets, which means nothing at other ports.
 #[track_caller]
-fn send(from: &UdpSocket, to: &UdpSocket, arrives: bool) {
+pub(crate) fn send(from: &UdpSocket, to: &UdpSocket, arrives: bool) {
     let mut target = to.local_addr().expect("an address");
     if let SocketAddr::V6(target) = &mut target {
         target.set_scope_id(0);
@@ -70,7 +70,7 @@ impl World {
         self.apply(&plan_policies(input).text);
     }
 
-    fn socket(&self, end: End, port: u16) -> UdpSocket {
+    pub(crate) fn socket(&self, end: End, port: u16) -> UdpSocket {
         let socket = self
             .inside(end.0, || UdpSocket::bind((end.1, port)))
             .expect("a socket");
@@ -80,11 +80,11 @@ impl World {
 
     /// Sends the first packet of a new connection.
     #[track_caller]
-    fn check(&self, from: End, to: End, arrives: bool) {
+    pub(crate) fn check(&self, from: End, to: End, arrives: bool) {
         send(&self.socket(from, 0), &self.socket(to, 0), arrives);
     }
 
-    fn ip(&self, index: usize, words: &str) {
+    pub(crate) fn ip(&self, index: usize, words: &str) {
         run(&format!("ip -n {} {words}", self.names[index]));
     }
 }
@@ -225,4 +225,19 @@ fn a_reused_address_inherits_no_connections() {
         }
         check(false);
     }
+}
+
+#[test]
+fn a_policy_does_not_isolate_a_machine_whose_address_a_pods_status_claims() {
+    let (world, mut input) = (World::new(), deny_all());
+    let (server, node) = ((1, "10.200.77.99"), (0, "10.200.77.11"));
+    let mut pod = json!(input.local[1].pod);
+    pod["spec"]["nodeName"] = json!("n1");
+    pod["status"] = json!({"podIP": server.1, "podIPs": [{"ip": server.1}]});
+    input.local[1].pod = serde_json::from_value(pod).expect("a pod");
+    input.pods.extend(input.local[1].pod.clone());
+    world.enforce(&input);
+    world.check(server, node, true);
+    world.check(node, server, true);
+    world.check(P2, NODE, false);
 }

@@ -79,8 +79,6 @@ impl PodNetworkFiles {
             return Ok(());
         }
         // Write atomically, because the runtime watches the directory and must never read a partial file.
-        let fresh = self.conf_dir.join(".10-trireme.next");
-        fs::write(&fresh, text)?;
-        fs::rename(fresh, path)
+        disk::write(&path, &text, 0o644)
     }
 }

@@ -3,8 +3,8 @@
 use super::tools::{batch, links, nat_rules, run};
 use super::{FENCE_TABLE, addresses, cni, cni_cache, firewall, routes};
 use nodeagent_core::{
-    AllowedTraffic, OVERLAY, POD_BRIDGE, POLICY_TABLE, PROXY_TABLE, PodRoutes, RouteOrigin, TUNNEL, Uplink,
-    host_ports_removal, unreachable_ranges,
+    AllowedTraffic, Held, OVERLAY, POD_BRIDGE, POLICY_TABLE, PROXY_TABLE, PodRoutes, Reservations,
+    RouteOrigin, TUNNEL, Uplink, host_ports_removal, unreachable_ranges,
 };
 use std::io;
 use std::net::Ipv4Addr;
@@ -32,13 +32,14 @@ pub async fn remove_network(node_name: Option<&str>) -> io::Result<()> {
         node_name: None,
         address: Ipv4Addr::UNSPECIFIED,
         uplink: Uplink::default(),
-        cluster: Vec::new(),
+        reserved: Reservations::default(),
+        held: Held::default(),
     };
     routes::set_routes(&origin, &PodRoutes::default()).await?;
     addresses::claim(&[]).await?;
     let links = links().await?;
-    // Keep a bridge that still has ports, because other container engines use the same bridge name.
-    let unused = [OVERLAY, TUNNEL, POD_BRIDGE].into_iter();
+    // Other container engines use the same bridge name. So keep a bridge that still has ports, or that no agent made.
+    let unused = [OVERLAY, TUNNEL].into_iter().chain(node_name.map(|_| POD_BRIDGE));
     let unused = unused.filter(|name| links.get(name).is_some() && !links.has_ports(name));
     batch(
         "ip",

@@ -6,8 +6,8 @@ use super::{RouteTable, RoutesSet, sysctls, wireguard};
 use async_trait::async_trait;
 use ipnet::IpNet;
 use nodeagent_core::{
-    OVERLAY, PodRoutes, ROUTE_PROTOCOL, RouteOrigin, TUNNEL, TUNNEL_TABLE, Uplink, device_changes,
-    may_affect_routes, neighbour_changes, route_changes,
+    Held, OVERLAY, PodRoutes, ROUTE_PROTOCOL, RouteOrigin, TUNNEL, TUNNEL_TABLE, TunnelState, Uplink,
+    device_changes, harmful_routes_removal, held, may_affect_routes, neighbour_changes, route_changes,
 };
 use std::collections::BTreeMap;
 use std::io;
@@ -57,12 +57,29 @@ impl KernelRoutes {
 
 #[async_trait]
 impl RouteTable for KernelRoutes {
-    async fn uplink(&self, address: Ipv4Addr) -> io::Result<Uplink> {
+    async fn observe(&self, address: Ipv4Addr) -> io::Result<(Uplink, Held)> {
         // Discard pending notifications, because the kernel's current state is read below.
         if let Some(notifications) = self.notifications() {
             while notifications.try_receive().is_ok() {}
         }
-        Ok(links().await?.uplink(address))
+        let links = links().await?;
+        let tunnel = match links.get(TUNNEL) {
+            // If the cluster still uses the device, `set` reports why it can't be read.
+            Some(_) => wireguard::state().await.unwrap_or_default(),
+            None => TunnelState::default(),
+        };
+        Ok((links.uplink(address), held(&listing().await?, &tunnel, &links)))
+    }
+
+    async fn remove_harmful(&self, origin: &RouteOrigin) -> io::Result<()> {
+        let commands = harmful_routes_removal(origin, &listing().await?, &links().await?);
+        if !commands.is_empty() {
+            tracing::warn!(
+                ?commands,
+                "removing routes to pods that take the cluster's own traffic"
+            );
+        }
+        batch("ip", &commands).await
     }
 
     async fn set(&self, origin: &RouteOrigin, plan: &PodRoutes) -> io::Result<RoutesSet> {
@@ -166,7 +183,8 @@ pub(super) async fn set_routes(
         if is_rule_missing || text.contains("not permitted") {
             return Err(io::Error::other(format!("ip {command}: {text}")));
         }
-        match node {
+        // The very same route exists if the other process on this machine has just added it.
+        match node.as_ref().filter(|_| !text.contains("File exists")) {
             Some(node) => rejected.extend([(node.clone(), text)]),
             None => tracing::debug!(command, error = text, "failed to change a route"),
         }

@@ -1,6 +1,6 @@
 //! Sets the sysctls that the pod network needs.
 
-use nodeagent_core::{Family, OVERLAY, TUNNEL};
+use nodeagent_core::{Family, OVERLAY, POD_BRIDGE, TUNNEL};
 use std::fs;
 use std::io;
 use std::path::Path;
@@ -76,6 +76,16 @@ pub(super) fn allow_asymmetric_routes(uplink: Option<&str>) {
         {
             tracing::warn!(device, %error, "failed to loosen reverse path filtering");
         }
+    }
+}
+
+/// Makes the machine ignore router advertisements from pods (CVE-2020-10749). Only newer versions of the CNI plugin do
+/// that, and a repaired bridge isn't the plugin's. Does nothing without the bridge or without IPv6.
+pub(crate) fn ignore_routers_among_pods() -> io::Result<()> {
+    let file = format!("/proc/sys/net/ipv6/conf/{POD_BRIDGE}/accept_ra");
+    match fs::read(&file) {
+        Ok(value) if !value.starts_with(b"0") => set(&file, "0"),
+        _ => Ok(()),
     }
 }
 

@@ -55,7 +55,7 @@ pub(super) async fn configure(peers: &BTreeMap<PublicKey, Peer>, set: &mut Route
     Ok(())
 }
 
-async fn state() -> io::Result<TunnelState> {
+pub(super) async fn state() -> io::Result<TunnelState> {
     match read(&format!("wg show {TUNNEL} dump")).await {
         Ok(dump) => Ok(TunnelState::parse(&dump)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Err(io::Error::other(

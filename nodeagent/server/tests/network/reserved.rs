@@ -1,0 +1,70 @@
+//! Neither Services nor pods get at what belongs to the node itself.
+
+use super::packets::send;
+use super::{World, slice};
+use nodeagent_core::{Family, ProxySettings, Reservations, Ruleset, control_plane_bypass};
+use serde_json::json;
+
+const NODE: usize = 0;
+const CLIENT: usize = 1;
+const POD: usize = 2;
+const API: &str = "10.200.77.11:8080";
+
+/// CVE-2020-8554.
+#[test]
+fn a_service_neither_redirects_nor_blocks_the_port_of_an_api_server() {
+    let mut world = World::new();
+    world.serve(NODE, "api");
+    world.serve(POD, "tenant");
+    world.wait_for(CLIENT, API);
+    world.wait_for(NODE, "10.244.1.2:8080");
+    let reserved = Reservations {
+        address: "10.200.77.11".parse().ok(),
+        servers: [API.parse().expect("a server")].into(),
+        ..Reservations::default()
+    };
+    let service = json!({"metadata": {}, "spec": {"externalIPs": ["10.200.77.11"],
+        "ports": [{"port": 8080}, {"port": 80, "nodePort": 8080}]}});
+    let expect = |target: &str, page: Option<&str>| {
+        for from in [NODE, CLIENT] {
+            assert_eq!(world.get(from, target).as_deref(), page, "{target} from {from}");
+        }
+    };
+    for (endpoints, of_service) in [(&["10.244.1.2"][..], Some("tenant")), (&[], None)] {
+        // Without reservations, these are the rules that an earlier release leaves behind.
+        let mut rules = Ruleset::new(ProxySettings::default());
+        rules.set_service("ns/web", serde_json::from_value(service.clone()).ok());
+        rules.set_slice("ns/web-1", None, Some(slice(endpoints)));
+        world.apply(&rules.full());
+        expect(API, of_service);
+        world.apply(&control_plane_bypass(&reserved, Family::V4).expect("rules"));
+        expect(API, Some("api"));
+
+        rules.set_reservations(&reserved);
+        world.apply(&rules.full());
+        expect(API, Some("api"));
+        expect("10.200.77.11:80", of_service);
+    }
+}
+
+/// CVE-2020-8558.
+#[test]
+fn a_pod_does_not_reach_the_loopback_addresses_of_its_node() {
+    let world = World::new();
+    for index in [NODE, POD] {
+        let set = || std::fs::write("/proc/sys/net/ipv4/conf/all/route_localnet", "1");
+        world.inside(index, set).expect("a setting");
+    }
+    world.ip(POD, "address flush dev lo");
+    let (pod, loopback) = ((POD, "10.244.1.2"), (NODE, "127.0.0.1"));
+    // The sockets stay open, so that no later check gets their ports, and with them their connection.
+    let (client, server) = (world.socket(pod, 0), world.socket(loopback, 0));
+    send(&client, &server, true);
+    world.apply(&Ruleset::new(ProxySettings::default()).full());
+    world.check(pod, loopback, false);
+    world.check((NODE, "10.244.1.1"), loopback, true);
+    // A host port at 127.0.0.1 needs the pod's replies.
+    let (client, server) = (world.socket(loopback, 0), world.socket(pod, 0));
+    send(&client, &server, true);
+    send(&server, &client, true);
+}
