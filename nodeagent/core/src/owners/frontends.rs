@@ -42,6 +42,33 @@ pub(crate) struct FrontendOwners {
 }
 
 impl FrontendOwners {
+    /// Replaces the reservations. Returns the Services that this may affect. A Node that joins or leaves affects only
+    /// those that claim its address.
+    pub fn reserve(&mut self, reserved: Reservations) -> BTreeSet<ServiceKey> {
+        let mut old = std::mem::replace(&mut self.reserved, reserved);
+        let (before, now) = (old.nodes.take(), self.reserved.nodes.take());
+        let moved = before.as_ref().zip(now.as_ref()).filter(|_| old == self.reserved);
+        let moved = moved.map(|(before, now)| before ^ now);
+        self.reserved.nodes = now;
+        let Some(moved) = moved else {
+            return self.claims.keys().cloned().collect();
+        };
+        let claimed = moved.into_iter().map(Some).flat_map(|address| {
+            let first = Frontend {
+                address,
+                protocol: "",
+                port: 0,
+            };
+            self.claimants
+                .range(first..)
+                .take_while(move |(frontend, _)| frontend.address == address)
+        });
+        claimed
+            .flat_map(|(_, all)| all)
+            .map(|(_, _, service)| Arc::clone(service))
+            .collect()
+    }
+
     /// Replaces the claims of a Service. Returns the Services for which the owner of a frontend may have changed.
     pub fn claim(&mut self, service: &ServiceKey, claims: Claims) -> BTreeSet<ServiceKey> {
         let mut affected = BTreeSet::new();

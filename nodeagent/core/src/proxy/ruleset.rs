@@ -123,8 +123,8 @@ impl Ruleset {
 
     /// Sets the addresses and ports that no Service gets.
     pub fn set_reservations(&mut self, reserved: &Reservations) {
-        self.owners.reserved.clone_from(reserved);
-        self.update_refusals(Vec::from_iter(self.services.keys().cloned()));
+        let affected = self.owners.reserve(reserved.clone());
+        self.update_refusals(affected);
     }
 
     /// The Services that the last transaction left without some of their frontends, each with a description.

@@ -484,3 +484,17 @@ fn a_service_takes_no_address_and_port_from_another_namespace() {
         assert_eq!(element(&rules, "rejected", "192.0.2.1 . tcp . 443"), Some(""));
     }
 }
+
+#[test]
+fn the_agents_port_is_reserved_while_a_node_has_the_address() {
+    let spec = json!({"externalIPs": ["10.0.0.3"], "ports": [{"port": 10250}]});
+    let mut rules = ruleset(&service(spec), &slice(&[("10.244.1.2", "n1", true)]));
+    for (node, frontends) in [(2, 1), (3, 0), (4, 1)] {
+        rules.set_reservations(&Reservations {
+            nodes: Some([[10, 0, 0, node].into()].into()),
+            ..Reservations::default()
+        });
+        rules.change().expect("a change");
+        assert_eq!(rules.elements_of("services").count(), frontends);
+    }
+}

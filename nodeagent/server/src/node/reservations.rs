@@ -74,9 +74,10 @@ pub(crate) async fn reserve_new_servers(context: Arc<Context>) {
 
 /// Reserves the addresses of the API servers that the cluster publishes.
 pub(crate) fn reserve_published_servers(context: &Context, servers: &[String]) {
-    context
-        .reserved
-        .send_modify(|reserved| reserved.published_servers = literal_addresses(servers));
+    context.reserved.send_if_modified(|reserved| {
+        let old = std::mem::replace(&mut reserved.published_servers, literal_addresses(servers));
+        old != reserved.published_servers
+    });
 }
 
 async fn configured_servers(config: &NodeAgentConfig) -> BTreeSet<SocketAddr> {
