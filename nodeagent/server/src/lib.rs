@@ -50,7 +50,7 @@ mod unix_server;
 
 pub use agent::NodeAgent;
 pub use config::{
-    ContainerdConfig, DATA_ENTRIES, ExternalRuntime, HandlerError, NetworkPlugin, NodeAgentConfig,
+    ContainerdConfig, DATA_ENTRIES, ExternalRuntime, HandlerError, LocalServer, NetworkPlugin, NodeAgentConfig,
     RuntimeHandler,
 };
 pub use dns_server::{DNS_PORT, DnsServer, DnsServerConfig};
