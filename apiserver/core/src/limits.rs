@@ -10,6 +10,11 @@ use serde_json::Value;
 pub(crate) const MAX_DEPTH: usize = 120;
 /// The maximum size of a request body. It also applies to the results of patches and webhooks.
 pub(crate) const MAX_BYTES: usize = 3 << 20;
+/// The maximum [`decoded_size`] of an object's metadata, of its status, and of the rest. That is about 200,000 nested
+/// objects. A CRD or an Endpoints object of `MAX_BYTES` has fewer.
+const MAX_DECODED_BYTES: usize = 128 << 20;
+/// The smallest allocation of a JSON map, and about the size of a struct in a list.
+const OBJECT_BYTES: usize = 640;
 
 /// Checks an object's size and depth before it is stored. An object that already exceeds a limit may be updated as long
 /// as it doesn't grow, so that its finalizers can be removed.
@@ -24,6 +29,12 @@ pub fn check(new: &Value, old: Option<&Value>, resource: &Resource) -> Result<()
             "limit is {MAX_BYTES}"
         )));
     }
+    if exceeds_decoded_size(new, old) {
+        return Err(ApiError::request_entity_too_large(format!(
+            "the object has so many items that it takes more than {} MiB when decoded",
+            MAX_DECODED_BYTES >> 20
+        )));
+    }
     let why = if extent.depth > MAX_DEPTH && extent.depth > before().depth {
         format!("may not be nested more than {MAX_DEPTH} levels deep, including metadata.managedFields")
     } else if extent.has_reserved_key && !before().has_reserved_key {
@@ -33,6 +44,42 @@ pub fn check(new: &Value, old: Option<&Value>, resource: &Resource) -> Result<()
     };
     let error = FieldError::forbidden(&FieldPath::new("<root>"), why);
     Err(resource.invalid(tree::name(new), &[error]))
+}
+
+/// Estimates the bytes that `value` takes in memory, as a JSON tree or as a client's structs.
+pub fn decoded_size(value: &Value) -> usize {
+    let allocated = match value {
+        Value::Object(map) if !map.is_empty() => {
+            let member = |(key, child): (&String, _)| size_of::<String>() + key.len() + decoded_size(child);
+            OBJECT_BYTES + map.iter().map(member).sum::<usize>()
+        }
+        Value::Array(list) => {
+            // An empty item still takes a whole struct.
+            let least = |item: &Value| if item.is_object() { OBJECT_BYTES } else { 0 };
+            list.iter().map(|item| decoded_size(item).max(least(item))).sum()
+        }
+        Value::String(text) => text.len(),
+        _ => 0,
+    };
+    size_of::<Value>() + allocated
+}
+
+/// Metadata and status count separately, because they may grow while an oversized object is scaled down or deleted.
+fn exceeds_decoded_size(new: &Value, old: Option<&Value>) -> bool {
+    let parts = |object: &Value| {
+        let mut sizes = [0; 3];
+        for (key, child) in object.as_object().into_iter().flatten() {
+            let part = match key.as_str() {
+                "metadata" => 0,
+                "status" => 1,
+                _ => 2,
+            };
+            sizes[part] += decoded_size(child);
+        }
+        sizes
+    };
+    let mut sizes = parts(new).into_iter().enumerate();
+    sizes.any(|(part, size)| size > MAX_DECODED_BYTES && old.is_none_or(|old| size > parts(old)[part]))
 }
 
 /// The depth and size of a JSON value.
@@ -96,6 +143,34 @@ mod tests {
                 code
             );
             assert_eq!(check(&object, Some(&object), &resource), Ok(()));
+        }
+    }
+
+    #[test]
+    fn a_long_list_of_empty_items_is_refused_but_a_stored_one_can_be_wound_down() {
+        let resource = test_resource("deployments");
+        let with = |items| json!({"spec": {"replicas": 3, "sources": vec![json!({}); items]}});
+        let stored = with(400_000);
+        assert_eq!(check(&stored, None, &resource).unwrap_err().code, 413);
+        assert!(check(&with(400_001), Some(&stored), &resource).is_err());
+        assert_eq!(check(&with(399_999), Some(&stored), &resource), Ok(()));
+        let mut ending = stored.clone();
+        ending["spec"]["replicas"] = json!(0);
+        ending["metadata"] = json!({"managedFields": [{"manager": "kubectl"}]});
+        ending["status"] = json!({"conditions": [{"type": "Available"}]});
+        assert_eq!(check(&ending, Some(&stored), &resource), Ok(()));
+    }
+
+    #[test]
+    fn endpoints_and_schemas_that_fill_a_request_are_accepted() {
+        let resource = test_resource("endpoints");
+        let property = json!({"type": "object", "properties": {"name": {"type": "string"}}});
+        for item in [json!({"ip": "10.20.30.40"}), property] {
+            let count = MAX_BYTES / (item.to_string().len() + 1);
+            assert_eq!(
+                check(&json!({"spec": vec![item; count]}), None, &resource),
+                Ok(())
+            );
         }
     }
 }
