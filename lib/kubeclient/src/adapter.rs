@@ -16,12 +16,14 @@ mod check;
 mod decoder;
 mod inbound;
 mod outbound;
+mod parameters;
 mod route;
 mod slot;
 mod stand_ins;
 mod tree;
 
 pub(crate) use decoder::Decoder;
+pub use parameters::pack_parameters;
 
 use crate::transport::{ResponseBody, Transport};
 use bytes::{Bytes, BytesMut};

@@ -4,8 +4,10 @@
 //! Identical events are counted in one object instead of being written again, as in client-go's `tools/record`.
 //! The normal events about one object are limited in rate. Unlike in client-go, warnings aren't.
 
+mod backlog;
 mod limit;
 
+use backlog::Backlog;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Event, EventSource, ObjectReference};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
@@ -16,15 +18,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use support::{Env, panics};
-use tokio::sync::{Semaphore, mpsc};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
-/// The maximum number of events waiting to be written. Further events are dropped, because an event must never delay
-/// its sender.
-const BACKLOG: usize = 4096;
-/// Number of concurrent writes.
-const IN_FLIGHT: usize = 16;
 /// If an event repeats within this time, the count of the existing Event is increased (client-go: 10 minutes).
 const AGGREGATION: Duration = Duration::from_secs(600);
 /// The maximum number of event series that are tracked. Beyond this, the least recently used series is forgotten, so
@@ -49,7 +45,7 @@ impl EventKind {
 /// Writes events in the background. Cheap to clone.
 #[derive(Clone)]
 pub struct EventRecorder {
-    sender: mpsc::Sender<Occurrence>,
+    backlog: Arc<Backlog>,
     _task: Arc<AbortOnDropHandle<()>>,
 }
 
@@ -64,7 +60,7 @@ impl EventRecorder {
     /// Creates a recorder whose events have the source `component` (such as `default-scheduler`) and optionally `host`.
     /// Must be called inside a tokio runtime.
     pub fn new(client: Client, env: &Env, component: &str, host: Option<&str>) -> Self {
-        let (sender, receiver) = mpsc::channel(BACKLOG);
+        let backlog = Arc::new(Backlog::new());
         let writer = Writer {
             client,
             env: env.clone(),
@@ -76,9 +72,9 @@ impl EventRecorder {
             oldest: BTreeMap::new(),
             uses: 0,
         };
-        let task = tokio::spawn(writer.run(receiver));
+        let task = tokio::spawn(writer.run(Arc::clone(&backlog)));
         Self {
-            sender,
+            backlog,
             _task: Arc::new(AbortOnDropHandle::new(task)),
         }
     }
@@ -97,7 +93,7 @@ impl EventRecorder {
             reason: reason.into(),
             message: message.into(),
         };
-        if self.sender.try_send(occurrence).is_err() {
+        if !self.backlog.push(occurrence) {
             tracing::debug!("dropped an event, because the queue of unwritten events is full");
         }
     }
@@ -124,15 +120,12 @@ struct Writer {
 }
 
 impl Writer {
-    async fn run(mut self, mut receiver: mpsc::Receiver<Occurrence>) {
-        let permits = Arc::new(Semaphore::new(IN_FLIGHT));
+    async fn run(mut self, backlog: Arc<Backlog>) {
         let mut limit = Limit::default();
-        while let Some(occurrence) = receiver.recv().await {
+        loop {
+            let (occurrence, permit) = backlog.next().await;
             let is_written =
                 occurrence.kind == EventKind::Warning || limit.allows(&occurrence.object, Instant::now());
-            let Ok(permit) = Arc::clone(&permits).acquire_owned().await else {
-                return;
-            };
             let Ok((event, count)) = panics::contain("event", || self.count(occurrence)) else {
                 self.series.clear();
                 self.oldest.clear();

@@ -18,6 +18,7 @@ mod degraded;
 mod election;
 mod events;
 mod informer;
+mod lanes;
 mod queue;
 mod request_error;
 mod server_discovery;
@@ -25,7 +26,7 @@ mod servers;
 mod term;
 mod transport;
 
-pub use adapter::is_unreadable;
+pub use adapter::{is_unreadable, pack_parameters};
 pub use client::{client, replaceable_client};
 pub use config::ClientConfig;
 pub use credentials::{ClientError, ClientHandle, Credentials};
@@ -35,6 +36,7 @@ pub use election::{
 };
 pub use events::{EventKind, EventRecorder};
 pub use informer::{Change, Changes, Delivery, Index, Informer, ObjectKey, Store, Writer, object_key};
+pub use lanes::Lanes;
 pub use queue::{Measured, Processing, Queue, QueueMeters};
 pub use request_error::RequestError;
 pub use servers::Servers;

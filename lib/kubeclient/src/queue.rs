@@ -1,14 +1,16 @@
-//! The work queue of a controller: it merges duplicates, keeps the order, and supports delays and retries.
+//! The work queue of a controller: it merges duplicates, is fair between namespaces (see [`Lanes`]), and
+//! supports delays and retries.
 //!
 //! Invariants (as in client-go's `util/workqueue`):
 //! - A key is queued at most once, however often it is added.
 //! - A key is never processed twice at the same time. A key added during its processing waits until that ends.
 //! - If a worker drops a key without finishing it, the key is queued again.
 
+use crate::lanes::Lanes;
 use parking_lot::{Mutex, MutexGuard};
 use prometheus::{Histogram, IntCounter, IntGauge};
 use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use support::Random;
@@ -30,8 +32,9 @@ struct Shared<T: Ord + Clone> {
 }
 
 struct State<T> {
-    ready: VecDeque<T>,
-    /// The time at which the first key in `ready` reached the front.
+    ready: Lanes<T>,
+    namespace: fn(&T) -> &str,
+    /// When a key was last taken, or was added to an empty `ready`.
     first_since: Instant,
     /// All keys that need work: those in `ready`, and those that wait until work on the same key ends. Each has
     /// the time at which it was added.
@@ -73,11 +76,19 @@ impl<T: Ord + Clone> Clone for Queue<T> {
 }
 
 impl<T: Ord + Clone> Queue<T> {
-    /// Creates a queue. The retry delay of a key starts at `initial` and doubles up to `max`.
-    pub fn new(initial: Duration, max: Duration, random: Random) -> Self {
+    /// Creates a queue. The retry delay of a key starts at `initial` and doubles up to `max`. One namespace
+    /// can have up to `slots` keys processed at a time.
+    pub fn new(
+        slots: usize,
+        namespace: fn(&T) -> &str,
+        initial: Duration,
+        max: Duration,
+        random: Random,
+    ) -> Self {
         Self(Arc::new(Shared {
             state: Mutex::new(State {
-                ready: VecDeque::new(),
+                ready: Lanes::new(slots),
+                namespace,
                 first_since: Instant::now(),
                 dirty: BTreeMap::new(),
                 processing: BTreeSet::new(),
@@ -161,17 +172,31 @@ impl<T: Ord + Clone> Queue<T> {
 
     /// Returns the number of ready keys, not counting delayed ones.
     pub fn len(&self) -> usize {
-        self.state().ready.len()
+        self.state().ready.waiting()
     }
 
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
+    /// The number of workers that can be busy at a time.
+    pub fn max_workers(&self) -> usize {
+        self.state().ready.max_running()
+    }
+
+    pub fn has_ready_in(&self, namespace: &str) -> bool {
+        self.state().ready.waiting_in(namespace) > 0
+    }
+
+    /// Whether no key is ready, or workers are idle because the namespaces of all ready keys have used up their slots.
+    pub fn is_starved(&self) -> bool {
+        self.state().ready.is_starved()
+    }
+
     /// Returns how long the first ready key has been waiting at the front of the queue, or zero if no key is ready.
     pub fn stalled_for(&self) -> Duration {
         let state = self.state();
-        if state.ready.is_empty() {
+        if state.ready.waiting() == 0 {
             Duration::ZERO
         } else {
             state.first_since.elapsed()
@@ -185,17 +210,6 @@ impl<T: Ord + Clone> Queue<T> {
         self.0.notify.notify_one();
     }
 
-    /// Removes all ready and delayed keys, and resets all failure counts.
-    pub fn clear(&self) {
-        let mut state = self.state();
-        state.ready.clear();
-        state.dirty.clear();
-        state.due.clear();
-        state.due_at.clear();
-        state.failures.clear();
-        state.report_depth();
-    }
-
     /// Waits for the next key, which counts as being processed until the guard is dropped. Returns `None` once the
     /// queue is closed and empty. This is cancel safe.
     pub async fn next(&self) -> Option<Processing<T>> {
@@ -204,14 +218,14 @@ impl<T: Ord + Clone> Queue<T> {
             let next_due = {
                 let mut state = self.state();
                 state.promote(Instant::now());
-                if let Some(key) = state.ready.pop_front() {
+                if let Some(key) = state.ready.start() {
                     state.first_since = Instant::now();
                     if let (Some(added), Some(meters)) = (state.dirty.remove(&key), &state.meters) {
                         meters.waits.observe(added.elapsed().as_secs_f64());
                     }
                     state.report_depth();
                     state.processing.insert(key.clone());
-                    if !state.ready.is_empty() || !state.due.is_empty() {
+                    if state.ready.can_start() || !state.due.is_empty() || state.closed {
                         // Wake another worker. More keys may be ready, because notifications are merged. Also, some
                         // worker must take over waiting for the next delayed key.
                         self.0.notify.notify_one();
@@ -222,7 +236,7 @@ impl<T: Ord + Clone> Queue<T> {
                         ended: false,
                     });
                 }
-                if state.closed {
+                if state.closed && state.ready.waiting() == 0 {
                     self.0.notify.notify_one();
                     return None;
                 }
@@ -245,7 +259,11 @@ impl<T: Ord + Clone> Queue<T> {
         let mut state = self.state();
         state.processing.remove(key);
         if state.dirty.contains_key(key) {
-            state.push(key.clone());
+            state.push(key);
+        }
+        let namespace = (state.namespace)(key);
+        state.ready.finish(namespace);
+        if state.ready.can_start() {
             drop(state);
             self.0.notify.notify_one();
         }
@@ -266,15 +284,15 @@ impl<T: Ord + Clone> State<T> {
             meters.adds.inc();
         }
         if !self.processing.contains(&key) {
-            self.push(key);
+            self.push(&key);
         }
     }
 
-    fn push(&mut self, key: T) {
-        if self.ready.is_empty() {
+    fn push(&mut self, key: &T) {
+        if self.ready.waiting() == 0 {
             self.first_since = Instant::now();
         }
-        self.ready.push_back(key);
+        self.ready.push((self.namespace)(key), key.clone());
         self.report_depth();
     }
 
@@ -282,7 +300,7 @@ impl<T: Ord + Clone> State<T> {
         if let Some(meters) = &self.meters {
             meters
                 .depth
-                .set(i64::try_from(self.ready.len()).unwrap_or(i64::MAX));
+                .set(i64::try_from(self.ready.waiting()).unwrap_or(i64::MAX));
         }
     }
 
@@ -346,6 +364,8 @@ mod tests {
 
     fn queue() -> Queue<&'static str> {
         Queue::new(
+            2,
+            |_| "",
             Duration::from_millis(10),
             Duration::from_millis(100),
             Random::seeded(1),
@@ -462,7 +482,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_queue_is_stalled_only_while_keys_wait_and_none_is_taken() {
         let minute = Duration::from_secs(60);
-        let queue = Queue::new(minute, minute, Random::seeded(1));
+        let queue = Queue::new(2, |_| "", minute, minute, Random::seeded(1));
         queue.add_after("never", Duration::MAX);
         tokio::time::advance(minute).await;
         assert_eq!(queue.stalled_for(), Duration::ZERO);
