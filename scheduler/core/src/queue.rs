@@ -7,9 +7,11 @@
 //! - A pod is in exactly one of these states: ready, backing off, unschedulable, gated, in an attempt.
 //! - An event that arrives during an attempt isn't lost: the pod backs off instead of becoming unschedulable.
 
+mod ready;
+
 use crate::diagnosis::Plugins;
 use crate::pod_info::PodInfo;
-use std::cmp::Reverse;
+use ready::{Arrival, Ready};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,13 +26,10 @@ const MAX_IDLE_BACKOFF: Duration = Duration::from_secs(1);
 /// An unschedulable pod is tried again after this long even if nothing seems to have changed.
 const MAX_UNSCHEDULABLE: Duration = Duration::from_secs(300);
 
-/// Order of ready pods: by priority, then by the time that they have waited.
-type Rank = (Reverse<i32>, Duration, u64);
-
 #[derive(Debug, Default)]
 pub struct SchedulingQueue {
     entries: BTreeMap<String, Entry>,
-    ready: BTreeMap<Rank, String>,
+    ready: Ready,
     backing_off: BTreeSet<(Duration, String)>,
     /// The pods in `backing_off`, ordered by when an idle scheduler may retry them.
     if_idle: BTreeSet<(Duration, String)>,
@@ -130,7 +129,7 @@ impl SchedulingQueue {
             self.end_back_off(&key);
             self.make_ready(&key);
         }
-        let (_, key) = self.ready.pop_first()?;
+        let key = self.ready.pop()?;
         let events = self.events;
         let entry = self.entries.get_mut(&key)?;
         entry.state = State::InAttempt { events };
@@ -314,8 +313,7 @@ impl SchedulingQueue {
     fn make_ready(&mut self, key: &str) {
         if let Some(entry) = self.entries.get_mut(key) {
             entry.state = State::Ready;
-            let rank = rank(entry, &entry.pod);
-            self.ready.insert(rank, key.to_owned());
+            self.ready.insert(&entry.pod, arrival(entry));
         }
     }
 
@@ -326,7 +324,7 @@ impl SchedulingQueue {
         };
         match entry.state {
             State::Ready => {
-                self.ready.remove(&rank(entry, pod));
+                self.ready.remove(pod, arrival(entry));
             }
             State::BackingOff { .. } => self.end_back_off(key),
             State::Unschedulable { since, plugins } => self.end_sleep(key, since, plugins),
@@ -335,8 +333,8 @@ impl SchedulingQueue {
     }
 }
 
-fn rank(entry: &Entry, pod: &PodInfo) -> Rank {
-    (Reverse(pod.priority), entry.added, entry.sequence)
+fn arrival(entry: &Entry) -> Arrival {
+    (entry.added, entry.sequence)
 }
 
 fn backoff(attempts: u32) -> Duration {
@@ -495,5 +493,18 @@ mod tests {
         queue.mark_unschedulable("default/slow", Plugins::ALL, at(2));
         queue.wake(Plugins::ALL, at(5000));
         assert_eq!(pop(&mut queue, 5000).as_deref(), Some("new"));
+    }
+
+    #[test]
+    fn namespaces_take_turns_within_a_priority() {
+        let mut queue = SchedulingQueue::default();
+        for name in ["a1", "a2", "a3", "a8", "a9", "b1", "b2", "c1", "d1"] {
+            let mut pod = PodInfo::clone(&pod(name, i32::from(name.ends_with(['8', '9']))));
+            pod.namespace = name[..1].to_owned();
+            queue.add(Arc::new(pod), at(0));
+        }
+        queue.remove("default/c1");
+        let order = Vec::from_iter(std::iter::from_fn(|| pop(&mut queue, 0)));
+        assert_eq!(order, ["a8", "a9", "a1", "b1", "d1", "a2", "b2", "a3"]);
     }
 }

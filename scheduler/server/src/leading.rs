@@ -13,7 +13,7 @@ use crate::view::{Subject, View, freed_by_pod};
 use crate::watches::Watches;
 use crate::{groups, preempting};
 use k8s_openapi::api::core::v1::ObjectReference;
-use kubeclient::{EventKind, EventRecorder, Leadership};
+use kubeclient::{EventKind, EventRecorder, Lanes, Leadership};
 use scheduler_core::{
     Attempt, Budget, NoFit, Plugins, PodInfo, Selector, preempt, schedule, waits_for_victims,
 };
@@ -32,8 +32,11 @@ use tracing::Instrument as _;
 /// thousands of bindings per second, and low enough for one HTTP/2 connection. At the limit, scheduling pauses.
 /// Bindings that wait for volumes don't count.
 const MAX_BINDINGS: usize = 100;
-/// The limit on concurrent status writes, and separately on concurrent evictions.
+/// The limit on a namespace's concurrent status writes, and separately on concurrent evictions.
 const MAX_REPORTS: usize = 32;
+/// With more queued pods than this, a pod gets no `FailedScheduling` event that only repeats its status. The recorder
+/// can't aggregate the events of thousands of pods, so every retry would store new ones.
+const MAX_PODS_WITH_REPEATED_EVENTS: usize = 1000;
 /// How many pods are scheduled before pending watch events are applied.
 const DECISIONS_PER_TURN: usize = 32;
 
@@ -50,7 +53,11 @@ pub(crate) struct Leading {
     view: View,
     bindings: JoinSet<Bound>,
     permits: Arc<Semaphore>,
-    reports: JoinSet<Result<(), Panicked>>,
+    deallocations: JoinSet<Result<(), Panicked>>,
+    /// The running status writes. Each returns its pod's namespace.
+    reports: JoinSet<String>,
+    /// The keys of `pending_statuses`.
+    report_lanes: Lanes<String>,
     /// Status changes that are still to be written, the latest for each pod.
     pending_statuses: BTreeMap<String, (Arc<PodInfo>, StatusChange)>,
     /// The running preemptions. Each returns the preemptor's key, and whether all victims were seen terminating.
@@ -80,7 +87,9 @@ impl Leading {
             view,
             bindings: JoinSet::new(),
             permits: Arc::new(Semaphore::new(MAX_BINDINGS)),
+            deallocations: JoinSet::new(),
             reports: JoinSet::new(),
+            report_lanes: Lanes::new(MAX_REPORTS),
             pending_statuses: BTreeMap::new(),
             evictions: JoinSet::new(),
             evicting: BTreeSet::new(),
@@ -119,7 +128,10 @@ impl Leading {
             // Apply watch events after collecting finished bindings and evictions, so that the next decision
             // sees their writes.
             self.view.catch_up().await;
-            while self.reports.try_join_next().is_some() {}
+            while self.deallocations.try_join_next().is_some() {}
+            while let Some(done) = self.reports.try_join_next() {
+                self.reported(done);
+            }
             self.flush_statuses();
             for _ in 0..DECISIONS_PER_TURN {
                 let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() else {
@@ -155,7 +167,7 @@ impl Leading {
             tokio::select! {
                 biased;
                 Some(done) = self.bindings.join_next(), if !self.bindings.is_empty() => self.finish(done)?,
-                Some(_) = self.reports.join_next(), if !self.pending_statuses.is_empty() => {}
+                Some(done) = self.reports.join_next(), if !self.pending_statuses.is_empty() => self.reported(done),
                 Some(done) = self.evictions.join_next(), if !self.evictions.is_empty() => self.evicted(done),
                 () = self.view.changed() => {}
                 () = wait_for_permit(&self.permits), if full => {}
@@ -402,13 +414,11 @@ impl Leading {
                 }
             }
         }
-        self.events.event(
-            reference(pod),
-            EventKind::Warning,
-            "FailedScheduling",
-            message.clone(),
-        );
-        change.message = Some(message);
+        change.message = Some(message.clone());
+        if self.view.queue.len() <= MAX_PODS_WITH_REPEATED_EVENTS || !change.is_in(pod) {
+            self.events
+                .event(reference(pod), EventKind::Warning, "FailedScheduling", message);
+        }
         self.report(pod, change);
         let now = self.view.now();
         self.view.queue.mark_unschedulable(&pod.key, plugins, now);
@@ -422,10 +432,11 @@ impl Leading {
         if let Some(claim) = self.view.cluster.devices.misplaced(pod) {
             let deallocation = deallocate(self.client.clone(), Arc::clone(claim), Arc::clone(pod));
             let leadership = self.leadership.clone();
-            self.reports.spawn(panics::contained("status write", async move {
-                // Loss of leadership can be ignored: the new leader decides again.
-                let _ = leadership.fenced(deallocation).await;
-            }));
+            self.deallocations
+                .spawn(panics::contained("status write", async move {
+                    // Loss of leadership can be ignored: the new leader decides again.
+                    let _ = leadership.fenced(deallocation).await;
+                }));
         }
     }
 
@@ -443,15 +454,24 @@ impl Leading {
 
     /// Queues `change` for the pod's status. It is written as soon as the concurrency limit allows.
     fn report(&mut self, pod: &Arc<PodInfo>, change: StatusChange) {
+        if !self.pending_statuses.contains_key(&pod.key) {
+            self.report_lanes.push(&pod.namespace, pod.key.clone());
+        }
         let pending = self.pending_statuses.entry(pod.key.clone()).or_default();
         pending.0 = Arc::clone(pod);
         pending.1.update(change);
         self.flush_statuses();
     }
 
+    fn reported(&mut self, done: Result<String, JoinError>) {
+        if let Ok(namespace) = done {
+            self.report_lanes.finish(&namespace);
+        }
+    }
+
     fn flush_statuses(&mut self) {
-        while self.reports.len() < MAX_REPORTS
-            && let Some((_, (pod, change))) = self.pending_statuses.pop_first()
+        while let Some(key) = self.report_lanes.start()
+            && let Some((pod, change)) = self.pending_statuses.remove(&key)
         {
             self.write_status(pod, change);
         }
@@ -459,24 +479,23 @@ impl Leading {
 
     fn write_status(&mut self, pod: Arc<PodInfo>, change: StatusChange) {
         let current = self.watches.pods.store().get(&pod.key);
-        let Some(current) = current.filter(|current| current.uid == pod.uid) else {
-            return;
+        let lacks_change = |current: &PodInfo| current.node_name.is_empty() && !change.is_in(current);
+        let Some(current) = current.filter(|current| current.uid == pod.uid && lacks_change(current)) else {
+            return self.report_lanes.finish(&pod.namespace);
         };
-        if !current.node_name.is_empty() || change.is_in(&current) {
-            return;
-        }
         let was_false = current.unscheduled.is_some();
         let (client, env, leadership) = (self.client.clone(), self.env.clone(), self.leadership.clone());
-        self.reports.spawn(panics::contained("status write", async move {
+        self.reports.spawn(async move {
             let write = pod_status::write(client, env, &pod, &change, was_false);
-            if let Ok(Err(error)) = leadership.fenced(write).await {
+            if let Ok(Ok(Err(error))) = panics::contained("status write", leadership.fenced(write)).await {
                 tracing::debug!(
                     pod = pod.key,
                     error = &error as &dyn std::error::Error,
                     "failed to update a pod's status"
                 );
             }
-        }));
+            pod.namespace.clone()
+        });
     }
 }
 

@@ -57,7 +57,7 @@ watches! {
     volumes: PersistentVolume = identity,
     classes: StorageClass = identity,
     storage_nodes: CSINode = identity,
-    device_claims: ResourceClaim = identity,
+    device_claims: ResourceClaim = read_device_claim,
     device_classes: DeviceClass = identity,
     device_slices: ResourceSlice = identity,
     budgets: PodDisruptionBudget = identity,
@@ -96,6 +96,11 @@ fn pod_reader() -> impl Fn(Pod) -> PodInfo + Send + Sync {
 fn read_node(node: Node) -> Option<NodeInfo> {
     let read = panics::contain("node conversion", || NodeInfo::new(&node));
     read.ok().filter(|_| !is_unreadable(&node.metadata))
+}
+
+pub(crate) fn read_device_claim(mut claim: ResourceClaim) -> ResourceClaim {
+    kubeclient::pack_parameters(&mut claim);
+    claim
 }
 
 fn replica_set_selector(set: ReplicaSet) -> Selector {

@@ -1,6 +1,7 @@
 //! Writes ResourceClaims: allocates and reserves them before a binding, and releases them if it fails.
 
 use super::{BIND_TIMEOUT, BindError, Binder, Binding, READ_RETRY};
+use crate::watches::read_device_claim;
 use k8s_openapi::api::resource::v1::ResourceClaim;
 use kube::api::PostParams;
 use kube::{Api, Client};
@@ -60,7 +61,7 @@ impl Binder {
             let known = match current.take() {
                 Some(known) => known,
                 None => match timeout(BIND_TIMEOUT, api.get_opt(name)).await {
-                    Ok(Ok(Some(claim))) => Arc::new(claim),
+                    Ok(Ok(Some(claim))) => Arc::new(read_device_claim(claim)),
                     Ok(Ok(None)) => return Err(BindError::DeviceClaimNotFound(name.to_owned())),
                     Ok(Err(kube::Error::Api(status))) if (400..500).contains(&status.code) => {
                         let error = RequestError(kube::Error::Api(status));
@@ -81,7 +82,7 @@ impl Binder {
                 }
             };
             match write {
-                Ok(Ok(claim)) => current = Some(Arc::new(claim)),
+                Ok(Ok(claim)) => current = Some(Arc::new(read_device_claim(claim))),
                 // Somebody else changed the claim, so it is read again.
                 Ok(Err(kube::Error::Api(status))) if status.code == 409 => {}
                 Ok(Err(kube::Error::Api(status))) if (400..500).contains(&status.code) => {
