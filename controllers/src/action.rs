@@ -112,7 +112,9 @@ impl Body {
     }
 
     fn of_new<K: Object>(object: &K) -> Self {
-        let mut value = serde_json::to_value(object).expect("API types have string keys only");
+        let mut whole = object.clone();
+        crate::packing::unpack(&mut whole);
+        let mut value = serde_json::to_value(&whole).expect("API types have string keys only");
         let resource = ResourceType::of::<K>();
         value["apiVersion"] = Value::String(resource.api_version());
         value["kind"] = Value::String(resource.kind.clone());
@@ -317,6 +319,15 @@ impl Action {
             reason: reason.into(),
             message,
         })
+    }
+
+    /// The number of pods that the action creates.
+    pub(crate) fn new_pods(&self) -> usize {
+        match self {
+            Self::Create(body) => usize::from(body.resource.kind == "Pod"),
+            Self::Batch(members) | Self::Sweep(members) => members.iter().map(Self::new_pods).sum(),
+            _ => 0,
+        }
     }
 
     /// Describes the action in one line, for logs and tests.

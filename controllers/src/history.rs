@@ -4,6 +4,7 @@
 use crate::action::Action;
 use crate::adoption;
 use crate::object::{MetaView, Object};
+use crate::packing::unpacked;
 use crate::pod_template::{name_with_hash, template_hash};
 use k8s_openapi::api::apps::v1::ControllerRevision;
 use k8s_openapi::api::core::v1::PodTemplateSpec;
@@ -149,7 +150,8 @@ pub fn hash_of(revision: &ControllerRevision) -> &str {
 
 /// The template in a revision.
 pub fn template_of(revision: &ControllerRevision) -> Option<PodTemplateSpec> {
-    let mut template: Value = revision.data.as_ref()?.0.get("spec")?.get("template")?.clone();
+    let mut data = unpacked(revision.data.as_ref()?).into_owned();
+    let mut template = data.0.pointer_mut("/spec/template")?.take();
     template.as_object_mut()?.remove("$patch");
     serde_json::from_value(template).ok()
 }

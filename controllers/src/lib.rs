@@ -39,6 +39,7 @@ mod node_ipam;
 mod node_lifecycle;
 mod node_state;
 mod object;
+mod packing;
 mod path_segment;
 mod pod_gc;
 mod pod_state;

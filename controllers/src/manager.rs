@@ -2,7 +2,7 @@
 
 use crate::config::Config;
 use crate::invalid_writes::InvalidWrites;
-use crate::runner::{Controller, Executor, Fence, Informers, QueueMetrics, Runner};
+use crate::runner::{Brake, Controller, Executor, Fence, Informers, QueueMetrics, Runner};
 use futures::future::BoxFuture;
 use futures::future::{join, join_all};
 use kubeclient::{ClientError, EventRecorder, LeaderElection, LeaseLane};
@@ -80,7 +80,9 @@ impl ControllerManager {
         let informers = Arc::new(Informers::new(self.client.clone(), &self.env));
         let controllers = crate::registry::controllers(&self.config, &self.env, &self.client, &informers);
         let events = EventRecorder::new(self.client.clone(), &self.env, "kube-controller-manager", None);
-        let executor = Executor::new(self.client.clone(), events, self.env.injected_bug);
+        let brake = Arc::new(informers.existing().as_ref().map(Brake::new).unwrap_or_default());
+        let executor =
+            Executor::new(self.client.clone(), events, self.env.injected_bug).braked_by(Arc::clone(&brake));
         let executor = Arc::new(executor.reporting_to(self.invalid_writes.clone()));
         let runners: Vec<Arc<Runner>> = controllers
             .into_iter()
@@ -95,6 +97,9 @@ impl ControllerManager {
             })
             .collect();
         let _dispatchers = informers.start();
+        let _turns = AbortOnDropHandle::new(tokio::spawn(async move {
+            supervise("controller", || brake.run()).await
+        }));
         let Some(election) = self.config.leader_election.clone() else {
             informers.synced().await;
             tokio::select! {

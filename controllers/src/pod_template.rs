@@ -1,6 +1,7 @@
 //! Creates pods from templates, and hashes templates.
 
 use crate::object::MetaView;
+use crate::packing::unpacked;
 use k8s_openapi::api::core::v1::{Pod, PodTemplateSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use kuberules::hash::fnv1a;
@@ -9,7 +10,8 @@ use kuberules::template::hash_input;
 /// Builds a pod from `template` in the owner's namespace, with `<owner>-` as its `generateName`.
 /// Source: `controller.GetPodFromTemplate` (1.36).
 pub fn pod_from_template(template: &PodTemplateSpec, owner: &ObjectMeta, reference: OwnerReference) -> Pod {
-    let from = template.metadata.clone().unwrap_or_default();
+    let template = unpacked(template).into_owned();
+    let from = template.metadata.unwrap_or_default();
     Pod {
         metadata: ObjectMeta {
             generate_name: Some(pods_prefix(owner.name())),
@@ -20,7 +22,7 @@ pub fn pod_from_template(template: &PodTemplateSpec, owner: &ObjectMeta, referen
             owner_references: Some(vec![reference]),
             ..ObjectMeta::default()
         },
-        spec: template.spec.clone(),
+        spec: template.spec,
         status: None,
     }
 }
@@ -43,7 +45,7 @@ pub fn name_with_hash(owner: &str, hash: &str) -> String {
 /// A short, stable hash of a template. The collision count is mixed in, to get another hash if a name is taken. The
 /// text uses upstream's alphabet without vowels (`rand.SafeEncodeString`), but the hash function is our own.
 pub fn template_hash(template: &PodTemplateSpec, collisions: Option<i32>) -> String {
-    let mut bytes = hash_input(template);
+    let mut bytes = hash_input(&unpacked(template));
     if let Some(count) = collisions {
         bytes.extend(count.to_le_bytes());
     }

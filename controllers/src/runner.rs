@@ -10,6 +10,8 @@
 //! - Everything that is logged while a key is processed has the span `sync`, with the controller and the key.
 //! - A panic aborts only one plan, or the mapping of one change to keys. The plan is retried with backoff.
 
+mod backlog;
+mod brake;
 mod cache;
 mod executor;
 mod failures;
@@ -26,6 +28,7 @@ mod watches;
 mod worker;
 mod write_rate;
 
+pub(crate) use brake::Brake;
 pub use cache::Cache;
 pub use executor::Executor;
 pub use fence::Fence;
@@ -112,7 +115,7 @@ pub trait Controller: Send + Sync + 'static {
         None
     }
 
-    /// The number of keys that are processed concurrently.
+    /// The number of keys of one namespace that are processed concurrently. See [`kubeclient::Lanes`].
     fn workers(&self) -> usize {
         DEFAULT_WORKERS
     }

@@ -48,7 +48,8 @@ impl Whole for rbac::v1::ClusterRole {}
 impl Whole for resource::v1::ResourceClaim {}
 impl Whole for storage::v1::VolumeAttachment {}
 
-/// Trims a pod or a node. Objects of other kinds only lose the spare capacity of their lists, which a clone doesn't have.
+/// Trims a pod or a node. Objects of other kinds have their templates [packed](crate::packing), and lose the spare
+/// capacity of their lists, which a clone doesn't have.
 pub fn trim<K: Object>(object: &mut K) {
     let any: &mut dyn Any = object;
     if let Some(pod) = any.downcast_mut::<Pod>() {
@@ -58,6 +59,10 @@ pub fn trim<K: Object>(object: &mut K) {
         status.images = None;
         status.runtime_handlers = None;
     }
+    if let Some(claim) = any.downcast_mut() {
+        kubeclient::pack_parameters(claim);
+    }
+    crate::packing::pack(any);
     *object = K::clone(object);
 }
 

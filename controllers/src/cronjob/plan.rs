@@ -9,6 +9,7 @@
 use super::schedule::{due, wait};
 use crate::action::{Action, Deletion, Plan, Propagation, Target, reference};
 use crate::object::{MetaView, controller_reference};
+use crate::packing::unpacked;
 use cron::Schedule;
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
@@ -198,7 +199,7 @@ fn start(
 }
 
 fn job(cron: &CronJob, spec: &CronJobSpec, name: String, time: Timestamp, zone: TimeZone) -> Job {
-    let template = &spec.job_template;
+    let template = unpacked(&spec.job_template);
     let from = template.metadata.clone().unwrap_or_default();
     let mut annotations = from.annotations.unwrap_or_default();
     let local = time.to_zoned(zone);

@@ -8,6 +8,7 @@ use crate::action::{Action, Plan};
 use crate::adoption;
 use crate::history::{self, REVISION_HASH, hash_of, history};
 use crate::object::{Key, MetaView, controller_reference};
+use crate::packing::unpacked;
 use crate::pod_state;
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{ControllerRevision, DaemonSet, DaemonSetSpec, DaemonSetStatus};
@@ -55,16 +56,17 @@ pub fn plan(observed: &Observed) -> Plan {
         return adoptions.into();
     }
     let collisions = set.status.as_ref().and_then(|status| status.collision_count);
+    let template = unpacked(&spec.template);
     let history = history(
         &set.metadata,
         &reference,
-        &spec.template,
+        &template,
         collisions,
         None,
         &observed.revisions,
     );
-    let version = Version::new(set, &spec.template, &history);
-    let here = by_node(observed, &daemon_spec(&spec.template), &claimed.owned);
+    let version = Version::new(set, &template, &history);
+    let here = by_node(observed, &daemon_spec(&template), &claimed.owned);
     let mut plan = Plan::nothing().with_event_owner(set);
     let min_ready = spec.min_ready_seconds.unwrap_or(0);
     status(&mut plan, observed, &here, &version, min_ready);
@@ -91,7 +93,7 @@ pub fn plan(observed: &Observed) -> Plan {
         .batch(delete.into_iter().map(|pod| Action::delete(pod.as_ref())));
     let pods = create
         .into_iter()
-        .map(|node| pod_for(set, &spec.template, node, &version));
+        .map(|node| pod_for(set, &template, node, &version));
     plan.actions.batch(pods.map(|pod| Action::create(&pod)));
     if idle {
         let limit = spec.revision_history_limit.unwrap_or(10);

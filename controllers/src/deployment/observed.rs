@@ -1,6 +1,7 @@
 //! The input of the plan for a Deployment, and the numbers derived from its spec.
 
 use crate::object::MetaView;
+use crate::packing::unpacked;
 use crate::proportion::{Round, scaled};
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{Deployment, DeploymentSpec, ReplicaSet};
@@ -85,10 +86,10 @@ impl Revisions {
     /// Source: `deployment/util.FindNewReplicaSet`, `FindOldReplicaSets` (1.36).
     pub fn sort(deployment: &DeploymentSpec, mut owned: Vec<Arc<ReplicaSet>>) -> Self {
         owned.sort_by_key(|set| (set.metadata.created_at(), set.metadata.name().to_owned()));
-        let spec_replicas = canonical(&deployment.template);
+        let spec_replicas = canonical(&unpacked(&deployment.template));
         let current = owned.iter().position(|set| {
             let template = set.spec.as_ref().and_then(|spec| spec.template.as_ref());
-            template.is_some_and(|template| canonical(template) == spec_replicas)
+            template.is_some_and(|template| canonical(&unpacked(template)) == spec_replicas)
         });
         let new = current.map(|at| owned.remove(at));
         Self { new, old: owned }

@@ -5,6 +5,7 @@ use super::observed::{Desired, Observed, Revisions};
 use super::scaling;
 use crate::action::Action;
 use crate::object::{MetaView, controller_reference};
+use crate::packing::unpacked;
 use crate::pod_template::{name_with_hash, template_hash};
 use k8s_openapi::api::apps::v1::{Deployment, DeploymentSpec, ReplicaSet, ReplicaSetSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -138,7 +139,7 @@ pub fn create(
     let collisions = collisions(deployment);
     let hash = template_hash(&spec.template, collisions);
     let name = name(deployment, spec);
-    let mut template = spec.template.clone();
+    let mut template = unpacked(&spec.template).into_owned();
     template
         .metadata
         .get_or_insert_default()

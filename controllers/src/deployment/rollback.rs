@@ -5,6 +5,7 @@ use super::observed::Revisions;
 use super::revision::{self, NOT_COPIED, ROLLBACK_TO};
 use crate::action::Action;
 use crate::object::MetaView;
+use crate::packing::unpacked;
 use k8s_openapi::api::apps::v1::Deployment;
 use kuberules::template::POD_TEMPLATE_HASH;
 
@@ -48,7 +49,7 @@ pub fn roll_back(deployment: &Deployment, revisions: &Revisions) -> Option<Vec<A
             annotations.retain(|key, _| !is_copied(key));
             let restored = set.metadata.annotations.clone().unwrap_or_default();
             annotations.extend(restored.into_iter().filter(|(key, _)| is_copied(key)));
-            let mut template = set.spec.as_ref()?.template.clone()?;
+            let mut template = unpacked(set.spec.as_ref()?.template.as_ref()?).into_owned();
             if let Some(labels) = template.metadata.as_mut().and_then(|meta| meta.labels.as_mut()) {
                 labels.remove(POD_TEMPLATE_HASH);
             }

@@ -3,7 +3,7 @@
 //! For each object, it holds the uid once, and pointers to the resource and to the cached object.
 
 use super::plan::{Item, OwnerState, SharedMeta};
-use crate::object::{MetaView, ResourceType};
+use crate::object::{Key, MetaView, ResourceType};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -29,6 +29,11 @@ pub fn state_of(owner: &ObjectMeta) -> OwnerState {
 impl Graph {
     pub fn state(&self, uid: &str) -> Option<OwnerState> {
         self.items.get(uid).map(|item| state_of(&item.meta))
+    }
+
+    /// The key under which an object is queued: its namespace, if known, and its uid.
+    pub fn key(&self, uid: &str) -> Key {
+        Key::new(self.items.get(uid).map_or("", |item| item.meta.namespace()), uid)
     }
 
     /// Returns the object with this uid and its dependents.

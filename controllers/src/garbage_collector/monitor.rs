@@ -98,11 +98,12 @@ impl Feed {
             if let Some(new) = &change.new {
                 affected.extend(graph.apply(&self.resource, Arc::clone(new).into()));
             }
+            let keys = Vec::from_iter(affected.iter().map(|uid| graph.key(uid)));
             drop(graph);
             if added != 0 {
                 self.counts.add(namespace, &self.counted_as, added);
             }
-            affected.iter().for_each(|uid| self.queue.add(Key::cluster(uid)));
+            keys.into_iter().for_each(|key| self.queue.add(key));
         });
         if let Err(error) = handled {
             let (kind, key) = (&self.resource.kind, &change.key);
@@ -116,7 +117,7 @@ impl Feed {
         for meta in graph.of_resource(&self.resource) {
             self.counts.add(meta.namespace(), &self.counted_as, -1);
             for uid in graph.remove(meta.uid()) {
-                self.queue.add(Key::cluster(&uid));
+                self.queue.add(graph.key(&uid));
             }
         }
     }

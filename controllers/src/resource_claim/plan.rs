@@ -3,6 +3,7 @@
 use super::Claims;
 use crate::action::{Action, Plan};
 use crate::object::{MetaView, controller_reference};
+use crate::packing::unpacked;
 use crate::pod_state;
 use k8s_openapi::api::core::v1::{Pod, PodResourceClaim, PodResourceClaimStatus};
 use k8s_openapi::api::resource::v1::{ResourceClaim, ResourceClaimConsumerReference, ResourceClaimTemplate};
@@ -118,7 +119,8 @@ fn reserve(pod: &Pod, claims: &Claims, plan: &mut Plan) {
 }
 
 fn from_template(pod: &Pod, wanted: &PodResourceClaim, template: &ResourceClaimTemplate) -> ResourceClaim {
-    let meta = template.spec.metadata.clone().unwrap_or_default();
+    let template = unpacked(&template.spec).into_owned();
+    let meta = template.metadata.unwrap_or_default();
     let owner = OwnerReference {
         // The claim must not block the pod's deletion, because the claim is kept until the pod has ended.
         block_owner_deletion: None,
@@ -135,7 +137,7 @@ fn from_template(pod: &Pod, wanted: &PodResourceClaim, template: &ResourceClaimT
             owner_references: Some(vec![owner]),
             ..ObjectMeta::default()
         },
-        spec: template.spec.spec.clone(),
+        spec: template.spec,
         status: None,
     }
 }

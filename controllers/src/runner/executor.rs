@@ -1,5 +1,6 @@
 //! Executes the actions of a plan as API requests.
 
+use super::brake::{Brake, Pass};
 use super::cache::{Expectation, version};
 use super::fence::Fence;
 use super::outcomes;
@@ -42,6 +43,8 @@ pub enum ExecuteError {
     /// The namespace is being deleted, so there is nothing to do in it any more.
     #[error("the namespace is being deleted")]
     NamespaceTerminating,
+    #[error("the namespace has too many unscheduled pods")]
+    Braked,
     #[error("{}", .0.message)]
     Rejected(Box<Status>),
     #[error("request failed")]
@@ -65,6 +68,7 @@ pub(super) type Written = Vec<(ResourceType, Key, Expectation)>;
 #[derive(Clone, Copy)]
 pub(super) struct WriteContext<'a> {
     pub fence: &'a Fence,
+    pub pass: &'a Pass<'a>,
     /// The object that gets an event for each pod, claim and Job that is created or deleted.
     pub owner: Option<&'a ObjectReference>,
     /// See [`Controller::deletion_log_message`](super::Controller::deletion_log_message).
@@ -93,6 +97,7 @@ pub struct Executor {
     injected_bug: InjectedBug,
     invalid_writes: InvalidWrites,
     pub(super) writes: Arc<WriteRate>,
+    pub(super) brake: Arc<Brake>,
 }
 
 impl Executor {
@@ -103,6 +108,7 @@ impl Executor {
             injected_bug,
             invalid_writes: InvalidWrites::default(),
             writes: Arc::new(WriteRate::new()),
+            brake: Arc::default(),
         }
     }
 
@@ -111,6 +117,10 @@ impl Executor {
             invalid_writes,
             ..self
         }
+    }
+
+    pub(crate) fn braked_by(self, brake: Arc<Brake>) -> Self {
+        Self { brake, ..self }
     }
 
     pub fn client(&self) -> &Client {
@@ -169,6 +179,10 @@ impl Executor {
                 | Action::UpdateStatus(_)
                 | Action::UpdateSubresource(..)
                 | Action::Patch { .. } => {
+                    let _permit = match action.new_pods() {
+                        0 => None,
+                        _ => Some(write_context.pass.admit().await.ok_or(ExecuteError::Braked)?),
+                    };
                     self.writes.count();
                     let done = self.write(action, fence).await;
                     if let Err(ExecuteError::Rejected(status)) = &done
@@ -190,6 +204,7 @@ impl Executor {
     pub(crate) async fn perform_unfenced(&self, action: &Action) -> bool {
         let write_context = WriteContext {
             fence: &Fence::Open,
+            pass: &self.brake.pass("test", &Key::default()),
             owner: None,
             deletion_log_message: None,
         };
@@ -378,7 +393,7 @@ impl Executor {
         }
     }
 
-    fn record(&self, event: &Event) {
+    pub(super) fn record(&self, event: &Event) {
         if event.reason == "NodeNotReady" && event.regarding.kind.as_deref() == Some("Node") {
             let node = &event.regarding.name;
             tracing::warn!(

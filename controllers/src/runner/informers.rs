@@ -73,6 +73,13 @@ impl Informers {
             .clone()
     }
 
+    /// The cache of a kind, if a controller has asked for it.
+    pub(crate) fn existing<K: Object>(&self) -> Option<Cache<K>> {
+        let caches = self.caches.lock();
+        let entry = caches.get(&(ResourceType::of::<K>(), String::new()))?;
+        entry.typed.downcast_ref().cloned()
+    }
+
     fn entries(&self) -> Vec<Entry> {
         let caches = self.caches.lock();
         caches.values().cloned().collect()

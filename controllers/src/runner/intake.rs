@@ -3,15 +3,16 @@
 //! Invariants:
 //! - Keys from a list, and keys that changed while this process didn't lead, wait in a backlog. Most of them need no
 //!   write, so changes that the leader sees go first. The backlog is worked off from its newest key to its oldest.
-//! - The backlog doesn't starve: while it has keys, the queue isn't empty and regularly gets one of them.
+//! - The backlog doesn't starve: while it has keys, the queue isn't empty and regularly gets one of them, from each
+//!   namespace in turn. A namespace that has used up its workers is passed over.
 //! - A delayed key is never postponed by further changes.
 
 use super::Urgency;
+use super::backlog::{Backlog, Rank};
 use super::write_rate::WriteRate;
 use crate::object::Key;
 use kubeclient::{Processing, Queue};
 use parking_lot::Mutex;
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// A busy queue gets a key of the backlog each time that this many keys have been taken.
@@ -25,13 +26,6 @@ pub(super) enum Origin {
     Watch,
 }
 
-/// The place of a key in the backlog. The highest goes first.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Rank {
-    Listed { version: u64 },
-    Watched { number: u64 },
-}
-
 pub(super) struct Intake {
     pub(super) queue: Queue<Key>,
     writes: Arc<WriteRate>,
@@ -41,8 +35,7 @@ pub(super) struct Intake {
 #[derive(Default)]
 struct State {
     is_leading: bool,
-    ranks: BTreeMap<Key, Rank>,
-    backlog: BTreeSet<(Rank, Key)>,
+    backlog: Backlog,
     watched: u64,
     taken: u64,
 }
@@ -77,7 +70,7 @@ impl Intake {
         let rank = match origin {
             Origin::List(version) => Rank::Listed { version },
             Origin::Watch if state.is_leading => {
-                state.remove(&key);
+                state.backlog.remove(&key);
                 drop(state);
                 return match urgency {
                     Urgency::Soon => self.queue.add_after(key, self.writes.delay()),
@@ -91,11 +84,7 @@ impl Intake {
                 }
             }
         };
-        if state.ranks.get(&key).is_none_or(|earlier| *earlier < rank) {
-            state.remove(&key);
-            state.ranks.insert(key.clone(), rank);
-            state.backlog.insert((rank, key));
-        }
+        state.backlog.insert(key, rank);
         self.refill(&mut state);
     }
 
@@ -105,7 +94,7 @@ impl Intake {
         let mut state = self.state.lock();
         state.taken += 1;
         if state.taken.is_multiple_of(BACKLOG_INTERVAL)
-            && let Some(key) = state.pop()
+            && let Some(key) = state.backlog.pop_in_turn()
         {
             self.queue.add(key);
         }
@@ -116,25 +105,13 @@ impl Intake {
     fn refill(&self, state: &mut State) {
         // A key that is being processed doesn't become ready, so one may not be enough.
         while state.is_leading
-            && self.queue.is_empty()
-            && let Some(key) = state.pop()
+            && self.queue.is_starved()
+            && let Some(key) = state
+                .backlog
+                .pop_highest(|namespace| !self.queue.has_ready_in(namespace))
         {
             self.queue.add(key);
         }
-    }
-}
-
-impl State {
-    fn remove(&mut self, key: &Key) {
-        if let Some((key, rank)) = self.ranks.remove_entry(key) {
-            self.backlog.remove(&(rank, key));
-        }
-    }
-
-    fn pop(&mut self) -> Option<Key> {
-        let (_, key) = self.backlog.pop_last()?;
-        self.ranks.remove(&key);
-        Some(key)
     }
 }
 
@@ -150,7 +127,7 @@ mod tests {
 
     fn intake(listed: u64) -> Intake {
         let intake = Intake::new(
-            Queue::new(SECOND, SECOND, Random::seeded(1)),
+            Queue::new(2, |key: &Key| &key.namespace, SECOND, SECOND, Random::seeded(1)),
             Arc::new(WriteRate::new()),
         );
         for version in 0..listed {
@@ -221,6 +198,28 @@ mod tests {
             }
             take(&intake).await;
             assert_eq!((began.elapsed(), intake.queue.len()), (wait, 0));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_old_key_waits_neither_for_the_backlog_nor_for_the_workers_of_another_namespace() {
+        for is_stuck in [false, true] {
+            let intake = intake(5000);
+            intake.add(Key::new("other", "old"), Urgency::Now, Origin::List(0));
+            let _leading = intake.lead();
+            let mut held = Vec::new();
+            for taken in 0.. {
+                let work = tokio::time::timeout(SECOND, intake.next())
+                    .await
+                    .unwrap()
+                    .unwrap();
+                assert!(taken < 10);
+                match work.key().name.as_str() {
+                    "old" => break,
+                    _ if is_stuck => held.push(work),
+                    _ => work.succeeded(),
+                }
+            }
         }
     }
 }

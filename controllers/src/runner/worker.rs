@@ -8,7 +8,7 @@ use super::intake::Intake;
 use super::metrics::QueueMetrics;
 use super::watches::Watches;
 use super::{Context, Controller, SyncError};
-use crate::action::{Action, Plan};
+use crate::action::{Action, Event, Plan};
 use crate::object::Key;
 use futures::future::join_all;
 use kubeclient::{Degraded, Processing, Queue};
@@ -53,7 +53,14 @@ impl Runner {
         env: &Env,
         metrics: Option<QueueMetrics>,
     ) -> Self {
-        let queue = Queue::new(RETRY_INITIAL, RETRY_MAX, env.random.fork());
+        let queue = Queue::new(
+            controller.workers(),
+            |key: &Key| &key.namespace,
+            RETRY_INITIAL,
+            RETRY_MAX,
+            env.random.fork(),
+        );
+        executor.brake.register(controller.name(), queue.clone());
         let intake = Arc::new(Intake::new(queue, Arc::clone(&executor.writes)));
         controller.watch(&mut Watches::new(&intake));
         Self {
@@ -83,7 +90,7 @@ impl Runner {
             .map(|all| all.of_queue(self.controller.name()));
         let _measured = meters.map(|meters| self.intake.queue.measure(meters));
         let _leading = self.intake.lead();
-        let workers = (0..self.controller.workers()).map(|_| async {
+        let workers = (0..self.intake.queue.max_workers()).map(|_| async {
             while let Some(work) = self.intake.next().await {
                 // Skip an object that was only partly deserialized: a plan would treat the missing fields as unset.
                 if self.informers.is_unreadable(work.key()) {
@@ -166,8 +173,10 @@ impl Runner {
             owner,
         } = self.controller.sync(key, &context).await?;
         let requeue_after = requeue_after.map(|delay| delay.min(DELAY_MAX));
+        let pass = self.executor.brake.pass(self.controller.name(), key);
         let write_context = WriteContext {
             fence,
+            pass: &pass,
             owner: owner.as_ref(),
             deletion_log_message: self.controller.deletion_log_message(),
         };
@@ -175,7 +184,22 @@ impl Runner {
             tracing::trace!(action = action.summary(), "executing an action");
             match self.executor.perform(action, write_context, written).await {
                 Ok(()) => {}
-                Err(ExecuteError::NamespaceTerminating) => return Ok(None),
+                Err(ExecuteError::NamespaceTerminating) => {
+                    pass.leave();
+                    return Ok(None);
+                }
+                Err(ExecuteError::Braked) => {
+                    let message = pass.wait(actions.iter().map(Action::new_pods).sum());
+                    if let Some((regarding, message)) = owner.zip(message) {
+                        self.executor.record(&Event {
+                            regarding,
+                            warning: true,
+                            reason: "SlowedCreate".into(),
+                            message,
+                        });
+                    }
+                    return Ok(requeue_after);
+                }
                 Err(error) => {
                     if let (Action::Sweep(_), Some(period)) = (action, requeue_after) {
                         // Also requeue at the usual interval, so that the retry backoff for one failing object doesn't
@@ -186,6 +210,7 @@ impl Runner {
                 }
             }
         }
+        pass.leave();
         // If the plan was truncated, requeue the key at once, behind the other keys.
         Ok(if actions.is_truncated() {
             Some(Duration::ZERO)

@@ -5,6 +5,7 @@ use super::retention::Retention;
 use crate::action::Action;
 use crate::history::REVISION_HASH;
 use crate::object::{MetaView, controller_reference};
+use crate::packing::unpacked;
 use crate::pod_template::pod_from_template;
 use k8s_openapi::api::apps::v1::{StatefulSet, StatefulSetSpec};
 use k8s_openapi::api::core::v1::{
@@ -136,7 +137,7 @@ pub fn claim(
     template: &PersistentVolumeClaim,
     ordinal: i32,
 ) -> PersistentVolumeClaim {
-    let mut claim = template.clone();
+    let mut claim = unpacked(template).into_owned();
     claim.metadata.name = Some(claim_name(set, template, ordinal));
     claim.metadata.namespace = set.metadata.namespace.clone();
     claim

@@ -12,6 +12,7 @@ use crate::action::{Action, Actions, Plan};
 use crate::adoption;
 use crate::history::{self, History, REVISION_HASH, history, template_of};
 use crate::object::{MetaView, controller_reference};
+use crate::packing::unpacked;
 use crate::pod_state;
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{ControllerRevision, StatefulSet, StatefulSetSpec};
@@ -86,7 +87,7 @@ pub fn plan(observed: &Observed) -> Plan {
     let history = history(
         &set.metadata,
         &reference,
-        &spec.template,
+        &unpacked(&spec.template),
         before.collision_count,
         before.update_revision.as_deref().filter(|_| is_observed),
         &observed.revisions,

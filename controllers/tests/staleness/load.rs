@@ -1,11 +1,11 @@
-//! Pods that start together share the writes of their status and endpoints.
+//! Many pods at once: they share the writes of their status and endpoints, and unscheduled ones are created slowly.
 
 use crate::scene::{Scene, require, running, text};
 use serde_json::json;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
-use test_api::{Faults, World};
+use test_api::{Api, Faults, World};
 use tokio::time::{sleep, timeout};
 
 const SETS: usize = 10;
@@ -82,5 +82,81 @@ fn pods_that_start_together_cause_few_writes() {
             .await;
         let writes = writes.load(SeqCst);
         assert!(writes <= 2 * SETS * 5, "{writes}");
+    });
+}
+
+#[test]
+fn a_million_replicas_grow_slowly_and_hold_up_nobody_else() {
+    World::run(0, &[], None, |mut world| async move {
+        world.api = Api::with_events(&world.env());
+        let api = &world.api;
+        let create = |plural, namespace: &str, mut spec: serde_json::Value| {
+            let labels = json!({"app": plural});
+            spec["selector"] = json!({"matchLabels": labels});
+            spec["template"] =
+                json!({"metadata": {"labels": labels}, "spec": {"containers": [{"name": "c"}]}});
+            api.create(
+                plural,
+                json!({"metadata": {"name": plural, "namespace": namespace}, "spec": spec}),
+            );
+        };
+        let count = |namespace: &str, plural: &str| {
+            let mut pods = api.list("pods");
+            pods.retain(|pod| {
+                pod["metadata"]["namespace"] == namespace
+                    && pod["metadata"]["labels"]["app"] == plural
+                    && pod["metadata"]["deletionTimestamp"].is_null()
+            });
+            pods.len()
+        };
+        let counts = || ["replicasets", "jobs", "statefulsets"].map(|plural| count("default", plural));
+        api.create("namespaces", json!({"metadata": {"name": "other"}}));
+        create("replicasets", "default", json!({"replicas": 1_000_000}));
+        let controllers = &[
+            "replicaset-controller",
+            "job-controller",
+            "statefulset-controller",
+        ];
+        let _scene = Scene::start_with(&world, controllers, |_| Faults::NONE);
+        let reached = async {
+            while counts()[0] < 2000 {
+                sleep(Duration::from_millis(200)).await;
+            }
+        };
+        timeout(Duration::from_secs(60), reached).await.unwrap();
+
+        create("jobs", "default", json!({"parallelism": 1_000_000}));
+        create(
+            "statefulsets",
+            "default",
+            json!({"replicas": 1_000_000, "podManagementPolicy": "Parallel"}),
+        );
+        create("replicasets", "other", json!({"replicas": 200}));
+        let before = counts()[0];
+        sleep(Duration::from_secs(4)).await;
+        let [sets, jobs, stateful] = counts();
+        assert!(before < 2200, "{before}");
+        for created in [sets - before, jobs, stateful] {
+            assert!((10..50).contains(&created), "{before}, then {:?}", counts());
+        }
+        assert_eq!(count("other", "replicasets"), 200);
+        let events = api.list("events");
+        assert_eq!(
+            events
+                .iter()
+                .filter(|event| event["reason"] == "SlowedCreate")
+                .count(),
+            3
+        );
+
+        api.change(
+            "replicasets",
+            "default",
+            "replicasets",
+            json!({"spec": {"replicas": 1500}}),
+        );
+        sleep(Duration::from_secs(4)).await;
+        assert_eq!(counts()[0], 1500);
+        assert!(counts().iter().sum::<usize>() >= 2000, "{:?}", counts());
     });
 }
