@@ -1,6 +1,7 @@
 //! Collects the facts that a bug report needs.
 
 mod bundle;
+mod harmless;
 mod mask;
 
 use clap::{Args, Subcommand};

@@ -5,6 +5,7 @@
 //!   cluster doesn't respond.
 
 use super::Bundle;
+use super::harmless::keep_harmless;
 use super::mask::Mask;
 use anyhow::Context as _;
 use flate2::Compression;
@@ -71,13 +72,6 @@ const OBJECTS: &[(&str, &str)] = &[
         "mutatingwebhooks",
         "/apis/admissionregistration.k8s.io/v1/mutatingwebhookconfigurations",
     ),
-];
-/// The fields that are removed from objects, because they are long and unhelpful or contain certificates.
-const LEFT_OUT: [&str; 4] = [
-    "managedFields",
-    "caBundle",
-    "openAPIV3Schema",
-    "kubectl.kubernetes.io/last-applied-configuration",
 ];
 
 /// Writes the archive and prints its path.
@@ -291,96 +285,9 @@ fn pretty(value: &Value) -> String {
 fn cleaned(text: &str) -> String {
     match serde_json::from_str::<Value>(text) {
         Ok(mut value) => {
-            clean(&mut value);
+            keep_harmless(&mut value);
             pretty(&value)
         }
         Err(error) => format!("{error}\n"),
-    }
-}
-
-fn clean(value: &mut Value) {
-    match value {
-        Value::Object(fields) => {
-            fields.retain(|name, _| !LEFT_OUT.contains(&name.as_str()));
-            for (name, field) in fields {
-                match field {
-                    Value::Array(variables) if matches!(name.as_str(), "env" | "httpHeaders") => {
-                        for variable in variables {
-                            if let Some(value) = variable.get_mut("value") {
-                                *value = "(left out)".into();
-                            }
-                        }
-                    }
-                    Value::Array(words) if matches!(name.as_str(), "args" | "command") => clean_words(words),
-                    field => clean(field),
-                }
-            }
-        }
-        Value::Array(items) => items.iter_mut().for_each(clean),
-        _ => {}
-    }
-}
-
-/// Removes the value that follows a flag such as `--password`.
-fn clean_words(words: &mut [Value]) {
-    let mut follows = false;
-    for word in words {
-        let text = word.as_str().unwrap_or_default().to_ascii_lowercase();
-        if follows && !text.starts_with('-') {
-            *word = "(left out)".into();
-        }
-        let telling = [
-            "password",
-            "passwd",
-            "pass",
-            "passphrase",
-            "token",
-            "secret",
-            "key",
-            "credentials",
-        ];
-        follows = text.starts_with('-') && telling.iter().any(|end| text.ends_with(end));
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::clean;
-    use serde_json::json;
-
-    #[test]
-    fn objects_lose_the_values_of_variables_and_of_telling_flags() {
-        let mut pod = json!({
-            "metadata": {"name": "p", "managedFields": [{}],
-                "annotations": {"kubectl.kubernetes.io/last-applied-configuration": "{}", "a": "b"}},
-            "spec": {"containers": [{
-                "args": ["--user", "me", "--db-password", "abc", "--verbose"],
-                "env": [{"name": "A", "value": "abc"}, {"name": "B", "valueFrom": {"fieldRef": {"fieldPath": "x"}}}],
-            }]},
-        });
-        clean(&mut pod);
-        assert_eq!(
-            pod,
-            json!({
-                "metadata": {"name": "p", "annotations": {"a": "b"}},
-                "spec": {"containers": [{
-                    "args": ["--user", "me", "--db-password", "(left out)", "--verbose"],
-                    "env": [{"name": "A", "value": "(left out)"},
-                        {"name": "B", "valueFrom": {"fieldRef": {"fieldPath": "x"}}}],
-                }]},
-            })
-        );
-    }
-
-    #[test]
-    fn probes_and_hooks_lose_the_values_of_their_headers() {
-        let container = |value: &str| {
-            let action =
-                json!({"httpGet": {"path": "/", "httpHeaders": [{"name": "X-Api-Key", "value": value}]}});
-            json!({"livenessProbe": action, "lifecycle": {"preStop": action}})
-        };
-        let mut cleaned = container("abc");
-        clean(&mut cleaned);
-        assert_eq!(cleaned, container("(left out)"));
     }
 }

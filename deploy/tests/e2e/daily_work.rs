@@ -7,7 +7,7 @@ use serde_json::Value;
 use std::process::Command;
 
 /// Part of a Secret, and passed to a pod in every possible way.
-const PASSWORD: &str = "correct horse battery staple";
+const PASSWORD: &str = "correct-horse-battery-staple";
 /// Not held by any Secret.
 const VARIABLE: &str = "only-in-a-variable";
 
@@ -74,11 +74,13 @@ fn a_bundle_has_no_secrets(world: &World) {
     ]);
     let arguments = ["run", "leaky", "--image=trireme/hello:1", "--restart=Never"];
     let variables = [format!("--env=A={PASSWORD}"), format!("--env=B={VARIABLE}")];
-    let annotation = format!("--annotations=note={PASSWORD}");
+    let annotation = format!("--annotations=note={VARIABLE}");
+    let label = format!("--labels=note={PASSWORD}");
     let more = [
         &*variables[0],
         &variables[1],
         &annotation,
+        &label,
         "--",
         "--password",
         "cleartext",
