@@ -1,11 +1,14 @@
 //! The flags of kube-apiserver 1.36 that don't work here as they do there.
 
-use Support::{NoEffect, Only, Refused};
+use Support::{Fixed, NoEffect, Only, Refused};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Support {
     /// Any value is accepted and logged as having no effect.
     NoEffect,
+    /// The server always behaves as with this value. Another one is accepted like [`NoEffect`], but an operator may rely
+    /// on it, so an import counts it as a loss.
+    Fixed(&'static str),
     /// Only this value is accepted, because the server always behaves like that.
     Only(&'static str),
     /// No value is accepted.
@@ -46,9 +49,24 @@ pub const GROUPS: &[Group] = &[
     ),
     group(
         NoEffect,
-        "audit-log-maxage audit-log-maxbackup audit-log-maxsize audit-log-compress audit-log-mode audit-log-batch-* \
-         audit-log-truncate-*",
-        "the audit log is rotated at 100 MiB, and ten files are kept",
+        "audit-log-compress audit-log-batch-* audit-log-truncate-*",
+        "each audit event is written at once, in full and without compression",
+    ),
+    group(
+        Fixed("0"),
+        "audit-log-maxage",
+        "audit logs are kept by number, not by age",
+    ),
+    group(Fixed("10"), "audit-log-maxbackup", "ten old audit logs are kept"),
+    group(
+        Fixed("100"),
+        "audit-log-maxsize",
+        "the audit log is rotated at 100 MiB",
+    ),
+    group(
+        Fixed("blocking"),
+        "audit-log-mode",
+        "a request waits for its audit event, and is served even if that can't be written",
     ),
     group(
         NoEffect,
@@ -137,7 +155,7 @@ pub fn find(flag: &str) -> Option<&'static Group> {
 pub fn help() -> String {
     let paragraph = |group: &Group| {
         let verdict = match group.support {
-            NoEffect => "Without effect".to_owned(),
+            NoEffect | Fixed(_) => "Without effect".to_owned(),
             Only(value) => format!("Only with the value {value}"),
             Refused => "Refused".to_owned(),
         };

@@ -45,7 +45,9 @@ pub fn sort(command: &Command, arguments: &[String]) -> anyhow::Result<Sorted> {
             let reason = group.reason;
             match group.support {
                 _ if value.is_empty() => {}
-                Support::NoEffect => sorted.notices.push(format!("--{name} has no effect: {reason}")),
+                Support::NoEffect | Support::Fixed(_) => {
+                    sorted.notices.push(format!("--{name} has no effect: {reason}"))
+                }
                 Support::Only(only) if only == value => {}
                 Support::Only(only) => bail!("--{name} is only supported with the value {only}: {reason}"),
                 Support::Refused => bail!("--{name} isn't supported: {reason}"),

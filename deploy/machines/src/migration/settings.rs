@@ -220,7 +220,7 @@ impl Sorted {
     fn leave_out(&mut self, component: &Component, name: &str, value: &str) {
         let group = catalogue::find(name).filter(|_| component.name == API_SERVER);
         let reason = match group.map(|group| (group.support, group.reason)) {
-            Some((Support::Only(only), _)) if only == value => return,
+            Some((Support::Only(only) | Support::Fixed(only), _)) if only == value => return,
             Some((Support::NoEffect, reason)) => {
                 return self
                     .without_effect

@@ -89,6 +89,10 @@ async fn flags_are_carried_over_or_reported() {
         "--allow-privileged=false",
         "--unheard-of",
         "--audit-log-maxage=30",
+        "--audit-log-maxbackup=50",
+        "--audit-log-maxsize=100",
+        "--audit-log-mode=blocking-strict",
+        "--audit-log-compress=true",
     ]);
     let policy = sample.path().join("kubernetes/enc/policy.yaml");
     let rules = "{apiVersion: audit.k8s.io/v1, kind: Policy, rules: [{level: Metadata}]}";
@@ -111,10 +115,13 @@ async fn flags_are_carried_over_or_reported() {
             "--token-auth-file of kube-apiserver: this isn't implemented",
             "--allow-privileged of kube-apiserver: this is always on",
             "--unheard-of of kube-apiserver: Trireme has no such setting",
+            "--audit-log-maxage of kube-apiserver: audit logs are kept by number, not by age",
+            "--audit-log-maxbackup of kube-apiserver: ten old audit logs are kept",
+            "--audit-log-mode of kube-apiserver: a request waits for its audit event, and is served even if that can't be written",
         ]
     );
     let mut unneeded = translated.without_effect.values().flatten();
-    assert!(unneeded.any(|flag| flag == "--audit-log-maxage"));
+    assert!(unneeded.any(|flag| flag == "--audit-log-compress"));
 }
 
 #[tokio::test]
