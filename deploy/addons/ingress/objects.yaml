@@ -46,6 +46,23 @@ spec:
     - {name: http, port: 80, targetPort: http}
     - {name: https, port: 443, targetPort: https}
 ---
+# The metrics name the Services of all namespaces, so only Prometheus and its clients may read them.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {name: trireme-ingress}
+spec:
+  podSelector:
+    matchLabels: {app.kubernetes.io/name: trireme-ingress}
+  policyTypes: [Ingress]
+  ingress:
+    - ports: [{port: 8000}, {port: 8443}]
+    - ports: [{port: 8080}]
+      from:
+        - podSelector:
+            matchLabels: {app.kubernetes.io/name: trireme-monitoring}
+        - namespaceSelector:
+            matchLabels: {trireme.io/monitoring-client: "true"}
+---
 apiVersion: apps/v1
 kind: Deployment
 metadata: {name: trireme-ingress}

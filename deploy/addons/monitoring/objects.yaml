@@ -108,6 +108,7 @@ spec:
             failureThreshold: 6
           resources:
             requests: {cpu: 50m, memory: 256Mi}
+            limits: {memory: 4Gi}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

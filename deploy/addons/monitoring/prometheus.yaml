@@ -49,6 +49,12 @@ scrape_configs:
 
   # Pods with the annotation `prometheus.io/scrape: "true"`. They get no token.
   - job_name: pods
+    # Any tenant can add a target. A scrape beyond these limits fails, and nothing of it is stored.
+    sample_limit: 20000
+    body_size_limit: 10MB
+    label_limit: 64
+    label_name_length_limit: 256
+    label_value_length_limit: 2048
     kubernetes_sd_configs:
       - role: pod
         selectors:

@@ -39,6 +39,39 @@ spec:
     matchLabels: {app.kubernetes.io/name: trireme-registry-proxy}
   policyTypes: [Ingress]
 ---
+# Nodes pull without credentials, so admission decides who runs a private image. The host in its name is ignored,
+# because many names lead to a node's loopback.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata: {name: trireme-registry}
+spec:
+  matchConstraints:
+    resourceRules:
+      - apiGroups: [""]
+        apiVersions: [v1]
+        operations: [CREATE, UPDATE]
+        resources: [pods, pods/ephemeralcontainers]
+  variables:
+    - name: images
+      expression: >-
+        object.spec.containers.map(c, c.image)
+        + object.spec.?initContainers.orValue([]).map(c, c.image)
+        + object.spec.?ephemeralContainers.orValue([]).map(c, c.image)
+        + object.spec.?volumes.orValue([]).map(v, v.?image.?reference.orValue(''))
+  validations:
+    - expression: >-
+        variables.images.all(image, !image.contains('/trireme-private/')
+        || image.split('/trireme-private/')[1].startsWith(request.namespace + '/'))
+      message: an image below trireme-private/NAMESPACE/ runs only in that namespace
+      reason: Forbidden
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata: {name: trireme-registry}
+spec:
+  policyName: trireme-registry
+  validationActions: [Deny]
+---
 apiVersion: apps/v1
 kind: Deployment
 metadata: {name: trireme-registry}

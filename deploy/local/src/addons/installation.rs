@@ -79,9 +79,9 @@ impl Installation {
         Ok(())
     }
 
-    /// Whether all objects exist.
+    /// Whether all objects exist, apart from policies. An add-on that an earlier release installed has fewer of those.
     pub async fn is_complete(&self) -> anyhow::Result<bool> {
-        for object in &self.manifest.objects {
+        for object in self.manifest.objects.iter().filter(|object| !object.is_policy()) {
             let found = self.find(object).await?;
             if !found.is_some_and(|found| object.is(CLAIM) || self.owns(&found)) {
                 return Ok(false);

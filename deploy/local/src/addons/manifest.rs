@@ -27,7 +27,15 @@ pub const FILES_HASH: &str = "trireme.io/files-hash";
 
 pub const CLAIM: &str = "PersistentVolumeClaim";
 pub const INGRESS_CLASS: &str = "IngressClass";
-const CLUSTER_SCOPED: [&str; 3] = ["ClusterRole", "ClusterRoleBinding", INGRESS_CLASS];
+const CLUSTER_SCOPED: [&str; 5] = [
+    "ClusterRole",
+    "ClusterRoleBinding",
+    INGRESS_CLASS,
+    ADMISSION_POLICY,
+    ADMISSION_BINDING,
+];
+const ADMISSION_POLICY: &str = "ValidatingAdmissionPolicy";
+const ADMISSION_BINDING: &str = "ValidatingAdmissionPolicyBinding";
 
 #[derive(Clone)]
 pub struct Object {
@@ -70,6 +78,10 @@ impl Object {
 
     pub fn is(&self, kind: &str) -> bool {
         self.resource.kind == kind
+    }
+
+    pub fn is_policy(&self) -> bool {
+        self.is("NetworkPolicy") || self.is(ADMISSION_POLICY) || self.is(ADMISSION_BINDING)
     }
 
     /// The object as it is sent to the API server.

@@ -1,3 +1,5 @@
+mod tenants;
+
 use super::catalog::{ADDONS, Addon, Wanted};
 use super::images::Images;
 use super::manifest::{ADDON_LABEL, DEFAULT_CLASS, FILES_HASH, INGRESS_CLASS, Manifest};
