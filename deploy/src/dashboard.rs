@@ -1,8 +1,10 @@
 //! `trireme dashboard`: the web console in the user's browser, signed in as the user of the kubeconfig.
 //!
 //! The token is in the URL fragment, which browsers don't send to servers. Other users of this machine can read a
-//! process's arguments, so the browser is given a one-time URL instead. This process serves that URL and redirects it
-//! to the console.
+//! process's arguments, so the browser is given a one-time URL instead. They can read that too, so this process
+//! redirects it to the console only if the kernel says that the client's socket is this user's.
+
+mod socket_owner;
 
 use anyhow::{Context as _, bail};
 use clap::Args;
@@ -24,6 +26,7 @@ use trireme_machines::cli::{Cluster as Which, Target};
 const BROWSER: Duration = Duration::from_secs(20);
 /// The maximum size of the browser's request, in bytes.
 const MOST_REQUEST: u64 = 32 << 10;
+const OPENER: &str = "xdg-open";
 const TOKEN_PATH: &str = "/console/api/token";
 
 #[derive(Debug, Args)]
@@ -129,45 +132,63 @@ async fn show(url: &str) -> anyhow::Result<()> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let secret = hex::encode(rand::random::<[u8; 16]>());
     let address = format!("http://{}/{secret}", listener.local_addr()?);
-    let opener = if cfg!(target_os = "macos") {
-        "open"
-    } else {
-        "xdg-open"
-    };
-    let mut browser = Command::new(opener)
+    let mut browser = Command::new(OPENER)
         .arg(&address)
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .stderr(Stdio::null())
         .spawn()
-        .with_context(|| format!("failed to start {opener}"))?;
+        .with_context(|| format!("failed to start {OPENER}"))?;
     let failed = async {
         match browser.wait().await {
             Ok(status) if status.success() => std::future::pending().await,
-            _ => bail!("{opener} failed"),
+            _ => bail!("{OPENER} failed"),
         }
     };
+    let redirect = Redirect {
+        secret: &secret,
+        url,
+        users: &trusted_users(),
+    };
     tokio::select! {
-        done = serve(&listener, &secret, url) => done.map_err(Into::into),
+        done = serve(&listener, redirect) => done.map_err(Into::into),
         failed = failed => failed,
         () = tokio::time::sleep(BROWSER) => bail!("the browser didn't request the page in time"),
     }
 }
 
-/// Serves requests until one asks for `/SECRET`. Connections are handled concurrently, because browsers open some that
+/// This user, root, and the user who has become root through `sudo`, whose browser may get the address.
+fn trusted_users() -> Vec<u32> {
+    let own = rustix::process::geteuid();
+    let invoker = std::env::var("SUDO_UID").ok().filter(|_| own.is_root());
+    let invoker = invoker.and_then(|uid| uid.parse().ok());
+    [own.as_raw(), 0].into_iter().chain(invoker).collect()
+}
+
+/// Leads from `/SECRET` to `url`, for the users with these IDs.
+#[derive(Clone, Copy)]
+struct Redirect<'a> {
+    secret: &'a str,
+    url: &'a str,
+    users: &'a [u32],
+}
+
+/// Serves requests until one is redirected. Connections are handled concurrently, because browsers open some that
 /// they never use.
-async fn serve(listener: &TcpListener, secret: &str, url: &str) -> std::io::Result<()> {
+async fn serve(listener: &TcpListener, redirect: Redirect<'_>) -> std::io::Result<()> {
     let mut connections = FuturesUnordered::new();
     loop {
         tokio::select! {
-            accepted = listener.accept() => connections.push(hand_over(accepted?.0, secret, url)),
+            accepted = listener.accept() => connections.push(hand_over(accepted?.0, redirect)),
             Some(Ok(true)) = connections.next() => return Ok(()),
         }
     }
 }
 
-/// Redirects a request for `/SECRET` to `url`, and returns `true`. Any other request gets a 404.
-async fn hand_over(connection: TcpStream, secret: &str, url: &str) -> std::io::Result<bool> {
+/// Answers one request, and returns whether it was redirected. Any other request gets a 404.
+async fn hand_over(connection: TcpStream, redirect: Redirect<'_>) -> std::io::Result<bool> {
+    let Redirect { secret, url, users } = redirect;
+    let (client, server) = (connection.peer_addr()?, connection.local_addr()?);
     let mut connection = BufReader::new(connection.take(MOST_REQUEST));
     let (mut first, mut line) = (String::new(), String::new());
     connection.read_line(&mut first).await?;
@@ -175,7 +196,8 @@ async fn hand_over(connection: TcpStream, secret: &str, url: &str) -> std::io::R
         line.clear();
     }
     let asked = first.split(' ').nth(1).and_then(|path| path.strip_prefix('/'));
-    let known = asked == Some(secret);
+    let known =
+        asked == Some(secret) && socket_owner::of(client, server).is_some_and(|user| users.contains(&user));
     let head = if known {
         format!("302 Found\r\nlocation: {url}\r\ncache-control: no-store\r\nreferrer-policy: no-referrer")
     } else {
@@ -190,7 +212,7 @@ async fn hand_over(connection: TcpStream, secret: &str, url: &str) -> std::io::R
 
 #[cfg(test)]
 mod tests {
-    use super::{page, serve};
+    use super::{Redirect, page, serve};
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     use tokio::net::{TcpListener, TcpStream};
 
@@ -204,28 +226,52 @@ mod tests {
         assert_eq!(page("a:1", None), "https://a:1/console/");
     }
 
+    async fn ask(listener: &TcpListener, path: &str) -> String {
+        let address = listener.local_addr().expect("an address");
+        let mut client = TcpStream::connect(address).await.expect("connected");
+        let request = format!("GET {path} HTTP/1.1\r\nhost: x\r\n\r\n");
+        client.write_all(request.as_bytes()).await.expect("sent");
+        let mut response = String::new();
+        client.read_to_string(&mut response).await.expect("an answer");
+        response
+    }
+
+    fn redirect(users: &[u32]) -> Redirect<'_> {
+        Redirect {
+            secret: "secret",
+            url: "https://x/#token=t",
+            users,
+        }
+    }
+
+    fn is_refusal(response: &str) -> bool {
+        response.starts_with("HTTP/1.1 404") && !response.contains("token")
+    }
+
     #[tokio::test]
     async fn the_address_is_only_sent_to_a_client_with_the_secret() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("an address");
-        let ask = async |path: &str| {
-            let mut client = TcpStream::connect(address).await.expect("connected");
-            let request = format!("GET {path} HTTP/1.1\r\nhost: x\r\n\r\n");
-            client.write_all(request.as_bytes()).await.expect("sent");
-            let mut response = String::new();
-            client.read_to_string(&mut response).await.expect("an answer");
-            response
-        };
         let asking = async {
             let _unused = TcpStream::connect(address).await.expect("connected");
-            (ask("/favicon.ico").await, ask("/secret").await)
+            let other = ask(&listener, "/favicon.ico").await;
+            assert!(is_refusal(&other), "{other}");
+            let ours = ask(&listener, "/secret").await;
+            assert!(ours.contains("location: https://x/#token=t\r\n"), "{ours}");
         };
-        let ((other, ours), served) = tokio::join!(asking, serve(&listener, "secret", "https://x/#token=t"));
-        served.expect("served");
-        assert!(
-            other.starts_with("HTTP/1.1 404") && !other.contains("token"),
-            "{other}"
-        );
-        assert!(ours.contains("location: https://x/#token=t\r\n"), "{ours}");
+        let users = [rustix::process::geteuid().as_raw()];
+        tokio::join!(asking, serve(&listener, redirect(&users)))
+            .1
+            .expect("served");
+    }
+
+    #[tokio::test]
+    async fn another_user_with_the_secret_gets_nothing_and_does_not_use_it_up() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let users = [rustix::process::geteuid().as_raw() + 1];
+        tokio::select! {
+            served = serve(&listener, redirect(&users)) => panic!("the address is used up: {served:?}"),
+            response = ask(&listener, "/secret") => assert!(is_refusal(&response), "{response}"),
+        }
     }
 }
