@@ -17,7 +17,7 @@ use crate::backend::connect_to_service;
 use crate::cache::{Filter, Start};
 use crate::http::Response;
 use crate::state::{GroupVersion, Remote, State};
-use crate::streaming::proxy_request;
+use crate::streaming::{proxy_request, refuse_redirect};
 use crate::user::UserInfo;
 use apiserver_core::{ApiError, GroupVersionResource, Resource, tree, usage};
 use base64::Engine as _;
@@ -132,6 +132,7 @@ pub(crate) async fn proxy(
         request,
     )
     .await
+    .and_then(refuse_redirect)
 }
 
 /// Returns the headers that identify the user to an aggregated server (`RequestHeader` authentication).

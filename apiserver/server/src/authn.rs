@@ -11,4 +11,4 @@ mod secret_token;
 mod service_account;
 
 pub(crate) use impersonation::impersonated;
-pub(crate) use request::{authenticate, authenticate_token};
+pub(crate) use request::{authenticate, authenticate_token, bearer_token};

@@ -19,6 +19,9 @@ use std::time::Duration;
 use support::BoxedIo;
 use support::tls::{ClientTls, is_from_another_ca};
 
+/// Marks a user's request that is sent on with this server's certificate. API servers refuse it. A node reports its own
+/// address, and with that of an API server it would turn `nodes/proxy` into an administrator's access.
+pub(crate) const FOR_AGENT: &str = "trireme-for-agent";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const AGENT_PORT: i64 = 10250;
 /// Only HTTP/1.1 is offered to agents, because HTTP/2 has no upgrades.

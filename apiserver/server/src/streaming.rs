@@ -12,7 +12,7 @@ mod pod;
 mod proxied;
 mod translation;
 
-pub(crate) use forward::{exchange, proxy_request};
+pub(crate) use forward::{exchange, proxy_request, refuse_redirect};
 
 use crate::access::{allowed, forbidden};
 use crate::authz::AccessRequest;
@@ -77,10 +77,10 @@ pub(crate) async fn proxy(
                 return Err(ApiError::bad_request("Upgrade request required"));
             }
             let request = Request::from_parts(parts, body);
-            match translation {
-                Some(translation) => translation::handle(state, target, translation, request).await,
-                None => forward::forward(state, target, request).await,
-            }
+            refuse_redirect(match translation {
+                Some(translation) => translation::handle(state, target, translation, request).await?,
+                None => forward::forward(state, target, request).await?,
+            })
         }
         Connect::Log => {
             let target = pod::log(state, &info, query).await?;

@@ -1,5 +1,5 @@
 import { useState } from "preact/hooks";
-import { hasEnded, signIn } from "../api/session";
+import { hasEnded, isUnrevoked, signIn } from "../api/session";
 import { Mark } from "../parts/mark";
 
 export function SignIn() {
@@ -22,6 +22,7 @@ export function SignIn() {
         here what you may do with <code>kubectl</code>.
       </p>
       {hasEnded() && <p class="ended">Your session has ended, because the API server no longer accepts its token.</p>}
+      {isUnrevoked() && <p class="ended">You are signed out here, but the API server didn't confirm it. A copy of your token may work until it expires.</p>}
       <form onSubmit={submit}>
         <label for="token">Token</label>
         <textarea id="token" name="token" rows={4} spellcheck={false} autocomplete="off" autofocus />

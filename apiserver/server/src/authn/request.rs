@@ -1,6 +1,7 @@
 //! Authenticates a request. Credentials are tried in upstream's order: client certificate, then bearer token.
 
 use super::{bootstrap_token, service_account};
+use crate::backend::FOR_AGENT;
 use crate::http::Peer;
 use crate::state::State;
 use crate::user::UserInfo;
@@ -17,6 +18,9 @@ const CREDENTIAL_ID: &str = "authentication.kubernetes.io/credential-id";
 /// 401 for invalid credentials, and for missing ones where anonymous requests are disabled.
 pub(crate) async fn authenticate(state: &State, peer: &Peer, parts: &Parts) -> Result<UserInfo, ApiError> {
     if let Some(identity) = &peer.identity {
+        if parts.headers.contains_key(FOR_AGENT) {
+            return Err(ApiError::unauthorized());
+        }
         return certificate_user(identity).ok_or_else(ApiError::unauthorized);
     }
     if let Some(token) = bearer_token(parts) {
@@ -56,7 +60,7 @@ fn certificate_user(identity: &PeerIdentity) -> Option<UserInfo> {
 }
 
 /// Returns the token from `Authorization: Bearer`, or from the WebSocket subprotocol in which browsers send it.
-fn bearer_token(parts: &Parts) -> Option<String> {
+pub(crate) fn bearer_token(parts: &Parts) -> Option<String> {
     if let Some(value) = parts.headers.get(AUTHORIZATION) {
         let (scheme, token) = value.to_str().ok()?.split_once(' ')?;
         return scheme
@@ -112,9 +116,9 @@ pub(crate) async fn authenticate_token(
     }
     let own = state.tokens.own_among(audiences);
     if !own.is_empty()
-        && let Some(user) = crate::console::user_of_token(state, token)
+        && let Some(session) = crate::console::Session::of_token(state, token)
     {
-        return Ok(Some((user, own)));
+        return Ok(session.user(state).await?.map(|user| (user, own)));
     }
     for issuer in &state.authenticators.issuers {
         if let Some(user) = issuer.authenticate(token).await {

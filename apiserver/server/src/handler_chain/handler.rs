@@ -204,6 +204,16 @@ impl HandlerChain {
             return Ok(response);
         }
         let user = self.identify(&peer, &mut parts, &info, request_state).await?;
+        if info.path == crate::console::TOKEN_PATH
+            && parts.method == Method::DELETE
+            && let Some(token) = crate::authn::bearer_token(&parts)
+            && let Some(session) = crate::console::Session::of_token(state, &token)
+        {
+            if let Some(record) = &mut request_state.record {
+                record.decided(None);
+            }
+            return within(state.config.limits.request_timeout, Box::pin(session.end(state))).await;
+        }
         if info.path == crate::console::TOKEN_PATH && parts.method == Method::POST {
             if let Some(record) = &mut request_state.record {
                 record.decided(None);

@@ -3,10 +3,11 @@
 use super::Target;
 use crate::http::{Body, Response, empty};
 use crate::state::State;
-use apiserver_core::ApiError;
+use apiserver_core::{ApiError, Reason};
 use bytes::Bytes;
 use http::header::{
-    AUTHORIZATION, CONNECTION, CONTENT_LENGTH, CONTENT_SECURITY_POLICY, HOST, TRANSFER_ENCODING, UPGRADE,
+    AUTHORIZATION, CONNECTION, CONTENT_LENGTH, CONTENT_SECURITY_POLICY, HOST, LOCATION, TRANSFER_ENCODING,
+    UPGRADE,
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Request, StatusCode};
 use http_body_util::{BodyExt as _, Limited};
@@ -113,6 +114,19 @@ pub(super) fn pass_on(response: http::Response<Incoming>) -> Response {
     }
     sandbox(&mut parts.headers);
     http::Response::from_parts(parts, body.map_err(std::io::Error::other).boxed_unsync())
+}
+
+/// Refuses the redirect of a backend that serves a part of the API. A client would follow it with its credentials, for
+/// example to run its command in another pod (upstream: apimachinery/pkg/util/proxy/upgradeaware.go).
+///
+/// # Errors
+/// 502 for a redirect.
+pub(crate) fn refuse_redirect(response: Response) -> Result<Response, ApiError> {
+    if response.status().is_redirection() && response.headers().contains_key(LOCATION) {
+        let text = "the backend attempted to redirect this request, which is not permitted";
+        return Err(ApiError::new(502, Reason::InternalError, text.to_owned()));
+    }
+    Ok(response)
 }
 
 /// Sandboxes a backend's page, so that it gets its own origin. In the API server's origin, it could read the console's

@@ -2,6 +2,7 @@
 
 use super::links::View;
 use super::{Target, proxy_request};
+use crate::backend::{FOR_AGENT, Protocol};
 use crate::http::{Body, Response, full, stream_body};
 use crate::in_flight::{Charge, Transfer};
 use crate::state::State;
@@ -47,6 +48,9 @@ pub(super) async fn handle(
         if let Ok(value) = HeaderValue::from_str(&value) {
             add.insert(HeaderName::from_static(name), value);
         }
+    }
+    if target.backend.protocol == Protocol::Agent {
+        add.insert(FOR_AGENT, HeaderValue::from_static("true"));
     }
     if wants_page {
         // The page is requested uncompressed, so that its links can be rewritten.

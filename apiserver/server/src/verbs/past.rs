@@ -9,11 +9,12 @@ use crate::history::{History, HistoryError, Located, Reader, is_recorded};
 use crate::http::Response;
 use crate::state::State;
 use crate::store::read_object;
+use apiserver_core::authorization::node_name_of;
 use apiserver_core::continue_token::ContinueToken;
 use apiserver_core::history::{Change, Moment, describe, without_secret_copies};
 use apiserver_core::options::ListOptions;
 use apiserver_core::request_info::query_value;
-use apiserver_core::{ApiError, Resource};
+use apiserver_core::{ApiError, Reason, Resource};
 use bytes::Bytes;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -53,6 +54,14 @@ pub(crate) async fn list_history(
     resource: &Arc<Resource>,
     call: &Call,
 ) -> Result<Response, ApiError> {
+    // A node may list all pods to enforce NetworkPolicies. It has no use for their past.
+    if node_name_of(call.user.subject()).is_some() {
+        return Err(ApiError::new(
+            403,
+            Reason::Forbidden,
+            "nodes may not read the history".to_owned(),
+        ));
+    }
     let options = ListOptions::from_query(call.query())?;
     let (namespace, name) = (&call.info.namespace, &call.info.name);
     let history = history.ok_or(HistoryError::Closed);

@@ -73,6 +73,9 @@ async fn serve_things(cluster: &Cluster, client_ca: &str) -> (String, JoinHandle
 }
 
 async fn reply(request: Request<Incoming>) -> Result<Response<Full<Bytes>>, Infallible> {
+    if let Some(response) = crate::advisories::scripted(&request.uri().to_string()) {
+        return Ok(response);
+    }
     let header = |name: &str| {
         let value = request.headers().get(name);
         value

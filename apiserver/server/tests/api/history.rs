@@ -134,6 +134,18 @@ async fn the_past_outlives_compaction_and_a_restart_but_secrets_do_not() {
     assert_eq!(client.get(&format!("{MAPS}?history=changes")).await.0, 400);
 
     let stranger = cluster.client_to(0, Some(&cluster.issue("eve", "guests", Usage::Client)));
+    let node = cluster.client_to(
+        0,
+        Some(&cluster.issue("system:node:n1", "system:nodes", Usage::Client)),
+    );
+    until("a node lists all pods", async || {
+        node.get("/api/v1/pods").await.0 == 200
+    })
+    .await;
+    assert_eq!(
+        node.get(&format!("/api/v1/pods?history=objects&{exact}")).await.0,
+        403
+    );
     for path in [changes_of("deleted"), format!("{MAPS}?history=objects&{exact}")] {
         assert_eq!(stranger.get(&path).await.0, 403);
     }

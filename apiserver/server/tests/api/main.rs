@@ -1,10 +1,12 @@
 //! The API server over Debian's etcd, as its clients see it: raw HTTPS, the kube crate and stock kubectl.
 
 mod admission_speed;
+mod advisories;
 mod aggregation;
 mod audit;
 mod bad_input;
 mod cluster;
+mod console;
 mod contention;
 mod custom;
 mod deletions;
@@ -22,6 +24,7 @@ mod operator;
 mod ownership;
 mod pods;
 mod policies;
+mod private_images;
 mod rejections;
 mod replicas;
 mod reviewers;

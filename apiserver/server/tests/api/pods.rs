@@ -127,6 +127,9 @@ async fn agent(cluster: &Cluster, identity: &Identity) -> u16 {
                     "credentials stay here"
                 );
                 let path = request.uri().to_string();
+                if let Some(response) = crate::advisories::scripted(&path) {
+                    return Ok(response.map(|body| body.boxed()));
+                }
                 // A kubelet refuses most values of this header.
                 assert!(!path.starts_with("/containerLogs") || !request.headers().contains_key("accept"));
                 let upgrade = request.headers().get("upgrade").cloned();

@@ -1,0 +1,78 @@
+//! The admission policy of the add-on `registry`.
+
+use crate::cluster::Cluster;
+use crate::custom::until;
+use crate::pods::with_running_pod;
+use http::Method;
+use serde_json::{Value, json};
+
+const OBJECTS: &str = include_str!("../../../../deploy/addons/registry/objects.yaml");
+const PODS: &str = "/api/v1/namespaces/default/pods";
+const FOREIGN: &str = "localhost:5000/trireme-private/default-2/app:1";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_private_image_of_the_registry_runs_only_in_its_namespace() {
+    let cluster = Cluster::start().await;
+    with_running_pod(&cluster).await;
+    let client = cluster.client();
+    for document in OBJECTS.split("\n---\n") {
+        let object: Value = yaml::from_slice(document.as_bytes()).expect("YAML");
+        let resource = match object["kind"].as_str() {
+            Some("ValidatingAdmissionPolicy") => "validatingadmissionpolicies",
+            Some("ValidatingAdmissionPolicyBinding") => "validatingadmissionpolicybindings",
+            _ => continue,
+        };
+        client
+            .create(
+                &format!("/apis/admissionregistration.k8s.io/v1/{resource}?fieldValidation=Strict"),
+                object,
+            )
+            .await;
+    }
+    let codes = async |image: &str| {
+        let (plain, extra) = (
+            json!([{"name": "c", "image": "i"}]),
+            json!([{"name": "d", "image": image}]),
+        );
+        let mut codes = Vec::new();
+        for spec in [
+            json!({"containers": extra}),
+            json!({"containers": plain, "initContainers": extra}),
+            json!({"containers": plain, "volumes": [{"name": "v", "image": {"reference": image}}]}),
+        ] {
+            let pod = json!({"metadata": {"name": "new"}, "spec": spec});
+            codes.push(client.post(&format!("{PODS}?dryRun=All"), pod).await.0);
+        }
+        for (path, spec) in [
+            ("p", json!({"containers": [{"name": "c", "image": image}]})),
+            ("p/ephemeralcontainers", json!({"ephemeralContainers": extra})),
+        ] {
+            let (path, patch) = (format!("{PODS}/{path}?dryRun=All"), json!({"spec": spec}));
+            codes.push(
+                client
+                    .typed(
+                        Method::PATCH,
+                        &path,
+                        "application/strategic-merge-patch+json",
+                        &patch,
+                    )
+                    .await
+                    .0,
+            );
+        }
+        codes
+    };
+    until("the policy applies", async || codes(FOREIGN).await[0] != 201).await;
+    for image in [
+        FOREIGN,
+        "127.0.0.1:5000/trireme-private/other/trireme-private/default/app",
+    ] {
+        assert_eq!(codes(image).await, [403; 5], "{image}");
+    }
+    for image in [
+        "localhost:5000/app:1",
+        "localhost:5000/trireme-private/default/app:1",
+    ] {
+        assert_eq!(codes(image).await, [201, 201, 201, 200, 200], "{image}");
+    }
+}
