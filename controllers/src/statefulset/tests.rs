@@ -1,5 +1,7 @@
 //! Tests with a small simulated cluster, in which pods start or fail as specified.
 
+mod advisories;
+
 use super::{Observed, plan};
 use crate::action::{Action, Plan};
 use crate::object::MetaView;

@@ -4,6 +4,7 @@ use super::{BIND_COMPLETED, claims_of, created_object, deleted_object, directori
 use super::{WITHOUT_VOLUME, claim, claim_key, claims_by_volume, keys_of, pods_by_claim, release};
 use crate::action::Plan;
 use crate::object::{Key, MetaView};
+use crate::path_segment::path_segment;
 use crate::pod_state;
 use crate::runner::{Cache, Context, Controller, Informers, SyncError, Watches};
 use futures::future::BoxFuture;
@@ -60,7 +61,7 @@ impl VolumeBinder {
                 None if finished => {
                     // The cache may be stale, so confirm that the PV is gone before the PVC is marked as lost.
                     let api = Api::<PersistentVolume>::all(context.client.clone());
-                    api.get_opt(name).await?.map(Arc::new)
+                    api.get_opt(&path_segment(name)?).await?.map(Arc::new)
                 }
                 known => known,
             };
@@ -106,14 +107,18 @@ impl VolumeBinder {
             if claim.is_none() {
                 // The cache may be stale, so confirm that the PVC is gone before its data is deleted.
                 let api = Api::<PersistentVolumeClaim>::namespaced(context.client.clone(), &namespace);
-                claim = api.get_opt(&name).await?.filter(same).map(Arc::new);
+                claim = api
+                    .get_opt(&path_segment(&name)?)
+                    .await?
+                    .filter(same)
+                    .map(Arc::new);
             }
             if claim.is_none()
                 && let Some(node) = directories::node_of(&volume)
                 && self.nodes.get(&Key::cluster(node)).is_none()
             {
                 let api = Api::<Node>::all(context.client.clone());
-                has_node = api.get_opt(node).await?.is_some();
+                has_node = api.get_opt(&path_segment(node)?).await?.is_some();
             }
         }
         Ok(release::plan(&release::Observed {

@@ -4,6 +4,8 @@
 //! runs on a fresh clone.
 
 mod addons;
+#[cfg(test)]
+mod advisories;
 mod bench;
 mod bill_of_materials;
 mod console;

@@ -6,13 +6,14 @@
 use crate::options::ConfigError;
 use crate::value;
 use parking_lot::Mutex;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use support::telemetry;
 use tokio::io::copy_bidirectional;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpStream, lookup_host};
 use tokio::runtime::Builder;
 use tokio::time::{Instant, timeout};
 
@@ -138,6 +139,15 @@ pub fn main(program: &str, arguments: &[String]) -> ExitCode {
 async fn run(flags: Flags) -> std::io::Result<()> {
     let stop = support::shutdown_signal()?;
     let listener = TcpListener::bind(&flags.listen).await?;
+    let own = listener.local_addr()?;
+    for endpoint in &flags.endpoints {
+        // A name that doesn't resolve yet is tried when a client connects.
+        let mut addresses = lookup_host(endpoint).await.into_iter().flatten();
+        if addresses.any(|address| leads_to(address, own)) {
+            let text = format!("{endpoint} is the gateway's own address; remove it from --endpoints");
+            return Err(std::io::Error::other(text));
+        }
+    }
     tracing::info!(
         address = flags.listen,
         endpoints = flags.endpoints.join(","),
@@ -159,6 +169,24 @@ async fn run(flags: Flags) -> std::io::Result<()> {
             },
         }
     }
+}
+
+/// Whether a connection to `endpoint` reaches `listener`. The gateway would pass it on until no file descriptor is left.
+fn leads_to(endpoint: SocketAddr, listener: SocketAddr) -> bool {
+    // Connecting a UDP socket sends nothing. It shows which addresses the kernel would use.
+    let route = || {
+        let socket = match endpoint {
+            SocketAddr::V4(_) => UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))?,
+            SocketAddr::V6(_) => UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0))?,
+        };
+        socket.connect(endpoint)?;
+        std::io::Result::Ok([socket.local_addr()?, socket.peer_addr()?].map(|end| end.ip().to_canonical()))
+    };
+    endpoint.port() == listener.port()
+        && route().is_ok_and(|[source, target]| {
+            let accepts_all = listener.ip().is_unspecified() && (listener.is_ipv6() || target.is_ipv4());
+            target == listener.ip() || accepts_all && (target == source || target.is_loopback())
+        })
 }
 
 async fn pass_on(mut client: TcpStream, members: Arc<Members>) {

@@ -238,6 +238,8 @@ mod tests {
             ),
             ("revision", "1000", AutoCompaction::Revisions(1000)),
             ("revision", "0", AutoCompaction::Off),
+            ("periodic", "-1h", AutoCompaction::Off),
+            ("revision", "-1h", AutoCompaction::Off),
         ] {
             assert_eq!(retention(mode, text), Ok(expected), "{mode} {text}");
         }

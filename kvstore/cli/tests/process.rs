@@ -1,5 +1,7 @@
 //! The real binary, started as etcd is started, driven by the stock `etcdctl`.
 
+#[path = "process/advisories.rs"]
+mod advisories;
 mod world;
 
 use std::fs::Permissions;

@@ -2,6 +2,8 @@
 //!
 //! [`LinuxHost`] is the real implementation. [`FakeHost`] keeps everything in memory, for simulated nodes and tests.
 
+#[cfg(test)]
+mod advisories;
 mod atomic_files;
 mod cgroups;
 pub(crate) mod command;

@@ -5,6 +5,8 @@ mod gate;
 #[path = "node/wait.rs"]
 mod wait;
 
+#[path = "on_fakes/advisories.rs"]
+mod advisories;
 #[path = "on_fakes/guards.rs"]
 mod guards;
 #[path = "on_fakes/machine.rs"]

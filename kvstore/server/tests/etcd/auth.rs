@@ -1,5 +1,7 @@
 //! Tests users and roles through the client API. The cases follow etcd's `tests/common/auth_test.go`.
 
+#[path = "auth/advisories.rs"]
+mod advisories;
 #[path = "auth/certificates.rs"]
 mod certificates;
 #[path = "auth/client.rs"]

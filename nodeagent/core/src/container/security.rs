@@ -101,6 +101,13 @@ pub(super) fn security_context(
     let profile = own
         .and_then(|c| c.seccomp_profile.as_ref())
         .or(pod.and_then(|p| p.seccomp_profile.as_ref()));
+    let lacks_file =
+        |p: &ApiSeccomp| p.type_ == "Localhost" && p.localhost_profile.as_deref().is_none_or(str::is_empty);
+    if !privileged && profile.is_some_and(lacks_file) {
+        return Err(ConfigError::Invalid(
+            "localhostProfile must be set if seccompProfile type is Localhost".to_owned(),
+        ));
+    }
     Ok(SecurityContext {
         privileged,
         run_as_user,

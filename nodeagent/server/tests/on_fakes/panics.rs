@@ -5,10 +5,14 @@ use serde_json::json;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 async fn get(world: &World, path: &str) -> String {
+    send(world, "GET", path).await
+}
+
+pub(super) async fn send(world: &World, method: &str, path: &str) -> String {
     let mut stream = tokio::net::TcpStream::connect(&world.config.listen)
         .await
         .expect("a connection");
-    let request = format!("GET {path} HTTP/1.1\r\nHost: node\r\nConnection: close\r\n\r\n");
+    let request = format!("{method} {path} HTTP/1.1\r\nHost: node\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).await.expect("sent");
     let mut response = String::new();
     stream.read_to_string(&mut response).await.expect("a response");

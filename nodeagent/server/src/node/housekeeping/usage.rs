@@ -12,6 +12,8 @@ use std::collections::BTreeMap;
 pub(super) struct PodFiles {
     volumes: BTreeMap<String, DiskUsage>,
     logs: BTreeMap<String, DiskUsage>,
+    /// `/etc/hosts` and the termination messages. Containers can write to them, and they are on the node's disk.
+    mounted: DiskUsage,
     /// The containers' writable layers, which are on the image file system.
     layers: BTreeMap<String, DiskUsage>,
 }
@@ -37,7 +39,11 @@ pub(super) async fn measure(
     let files = PodFiles::measure(context, view, containers).await;
     let is_one_disk = load.node_disk.device == load.image_disk.device;
     let is_of_images = matches!(signal, Signal::ImageFsSpace | Signal::ImageFsInodes);
-    let outside = files.volumes.values().chain(files.logs.values());
+    let outside = files
+        .volumes
+        .values()
+        .chain(files.logs.values())
+        .chain([&files.mounted]);
     let outside = outside.filter(|_| is_one_disk || !is_of_images);
     let layers = files.layers.values().filter(|_| is_one_disk || is_of_images);
     let all: DiskUsage = outside.chain(layers).copied().sum();
@@ -57,7 +63,10 @@ impl PodFiles {
             let empty = volume.empty_dir.as_ref();
             empty.is_some_and(|empty| empty.medium.as_deref() != Some("Memory"))
         });
-        let mut files = Self::default();
+        let mut files = Self {
+            mounted: mounted_files(context, &model.uid).await,
+            ..Self::default()
+        };
         for volume in on_disk {
             let usage = host.directory_usage(&dir.join(&volume.name)).await;
             files.volumes.insert(volume.name.clone(), usage);
@@ -86,7 +95,18 @@ impl PodFiles {
             *sum = sum.saturating_add(usage.bytes);
         }
         let sizes = used.volumes.values().chain(used.containers.values());
-        used.total = sizes.copied().fold(0, i64::saturating_add);
+        used.total = sizes.copied().fold(self.mounted.bytes, i64::saturating_add);
         used
     }
+}
+
+async fn mounted_files(context: &Context, uid: &str) -> DiskUsage {
+    let (host, directory) = (&context.host, context.pod_dir(uid));
+    let messages = host.directory_usage(&directory.join("containers")).await;
+    let hosts = host.read_part(&directory.join("etc-hosts"), 0, 0).await;
+    let hosts = hosts.map(|part| DiskUsage {
+        bytes: i64::try_from(part.file_bytes).unwrap_or(i64::MAX),
+        inodes: 1,
+    });
+    [messages, hosts.unwrap_or_default()].into_iter().sum()
 }
