@@ -58,10 +58,18 @@ spec:
         + object.spec.?initContainers.orValue([]).map(c, c.image)
         + object.spec.?ephemeralContainers.orValue([]).map(c, c.image)
         + object.spec.?volumes.orValue([]).map(v, v.?image.?reference.orValue(''))
+    # A pod that is older than this policy can still be updated.
+    - name: earlier
+      expression: >-
+        oldObject == null ? [] : oldObject.spec.containers.map(c, c.image)
+        + oldObject.spec.?initContainers.orValue([]).map(c, c.image)
+        + oldObject.spec.?ephemeralContainers.orValue([]).map(c, c.image)
+        + oldObject.spec.?volumes.orValue([]).map(v, v.?image.?reference.orValue(''))
   validations:
     - expression: >-
         variables.images.all(image, !image.contains('/trireme-private/')
-        || image.split('/trireme-private/')[1].startsWith(request.namespace + '/'))
+        || image.split('/trireme-private/')[1].startsWith(request.namespace + '/')
+        || image in variables.earlier)
       message: an image below trireme-private/NAMESPACE/ runs only in that namespace
       reason: Forbidden
 ---

@@ -15,6 +15,11 @@ async fn a_private_image_of_the_registry_runs_only_in_its_namespace() {
     let cluster = Cluster::start().await;
     with_running_pod(&cluster).await;
     let client = cluster.client();
+    let pod = |name: &str, image: &str, count: usize| {
+        let containers = (0..count).map(|n| json!({"name": format!("c{n}"), "image": image}));
+        json!({"metadata": {"name": name}, "spec": {"containers": Vec::from_iter(containers)}})
+    };
+    client.create(PODS, pod("older", FOREIGN, 1)).await;
     for document in OBJECTS.split("\n---\n") {
         let object: Value = yaml::from_slice(document.as_bytes()).expect("YAML");
         let resource = match object["kind"].as_str() {
@@ -75,4 +80,22 @@ async fn a_private_image_of_the_registry_runs_only_in_its_namespace() {
     ] {
         assert_eq!(codes(image).await, [201, 201, 201, 200, 200], "{image}");
     }
+    client
+        .create(
+            PODS,
+            pod("large", "localhost:5000/trireme-private/default/app:1", 200),
+        )
+        .await;
+    let (older, label) = (
+        format!("{PODS}/older"),
+        json!({"metadata": {"labels": {"a": "b"}}}),
+    );
+    assert_eq!(
+        client
+            .typed(Method::PATCH, &older, "application/merge-patch+json", &label)
+            .await
+            .0,
+        200
+    );
+    assert_eq!(client.json(Method::DELETE, &older, &Value::Null).await.0, 200);
 }
