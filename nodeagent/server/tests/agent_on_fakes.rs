@@ -19,6 +19,8 @@ mod storage_driver;
 
 #[path = "on_fakes/damage.rs"]
 mod damage;
+#[path = "on_fakes/advisories.rs"]
+mod advisories;
 #[path = "on_fakes/guards.rs"]
 mod guards;
 #[path = "on_fakes/machine.rs"]

@@ -1,11 +1,13 @@
 //! The API server over Debian's etcd, as its clients see it: raw HTTPS, the kube crate and stock kubectl.
 
 mod admission_speed;
+mod advisories;
 mod aggregation;
 mod audit;
 mod bad_input;
 mod budgets;
 mod cluster;
+mod console;
 mod contention;
 mod custom;
 mod deletions;
@@ -23,6 +25,7 @@ mod operator;
 mod ownership;
 mod pods;
 mod policies;
+mod private_images;
 mod rejections;
 mod replicas;
 mod reviewers;
