@@ -50,8 +50,8 @@ mod unix_server;
 
 pub use agent::NodeAgent;
 pub use config::{
-    ContainerdConfig, DATA_ENTRIES, ExternalRuntime, HandlerError, LocalServer, NetworkPlugin, NodeAgentConfig,
-    RuntimeHandler,
+    ContainerdConfig, DATA_ENTRIES, ExternalRuntime, HandlerError, LocalServer, NetworkPlugin,
+    NodeAgentConfig, RuntimeHandler,
 };
 pub use dns_server::{DNS_PORT, DnsServer, DnsServerConfig};
 pub use host::{

@@ -17,10 +17,10 @@ mod faults;
 #[allow(dead_code, reason = "other test programs use the rest")]
 mod storage_driver;
 
-#[path = "on_fakes/damage.rs"]
-mod damage;
 #[path = "on_fakes/advisories.rs"]
 mod advisories;
+#[path = "on_fakes/damage.rs"]
+mod damage;
 #[path = "on_fakes/guards.rs"]
 mod guards;
 #[path = "on_fakes/machine.rs"]
