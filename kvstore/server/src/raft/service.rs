@@ -249,7 +249,9 @@ impl raft_server::Raft for RaftService {
             .message()
             .await?
             .ok_or_else(|| Status::invalid_argument("the snapshot stream is empty"))?;
-        let Inside { raft, contact, .. } = self.gate.admit(first.vote, first.to)?;
+        let Inside {
+            raft, contact, store, ..
+        } = self.gate.admit(first.vote, first.to)?;
         let format = first.meta.as_ref().map_or(0, |meta| meta.format);
         check_state_format(format).map_err(|error| Status::failed_precondition(error.to_string()))?;
         // A former leader must not interrupt the snapshot that the current one is sending.
@@ -265,10 +267,8 @@ impl raft_server::Raft for RaftService {
             .map(|leader| MemberId(leader.node));
         Span::current().record("leader", leader.map(field::display));
         let transfer = leader.map(|leader| self.metrics.peers.for_member(leader).receiving_snapshot());
-        let ReceivedSnapshot { vote, meta, state } = self
-            .snapshots
-            .receive(first, chunks, &inside.store.budget)
-            .await?;
+        let ReceivedSnapshot { vote, meta, state } =
+            self.snapshots.receive(first, chunks, &store.budget).await?;
         if let Some(transfer) = transfer {
             transfer.succeeded();
         }

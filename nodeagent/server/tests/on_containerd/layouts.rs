@@ -175,10 +175,10 @@ async fn check(layout: Layout) {
     rustix::mount::mount_bind(&export, shares.join("mounted")).expect("a mount");
     let agent = world.start();
     eventually("the share to be unmounted", || !shares.join("mounted").exists()).await;
-    let mut pod = world.api.get("pods", "default", "p").expect("a pod");
-    let mut containers = pod["spec"]["containers"].take();
+    let pod = world.api.get("pods", "default", "p").expect("a pod");
+    let mut containers = pod["spec"]["containers"].clone();
     // The same image under its ID makes a new container.
-    containers[0]["image"] = pod["status"]["containerStatuses"][0]["imageID"].take();
+    containers[0]["image"] = pod["status"]["containerStatuses"][0]["imageID"].clone();
     world.api.change(
         "pods",
         "default",

@@ -152,7 +152,7 @@ impl Node {
     }
 
     fn status(&self) -> Value {
-        self.world.api.get("nodes", "", "n1").unwrap_or_default()["status"].take()
+        self.world.api.get("nodes", "", "n1").unwrap_or_default()["status"].clone()
     }
 
     fn pod(&self, name: &str, mut spec: Value, gpus: u32) {
