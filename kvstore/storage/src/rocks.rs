@@ -228,10 +228,7 @@ impl Engine for RocksEngine {
     }
 
     fn is_stalled(&self) -> bool {
-        let mut options = without_log();
-        options.set_no_slowdown(true);
-        let nothing = self.db.write_opt(WriteBatch::default(), &options);
-        nothing.is_err_and(|error| error.kind() == ErrorKind::Incomplete || is_disk_full(&error))
+        obstacle(&self.db).is_some_and(|error| error.kind() == ErrorKind::Incomplete || is_disk_full(&error))
     }
 
     fn write_and_cut(&self, batch: &Batch, space: Space, from: &[u8], to: &[u8]) -> Result<(), StorageError> {
@@ -363,9 +360,20 @@ fn is_disk_full(error: &rocksdb::Error) -> bool {
     error.as_ref().contains("No space left on device")
 }
 
+/// The error that a write would get if it couldn't wait.
+fn obstacle(db: &DB) -> Option<rocksdb::Error> {
+    let mut options = without_log();
+    options.set_no_slowdown(true);
+    db.write_opt(WriteBatch::default(), &options).err()
+}
+
 /// Writes all recent data to files. Column families must never be flushed one by one: after a crash, they would show
 /// different states.
 fn flush(db: &DB) -> Result<(), rocksdb::Error> {
+    // RocksDB resumes after a full disk only when no flush is queued, and each one takes a second to fail.
+    if let Some(error) = obstacle(db).filter(is_disk_full) {
+        return Err(error);
+    }
     let families = side::families();
     let families: Vec<_> = families
         .iter()

@@ -1,7 +1,7 @@
 //! The free space of a store's disk, and a file that reserves some of it.
 //!
-//! On a full disk, the reserve is released only while the store needs new blocks, and what is left is taken back. So a
-//! program that keeps filling the disk gets little of it.
+//! On a full disk, half of the reserve is released while the store needs new blocks, and what is left is taken back.
+//! The other half goes only to a write that has failed. So a program that keeps filling the disk doesn't get it at once.
 
 use crate::inventory::RESERVE;
 use parking_lot::Mutex;
@@ -51,6 +51,8 @@ pub struct Room {
 struct State {
     /// The number of running operations that may need the reserve.
     borrowers: usize,
+    /// Whether half of the reserve has been released for the work that is running.
+    is_lent: bool,
     /// The free bytes that only root could use when the reserve was released. If root has filled the disk, the
     /// released blocks are reported as free, but not as available.
     withheld: Option<u64>,
@@ -97,8 +99,9 @@ impl Room {
         let held = self.held();
         let left = free.saturating_add(held);
         if is_needed && left < self.reserve() * 2 {
-            return self.release(&mut state);
+            return self.lend_half(&mut state);
         }
+        state.is_lent = false;
         let size = self.reserve().min(left.saturating_sub(SLACK));
         if size >= held + SLACK {
             state.withheld = None;
@@ -113,9 +116,7 @@ impl Room {
         {
             let mut state = self.state.lock();
             state.borrowers += 1;
-            if self.is_tight() {
-                self.release(&mut state);
-            }
+            self.lend_half(&mut state);
         }
         let outcome = work();
         self.state.lock().borrowers -= 1;
@@ -139,6 +140,9 @@ impl Room {
         tracing::warn!(path = %self.dir.display(), "the disk is full; the store waits for space");
         self.waiting.fetch_add(1, Ordering::Relaxed);
         let outcome = self.lend(|| {
+            if self.is_tight() {
+                self.release(&mut self.state.lock(), 0);
+            }
             let (mut seen, mut unattended) = (0, 0);
             while outcome.as_ref().is_err_and(&is_full) && unattended < UNATTENDED_PAUSES {
                 #[allow(
@@ -172,13 +176,33 @@ impl Room {
         own.map_or(0, |file| file.blocks() * 512)
     }
 
-    fn release(&self, state: &mut State) {
-        if self.held() == 0 {
+    fn lend_half(&self, state: &mut State) {
+        if !state.is_lent && self.is_tight() {
+            state.is_lent = true;
+            self.release(state, self.held() / 2);
+        }
+    }
+
+    /// Shrinks the reserve to `kept` bytes.
+    fn release(&self, state: &mut State, kept: u64) {
+        let held = self.held();
+        if held == 0 {
             return;
         }
         let disk = statvfs(&self.dir).ok();
-        state.withheld = disk.map(|disk| disk.f_bfree.saturating_sub(disk.f_bavail) * disk.f_frsize);
-        if let Err(error) = disk::remove_file(&self.dir.join(RESERVE)) {
+        let withheld = disk.map(|disk| disk.f_bfree.saturating_sub(disk.f_bavail) * disk.f_frsize);
+        state.withheld = state.withheld.or(withheld);
+        let shrink = |file: File| {
+            // Blocks are freed only if the length falls, and can be used again only after a sync.
+            file.set_len(held)?;
+            file.set_len(kept)?;
+            file.sync_all()
+        };
+        if let Err(error) = File::options()
+            .write(true)
+            .open(self.dir.join(RESERVE))
+            .and_then(shrink)
+        {
             tracing::warn!(%error, "failed to release the reserved disk space");
         }
     }
@@ -192,7 +216,7 @@ impl Room {
             disk::remove_file(&path)?;
         }
         let file = File::options().append(true).create(true).mode(0o600).open(path)?;
-        // The file's length stays zero, so that copies and archives of the directory don't grow.
+        // The file's length stays as it is, so that copies and archives of the directory don't grow.
         Ok(fallocate(file, FallocateFlags::KEEP_SIZE, 0, size)?)
     }
 }

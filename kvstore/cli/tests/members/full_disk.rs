@@ -192,15 +192,40 @@ fn deletions_commit_although_all_three_disks_are_full() {
     for (seat, disk) in seats.iter_mut().zip(&disks) {
         seat.dir.clone_from(&disk.path);
     }
-    let _members = start_all(&seats);
-    assert!((0..7).all(|number| put(&seats[0], &format!("large{number}"), LARGE)));
+    let members = start_all(&seats);
+    assert!(put(&seats[0], "heartbeat", 500));
+    assert!((0..5).all(|number| put(&seats[0], &format!("large{number}"), LARGE)));
     seats.iter().for_each(wait_for_reserve);
+    // The members are down meanwhile, so that the outcome doesn't depend on what they are writing just then.
+    drop(members);
     disks.iter().for_each(Disk::fill);
-    let mut keys = (0..).map(|number| format!("new{number}"));
-    assert!(wait(|| keys.next().is_some_and(|key| !put(&seats[0], &key, 10))));
-    assert!(put(&seats[0], "large0", LARGE));
+    let _members = start_all(&seats);
+    assert!(seats.iter().all(|seat| !put(seat, "new", 10)));
+    assert!(wait(|| put(&seats[0], "heartbeat", 500)));
     delete_and_compact(&seats[0]);
     for seat in &seats {
         assert_eq!(seat.ctl(&["get", "large", "--prefix"]), "");
     }
+}
+
+#[test]
+fn a_flush_that_finds_no_space_at_all_waits_for_it() {
+    let disk = Disk::new(160);
+    let [seat] = Seat::cluster(&disk.path);
+    // A directory in its place leaves the member without a reserve.
+    fs::create_dir_all(seat.data().join("RESERVE")).expect("created");
+    let member = seat.start();
+    assert!(put(&seat, "before", 500));
+    disk.fill();
+    seat.ctl(&["defrag"]);
+    assert!(wait(|| member.says("the store waits for space")));
+    disk.clear();
+    assert!(wait(|| member.says("reclaimed disk space")));
+    assert!(wait(|| put(&seat, "after", 500)));
+    assert_eq!(member.terminate(), Some(0));
+    let _member = seat.start();
+    assert_eq!(
+        seat.ctl(&["get", "", "--prefix", "--keys-only"]),
+        "after\n\nbefore\n\n"
+    );
 }
