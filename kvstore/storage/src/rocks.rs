@@ -110,6 +110,11 @@ impl RocksEngine {
             .sum()
     }
 
+    /// Whether space is short and the memtables are so full that a write may start a flush, which needs the reserve.
+    fn needs_flush(&self) -> bool {
+        self.room.was_short() && self.total(MEMTABLE_BYTES) > self.write_buffers / 4
+    }
+
     fn family(&self, space: Space, side: Side) -> Result<&ColumnFamily, ReadError> {
         let name = side.family(space);
         self.db
@@ -163,6 +168,9 @@ impl RocksEngine {
         encode: impl Fn() -> Result<WriteBatch, StorageError>,
     ) -> Result<(), StorageError> {
         self.guarded("write a batch", || match encode() {
+            Ok(writes) if self.needs_flush() => self
+                .room
+                .lend(|| self.db.write_opt(writes, &without_log()).map(Ok)),
             Ok(writes) => self.db.write_opt(writes, &without_log()).map(Ok),
             Err(error) => Ok(Err(error)),
         })?
@@ -327,18 +335,16 @@ impl Engine for RocksEngine {
                 .property_int_value(property)
                 .is_ok_and(|count| count > Some(0))
         };
-        let is_tight = self.room.is_tight();
-        self.room.keep(
-            is_working("rocksdb.num-running-flushes")
-                || is_working("rocksdb.num-running-compactions")
+        // The order is that in which the work proceeds, so that none is missed between two steps.
+        self.room.keep(|| {
+            self.needs_flush()
+                || self.total("rocksdb.num-immutable-mem-table") > 0
+                || is_working("rocksdb.num-running-flushes")
                 || self.total("rocksdb.compaction-pending") > 0
-                || self.total("rocksdb.num-immutable-mem-table") > 0,
-        );
-        // A flush that RocksDB starts by itself would find the reserve still taken.
-        if is_tight
-            && self.total(MEMTABLE_BYTES) > self.write_buffers / 4
-            && !self.flushing.load(Ordering::Relaxed)
-        {
+                || is_working("rocksdb.num-running-compactions")
+        });
+        // After the flush, the reserve can be taken back.
+        if self.needs_flush() && !self.flushing.load(Ordering::Relaxed) {
             self.start_flush();
         }
     }

@@ -10,7 +10,7 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 /// The reserve is an eighth of the disk, up to this size: a flush of all write buffers and a few files of the log.
@@ -45,6 +45,7 @@ pub struct Room {
     kept: AtomicU64,
     /// The number of writes that wait for space.
     waiting: AtomicU64,
+    was_short: AtomicBool,
 }
 
 #[derive(Default)]
@@ -67,6 +68,7 @@ impl Room {
             state: Mutex::default(),
             kept: AtomicU64::new(0),
             waiting: AtomicU64::new(0),
+            was_short: AtomicBool::new(false),
         }
     }
 
@@ -86,19 +88,25 @@ impl Room {
     }
 
     /// Whether writes may need the reserve.
-    pub fn is_tight(&self) -> bool {
+    fn is_tight(&self) -> bool {
         available(&self.dir).is_some_and(|available| available < self.reserve())
     }
 
+    /// Whether [`Room::keep`] has found little space beside the reserve. This costs no system call.
+    pub fn was_short(&self) -> bool {
+        self.was_short.load(Ordering::SeqCst)
+    }
+
     /// Fills the reserve, unless it `is_needed` on a tight disk.
-    pub fn keep(&self, is_needed: bool) {
+    pub fn keep(&self, is_needed: impl FnOnce() -> bool) {
         self.kept.fetch_add(1, Ordering::Relaxed);
         let mut state = self.state.lock();
-        let is_needed = is_needed || state.borrowers > 0;
         let Some(free) = self.free(&state) else { return };
         let held = self.held();
         let left = free.saturating_add(held);
-        if is_needed && left < self.reserve() * 2 {
+        let is_short = left < self.reserve() * 2;
+        self.was_short.store(is_short, Ordering::SeqCst);
+        if is_short && (state.borrowers > 0 || is_needed()) {
             return self.lend_half(&mut state);
         }
         state.is_lent = false;

@@ -113,7 +113,15 @@ impl Sample {
                 Ok(_member) => assert_eq!(seat.ctl(&ALL_KEYS), self.keys, "{case}"),
                 Err(refusal) => {
                     assert!(files(&seat.data()) == damaged, "{case} changed files: {refusal}");
-                    assert!(refusal.contains(&*file.to_string_lossy()), "{case}: {refusal}");
+                    // RocksDB doesn't always say which table has damaged metadata.
+                    let is_table = file.extension().is_some_and(|ending| ending == "sst");
+                    let is_listed = is_table
+                        && matches!(damage, Damage::Flipped(_))
+                        && refusal.contains("a file that it lists");
+                    assert!(
+                        is_listed || refusal.contains(&*file.to_string_lossy()),
+                        "{case}: {refusal}"
+                    );
                     assert!(refusal.contains("trireme kvstore rejoin"), "{case}: {refusal}");
                     refused = true;
                 }

@@ -144,7 +144,7 @@ fn a_store_stops_growing_before_its_disk_is_full_and_shrinks_after_a_compaction(
 
 #[test]
 fn a_member_restarts_updates_and_deletes_on_a_disk_that_another_program_has_filled() {
-    let disk = Disk::new(400);
+    let disk = Disk::new(512);
     let [seat] = Seat::cluster(&disk.path);
     let member = seat.start();
     assert!(put(&seat, "heartbeat", 500));
@@ -219,8 +219,17 @@ fn a_flush_that_finds_no_space_at_all_waits_for_it() {
     disk.fill();
     seat.ctl(&["defrag"]);
     assert!(wait(|| member.says("the store waits for space")));
-    disk.clear();
+    // A part of a reserve is enough.
+    let filler = File::options()
+        .write(true)
+        .open(disk.path.join("filler"))
+        .expect("a file");
+    filler
+        .set_len(filler.metadata().expect("a size").len() - (8 << 20))
+        .expect("shortened");
+    drop(filler);
     assert!(wait(|| member.says("reclaimed disk space")));
+    disk.clear();
     assert!(wait(|| put(&seat, "after", 500)));
     assert_eq!(member.terminate(), Some(0));
     let _member = seat.start();

@@ -56,7 +56,9 @@ pub fn families(sizes: Sizes) -> impl Iterator<Item = ColumnFamilyDescriptor> {
     let cache = Cache::new_lru_cache(sizes.block_cache);
     let describe =
         move |(space, name)| ColumnFamilyDescriptor::new(name, family_options(space, &cache, sizes));
-    side::families().into_iter().map(describe)
+    // After a full disk, RocksDB resumes only with space for its largest write buffer, even that of an unused family.
+    let unused = (Space::RaftState, rocksdb::DEFAULT_COLUMN_FAMILY_NAME);
+    side::families().into_iter().chain([unused]).map(describe)
 }
 
 pub fn database_options(sizes: Sizes) -> Result<Options, rocksdb::Error> {
