@@ -80,15 +80,20 @@ fn start(machine: &Machine) -> anyhow::Result<Option<Children>> {
 
 /// Writes the configuration of a server's agent, and issues its client certificate if it has none.
 pub fn prepare_node_of_server(machine: &Machine, server: &Server, agent: &Agent) -> anyhow::Result<()> {
-    let directories = &machine.directories;
-    let file = CertificatePurpose::Client.file(&directories.agent_data);
+    certify_node_of_server(server, &agent.name, &machine.directories.agent_data)?;
+    machine.directories.write(Part::Agent, agent)
+}
+
+/// Issues the client certificate of a server's agent if it has none. That agent has no token to request one with.
+pub fn certify_node_of_server(server: &Server, name: &str, data: &Path) -> anyhow::Result<()> {
+    let file = CertificatePurpose::Client.file(data);
     if !file.exists() {
-        let identity = Pki::new(&server.keys.pki).node_identity(&agent.name, Timestamp::now())?;
+        let identity = Pki::new(&server.keys.pki).node_identity(name, Timestamp::now())?;
         file.parent().map_or(Ok(()), files::chosen_directory)?;
         let text = format!("{}{}", identity.cert_pem, identity.key_pem);
         files::write(&file, text.as_bytes(), files::SECRET)?;
     }
-    directories.write(Part::Agent, agent)
+    Ok(())
 }
 
 /// Writes the administrator's kubeconfig, with a context for this server and one for each endpoint.

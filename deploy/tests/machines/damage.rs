@@ -184,12 +184,13 @@ fn secret(server: &Machine) -> Result<(), String> {
     is_intact.then_some(()).ok_or_else(|| format!("{output:?}"))
 }
 
+/// Lists all files with their inodes, sizes and times of change.
 fn contents(server: &Machine) -> String {
     server.run(
         "sh",
         &[
             "-c",
-            "find /etc/trireme /var/lib/trireme-server -type f -exec cksum {} + | sort",
+            r"find /etc/trireme /var/lib/trireme-server -type f -printf '%p %i %s %C@\n' | sort",
         ],
     )
 }

@@ -53,7 +53,12 @@ fn later_machines_get_loaded_images_and_use_backups() {
     // The next one replaces it.
     let second = backup(&server, Some(&first));
     tell("the next scheduled backup came after", began);
-    assert!(!first.exists());
+    // It is removed only after the new one is durable.
+    wait("the removal of the first backup", || {
+        (!first.exists())
+            .then_some(())
+            .ok_or_else(|| "it exists".to_owned())
+    });
     let metrics = server.kubectl("get --raw /metrics");
     assert!(
         metrics.contains("\ntrireme_backup_interval_seconds 1\n"),

@@ -89,6 +89,8 @@ fn operate(machine: &mut Machine) {
     ));
 
     machine.stop();
+    // A repeated `init` issues it again.
+    shell(machine, "rm agent/pki/kubelet-client.pem");
     shell(
         machine,
         "echo 'pod-manifest-path: /var/backups/manifests' >> pki/agent.yaml",

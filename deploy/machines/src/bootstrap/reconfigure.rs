@@ -105,6 +105,13 @@ pub async fn apply(env: &Env, machine: &Machine, given: &GivenFlags) -> anyhow::
             files::write_theirs(&directories.config(Part::Server), text.as_bytes())?;
         }
     }
+    if let (Some(server), Some(Changed { after: agent, .. })) = (&server, &agent) {
+        let data = &agent.directories.data;
+        // If the certificate's directory is missing too, the agent's disk may not be mounted.
+        if agent.token_file.is_none() && data.join("pki").is_dir() {
+            crate::setup::certify_node_of_server(&server.after, &agent.name, data)?;
+        }
+    }
     Ok(())
 }
 
