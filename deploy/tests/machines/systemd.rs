@@ -19,8 +19,6 @@ fn systemd_looks_after_a_machine() {
             Err(state)
         }
     });
-    // The overlay shows what other tests have left on the host, and `leave` would keep that.
-    machine.run("rm -rf /etc/trireme /var/log/pods /var/lib/kubelet /var/lib/trireme-server");
     // The machine's own copy, which the upgrade replaces.
     machine.run(&format!("cp {TRIREME} /usr/local/bin/trireme"));
     // As on a real machine; systemd leaves this out in a container.

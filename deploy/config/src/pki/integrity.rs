@@ -171,7 +171,12 @@ fn blocks(text: &str) -> anyhow::Result<Vec<Pem>> {
 fn certificates(text: &str) -> anyhow::Result<Vec<Pem>> {
     let mut blocks = blocks(text)?;
     blocks.retain(|block| block.tag() == "CERTIFICATE");
-    parse(blocks.first().context("it has no certificate")?)?;
+    let first = parse(blocks.first().context("it has no certificate")?)?;
+    // The signature doesn't cover the outer one of the two fields (RFC 5280, section 4.1.1.2).
+    ensure!(
+        first.signature_algorithm.algorithm == first.tbs_certificate.signature.algorithm,
+        "it names two signature algorithms"
+    );
     Ok(blocks)
 }
 
