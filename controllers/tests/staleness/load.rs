@@ -110,7 +110,9 @@ fn a_million_replicas_grow_slowly_and_hold_up_nobody_else() {
             pods.len()
         };
         let counts = || ["replicasets", "jobs", "statefulsets"].map(|plural| count("default", plural));
-        api.create("namespaces", json!({"metadata": {"name": "other"}}));
+        for name in ["default", "kube-system", "other"] {
+            api.create("namespaces", json!({"metadata": {"name": name}}));
+        }
         create("replicasets", "default", json!({"replicas": 1_000_000}));
         let controllers = &[
             "replicaset-controller",
