@@ -113,5 +113,5 @@ fn a_budget_never_grants_more_than_it_may() {
 #[should_panic(expected = "pods serve")]
 fn a_budget_is_overdrawn_when_a_new_leader_trusts_its_caches() {
     // The test ends at the first seed that shows it. Changes to elections may require further seeds.
-    (639..3000).for_each(|seed| story(seed, Some("trusts-warm-caches")));
+    (1185..3500).for_each(|seed| story(seed, Some("trusts-warm-caches")));
 }
