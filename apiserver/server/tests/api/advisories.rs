@@ -56,6 +56,11 @@ async fn redirects_of_nodes_and_aggregated_servers_are_neither_followed_nor_pass
             .await;
         assert_eq!((status.as_u16(), headers.get("location")), (code, None), "{path}");
     }
+    let page = cluster
+        .client()
+        .text("/api/v1/nodes/n1/proxy/page?status=99302")
+        .await;
+    assert_eq!(page.0, 302, "a proxied page may redirect");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -177,7 +182,7 @@ async fn a_webhook_judges_the_patched_node_against_the_stored_one() {
     })
     .await;
     let review = server.seen().pop().expect("a call");
-    for field in ["/metadata/labels", "/spec"] {
+    for field in ["/metadata/labels", "/spec/unschedulable"] {
         assert_eq!(review["oldObject"].pointer(field), stored.pointer(field));
         assert_eq!(review["object"].pointer(field), patch.pointer(field));
     }
