@@ -60,15 +60,16 @@ fn the_volume_is_kept(world: &World) {
 
 #[test]
 fn a_backup_of_6da0040_is_restored() {
-    restore("6da0040");
+    restore("6da0040", "role/reader");
 }
 
 #[test]
 fn a_backup_of_a032b507_is_restored() {
-    restore("a032b507");
+    restore("a032b507", "service/hw");
 }
 
-fn restore(version: &str) {
+/// `object` is checked besides those that all backups have.
+fn restore(version: &str, object: &str) {
     isolated(None, || {
         let [backup, key] = ["backup", "passphrase"].map(|ending| sample(&format!("{version}.{ending}")));
         let world = World::topology(
@@ -82,7 +83,7 @@ fn restore(version: &str) {
                 "boat/b",
                 "configmap/released",
                 "cronjob/nightly",
-                "role/reader",
+                object,
                 "deployment/hw",
             ],
             |_| true,
@@ -161,6 +162,8 @@ fn start(version: &str, resources: &str) -> World {
     );
     assert_eq!(world.kubectl(&["config", "current-context"]).trim(), "trireme");
     world.kubectl(&["rollout", "status", "deployment/hw", "--timeout=120s"]);
+    // The Service of a032b507 has only a cluster IP.
+    world.kubectl(&["patch", "service/hw", "-p", r#"{"spec":{"type":"NodePort"}}"#]);
     let url = world.url("hw");
     assert!(wait(|| get(&url).is_ok_and(|answer| answer.contains("Hello"))));
     world.kubectl(&["create", "configmap", "later", "--from-literal=key=value"]);
