@@ -112,7 +112,7 @@ fn end_leftovers(name: &str) {
     for point in points.filter(|p| p.starts_with(&dir)) {
         let _ = Command::new("umount").args(["-l", point]).status();
     }
-    let _ = std::fs::remove_dir_all(dir);
+    let _ = disk::remove_tree(dir.as_ref());
 }
 
 fn dir(name: &str) -> String {

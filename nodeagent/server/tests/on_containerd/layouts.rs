@@ -194,7 +194,10 @@ async fn check(layout: Layout) {
 
     let own = pods.join(uid(&world));
     world.delete_pod(1).await;
-    assert_eq!(disk::mounts::below(&own).expect("mounts"), [Path::new(""); 0]);
+    assert_eq!(
+        disk::mounts::below(&own).expect("mounts"),
+        Vec::<std::path::PathBuf>::new()
+    );
     assert_eq!(
         own.exists(),
         matches!(layout, Layout::Shared),
