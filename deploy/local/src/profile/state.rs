@@ -24,7 +24,9 @@ pub(super) fn file<T>(name: &str) -> Checkpoint<T> {
 
 /// Fails if a cluster has lost its profile. A new profile would give its data other addresses and machines.
 pub(super) fn refuse_remains(name: &str) -> anyhow::Result<()> {
-    for data in ["nodes", "store"].map(|entry| directory(name).join(entry)) {
+    // The directory of a node may be an empty disk that the user has mounted for it.
+    let nodes = files::entries(&directory(name).join("nodes"))?;
+    for data in nodes.into_iter().chain([directory(name).join("store")]) {
         ensure!(
             files::entries(&data)?
                 .iter()
