@@ -78,7 +78,7 @@ fn a_store_that_acknowledges_before_the_sync_breaks_a_promise() {
 
 #[test]
 fn a_member_notices_a_disk_that_ignores_syncs() {
-    assert!(is_found("syncs-ignored", 3, "of the log: is damaged"));
+    assert!(is_found("syncs-ignored", 3, ".raft is damaged at byte"));
 }
 
 /// Worlds like these found a leader that restarted within its lease, continued without an election, and answered
