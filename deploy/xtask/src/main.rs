@@ -22,6 +22,7 @@ mod scale;
 mod setup;
 mod shell;
 mod sweep;
+mod tables;
 mod test;
 mod tools;
 mod up;
@@ -48,6 +49,7 @@ tasks:
   addons [--binary FILE]  run the four add-ons from images of their real programs; needs root and micromamba
   fix              format the code and apply the suggestions of lints
   bench            measure the time, memory and CPU that a cluster takes; [--release]; needs root
+  tables           generate the tables of the README and the manual from docs/results
   package          build a Debian package, an archive with an installer and a bill of materials;
                    [--debug] [--target TARGET]
   gen-proto FACTS  write proto/ from tables of published facts
@@ -84,6 +86,7 @@ fn main() -> anyhow::Result<()> {
         ["addons", "--binary", file] => addons::run(root, Some(Path::new(file))),
         ["bench"] => bench::run(root, false),
         ["bench", "--release"] => bench::run(root, true),
+        ["tables"] => tables::run(root),
         ["package", options @ ..] => package::run(root, options),
         ["fix"] => verify::fix(root),
         ["gen-kubeschema", facts] => gen_kubeschema::run(Path::new(facts), root),
