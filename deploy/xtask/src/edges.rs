@@ -48,6 +48,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("disk", &[]),
     ("duration", &[]),
     ("log-limit", &[]),
+    ("generators", &[]),
     ("cron", &["duration"]),
     ("yaml", &[]),
     ("kubeconfig", &["yaml"]),

@@ -11,9 +11,6 @@ mod bill_of_materials;
 mod console;
 mod edges;
 mod fuzz;
-mod gen_kubeschema;
-mod gen_openapi;
-mod gen_proto;
 mod package;
 mod paths;
 mod platform;
@@ -52,9 +49,7 @@ tasks:
   tables           generate the tables of the README and the manual from docs/results
   package          build a Debian package, an archive with an installer and a bill of materials;
                    [--debug] [--target TARGET]
-  gen-proto FACTS  write proto/ from tables of published facts
-  gen-openapi DOCUMENTS  write the required fields, defaults and enums of the OpenAPI documents
-  gen-kubeschema FACTS  write lib/kubeschema/data from tables of published facts";
+  gen-proto, gen-kubeschema, gen-openapi  write the generated files from upstream's source and server; see --help";
 
 fn main() -> anyhow::Result<()> {
     let args: Vec<String> = std::env::args().skip(1).collect();
@@ -89,9 +84,11 @@ fn main() -> anyhow::Result<()> {
         ["tables"] => tables::run(root),
         ["package", options @ ..] => package::run(root, options),
         ["fix"] => verify::fix(root),
-        ["gen-kubeschema", facts] => gen_kubeschema::run(Path::new(facts), root),
-        ["gen-openapi", documents] => gen_openapi::run(Path::new(documents), root),
-        ["gen-proto", facts] => gen_proto::run(Path::new(facts), root),
+        ["gen-proto" | "gen-kubeschema" | "gen-openapi", ..] => shell::run(
+            shell::cargo(root)
+                .args(["run", "--locked", "-p", "generators", "--"])
+                .args(&args),
+        ),
         [] => bail!("no task given\n{TASKS}"),
         other => bail!("unknown task {other:?}\n{TASKS}"),
     }

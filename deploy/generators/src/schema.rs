@@ -1,11 +1,11 @@
-//! Generates the tables that `kubeschema` embeds from JSON descriptions of the published Kubernetes API.
+//! Generates the table of Kubernetes' messages and fields. `lib/kubeschema/src/schema/parse.rs` describes its format.
 //!
-//! Input: a directory with `discovery-1.36.json`, `schema-extensions-1.36.json`,
-//! `kubernetes-protobuf-1.36.json`, `startup-objects-1.36.json`, and the project's own
-//! `lib/kubeschema/data/presence.txt`. Output: `schema.txt`, `discovery.txt` and `startup.json` in
-//! `lib/kubeschema/data`; the formats are described in `kubeschema`'s `table.rs` and `discovery.rs`.
+//! Numbers and types come from upstream's `generated.proto` files, kinds and merge rules from its `swagger.json`, and
+//! what distinguishes absent from zero from our own `presence.txt`.
 
+use crate::protobuf::{self, Type};
 use anyhow::{Context as _, bail};
+use prost_types::DescriptorProto;
 use serde_json::{Map, Value};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -101,27 +101,17 @@ const DEFAULTS: [(&str, &str, &str); 3] = [
     ("core.v1.LocalObjectReference", "name", "\"\""),
 ];
 
-pub fn run(facts: &Path, root: &Path) -> anyhow::Result<()> {
-    let data = root.join("lib/kubeschema/data");
-    let presence = std::fs::read_to_string(data.join("presence.txt")).context("reading presence.txt")?;
-    let schema = schema(
-        &read(&facts.join("kubernetes-protobuf-1.36.json"))?,
-        &read(&facts.join("schema-extensions-1.36.json"))?,
-        &presence,
-    )?;
-    std::fs::write(data.join("schema.txt"), schema)?;
-    std::fs::write(
-        data.join("discovery.txt"),
-        discovery(&read(&facts.join("discovery-1.36.json"))?)?,
-    )?;
-    let startup = Value::Object(read(&facts.join("startup-objects-1.36.json"))?);
-    std::fs::write(data.join("startup.json"), serde_json::to_vec(&startup)?)?;
-    Ok(())
-}
-
-fn read(path: &Path) -> anyhow::Result<Map<String, Value>> {
-    let text = std::fs::read_to_string(path).with_context(|| format!("reading {}", path.display()))?;
-    Ok(serde_json::from_str(&text)?)
+/// Reads the messages of [`PACKAGES`] from the source of Kubernetes, by names such as `core.v1.Pod`.
+pub fn messages(source: &Path) -> anyhow::Result<BTreeMap<String, DescriptorProto>> {
+    let mut messages = BTreeMap::new();
+    for (package, _) in PACKAGES {
+        let directory = definition(package).replace("io.k8s.", "").replace('.', "/");
+        let path = source.join(format!("staging/src/k8s.io/{directory}/generated.proto"));
+        for message in protobuf::read(&path)?.message_type {
+            messages.insert(format!("{package}.{}", message.name()), message);
+        }
+    }
+    Ok(messages)
 }
 
 /// `k8s.io.api.core.v1` and `io.k8s.api.core.v1` both become `core.v1`.
@@ -130,60 +120,44 @@ fn short(package: &str) -> String {
     format!("{}.{}", parts[1], parts[0])
 }
 
-fn schema(
-    protobuf: &Map<String, Value>,
-    extensions: &Map<String, Value>,
+pub fn table(
+    messages: &BTreeMap<String, DescriptorProto>,
+    swagger: &Value,
     presence: &str,
 ) -> anyhow::Result<String> {
-    let mut messages: BTreeMap<String, &Value> = BTreeMap::new();
-    for (package, body) in protobuf {
-        let name = short(package);
-        let known = PACKAGES.iter().any(|(p, _)| *p == name);
-        if !known || package.contains(".metrics.") || package.contains("testapi") || package.contains("audit")
-        {
-            continue;
-        }
-        for (message, fields) in body.as_object().context("a package is a table")? {
-            messages.insert(format!("{name}.{message}"), fields);
-        }
-    }
-    let hints = table(extensions, "fields")?;
-    let kinds = table(extensions, "gvk")?;
+    let definitions = swagger
+        .get("definitions")
+        .context("swagger.json has no definitions")?;
     let presence = read_presence(presence);
     let mut out = String::from("# Written by `cargo xtask gen-kubeschema`; do not edit.\n");
     let mut seen = BTreeSet::new();
     let mut used = BTreeSet::new();
-    for (name, fields) in &messages {
+    for (name, message) in messages {
         if special(name).is_some() {
             continue;
         }
         let definition = definition(name);
         // OpenAPI describes the fields of this inlined message only as those of its parent.
         let described = definition.replace("EphemeralContainerCommon", "EphemeralContainer");
-        let hints = hints.get(&described).and_then(Value::as_object);
-        let atomic = hints
-            .and_then(|h| h.get("."))
-            .is_some_and(|h| h.get("map-type").is_some());
+        let described = &definitions[described];
+        let atomic = described["x-kubernetes-map-type"] == "atomic";
         writeln!(out, "@{name}{}", if atomic { " atomic" } else { "" })?;
-        for gvk in gvks(name, fields, kinds.get(&definition)) {
+        for gvk in gvks(name, message, &definitions[&definition]) {
             if seen.insert(gvk.clone()) {
                 writeln!(out, "={gvk}")?;
             }
         }
-        for union in hints
-            .and_then(|h| h.get(".")?.get("unions")?.as_array())
-            .into_iter()
-            .flatten()
-        {
+        for union in described["x-kubernetes-unions"].as_array().into_iter().flatten() {
             writeln!(out, "%{}", serde_json::to_string(union)?)?;
         }
-        for field in fields.as_array().context("a message is a list of fields")? {
-            let (Some(number), Some(wire), Some(ty)) =
-                (field[0].as_u64(), field[1].as_str(), field[2].as_str())
-            else {
-                bail!("{name}: a field is [number, name, type]");
+        for field in &message.field {
+            let number = field.number();
+            let wire = field.name();
+            let ty = match Type::of(field, message) {
+                Type::Single(single) => field_type(name, &single),
+                Type::Repeated(item) => format!("[]{}", field_type(name, &item)),
+                Type::Map { value, .. } => format!("{{}}{}", field_type(name, &value)),
             };
-            let ty = field_type(name, ty);
             if ty.contains('.') {
                 used.insert(ty.trim_start_matches(['[', ']', '{', '}']).to_owned());
             }
@@ -199,8 +173,10 @@ fn schema(
             if let Some(mark) = presence.get(&(name.as_str(), json)) {
                 write!(out, " {mark}")?;
             }
-            if let Some(hint) = hints.and_then(|h| h.get(json)).and_then(Value::as_object) {
-                write_hints(&mut out, hint)?;
+            match described["properties"][json].as_object() {
+                Some(property) => write_hints(&mut out, property)?,
+                None if described.is_null() => {}
+                None => bail!("{name}.{json} isn't in swagger.json; add it to INLINE or RENAMED"),
             }
             let default = DEFAULTS.iter().find(|(n, f, _)| n == name && *f == json);
             if let Some((_, _, default)) = default {
@@ -218,10 +194,10 @@ fn schema(
 }
 
 fn write_hints(out: &mut String, hint: &Map<String, Value>) -> anyhow::Result<()> {
-    let text = |key: &str| hint.get(key).and_then(Value::as_str);
+    let text = |key: &str| hint.get(&format!("x-kubernetes-{key}")).and_then(Value::as_str);
     if let Some(kind) = text("list-type") {
         let keys: Vec<&str> = hint
-            .get("list-map-keys")
+            .get("x-kubernetes-list-map-keys")
             .and_then(Value::as_array)
             .into_iter()
             .flatten()
@@ -242,13 +218,6 @@ fn write_hints(out: &mut String, hint: &Map<String, Value>) -> anyhow::Result<()
         write!(out, " pk={key}")?;
     }
     Ok(())
-}
-
-fn table<'a>(facts: &'a Map<String, Value>, key: &str) -> anyhow::Result<&'a Map<String, Value>> {
-    facts
-        .get(key)
-        .and_then(Value::as_object)
-        .with_context(|| format!("no {key}"))
 }
 
 fn read_presence(text: &str) -> BTreeMap<(&str, &str), char> {
@@ -276,25 +245,23 @@ fn definition(name: &str) -> String {
 
 /// Returns the group-version-kinds of a message: the published ones, plus one derived from its name if it is a
 /// top-level type.
-fn gvks(name: &str, fields: &Value, known: Option<&Value>) -> Vec<String> {
-    let mut kinds: Vec<String> = known
-        .and_then(Value::as_array)
+fn gvks(name: &str, message: &DescriptorProto, definition: &Value) -> Vec<String> {
+    let published = definition["x-kubernetes-group-version-kind"]
+        .as_array()
         .into_iter()
-        .flatten()
-        .filter_map(Value::as_str)
-        .map(|text| {
-            if text.matches('/').count() == 1 {
-                format!("/{text}")
-            } else {
-                text.to_owned()
-            }
+        .flatten();
+    let mut kinds: Vec<String> = published
+        .map(|gvk| {
+            ["group", "version", "kind"]
+                .map(|part| gvk[part].as_str().unwrap_or_default())
+                .join("/")
         })
         .collect();
-    let has_meta = fields.as_array().into_iter().flatten().any(|f| {
-        f[1] == "metadata"
-            && f[2]
-                .as_str()
-                .is_some_and(|t| t.ends_with("ObjectMeta") || t.ends_with("ListMeta"))
+    let has_meta = message.field.iter().any(|field| {
+        field.name() == "metadata"
+            && ["ObjectMeta", "ListMeta"]
+                .iter()
+                .any(|meta| field.type_name().ends_with(meta))
     });
     let nested = ["Template", "TemplateSpec"].iter().any(|s| name.ends_with(s))
         && !["core.v1.PodTemplate", "resource.v1.ResourceClaimTemplate"].contains(&name);
@@ -319,7 +286,7 @@ fn gvks(name: &str, fields: &Value, known: Option<&Value>) -> Vec<String> {
     kinds
 }
 
-/// Returns the one-letter code of a type with a custom JSON encoding (see `kubeschema::table`).
+/// Returns the one-letter code of a type with a custom JSON encoding.
 fn special(name: &str) -> Option<&'static str> {
     Some(match name {
         "meta.v1.Time" | "meta.v1.Timestamp" => "t",
@@ -342,12 +309,6 @@ fn special(name: &str) -> Option<&'static str> {
 }
 
 fn field_type(owner: &str, ty: &str) -> String {
-    if let Some(item) = ty.strip_prefix("repeated ") {
-        return format!("[]{}", field_type(owner, item));
-    }
-    if let Some(value) = ty.strip_prefix("map<string,").and_then(|t| t.strip_suffix('>')) {
-        return format!("{{}}{}", field_type(owner, value));
-    }
     let letter = match ty {
         "string" => "s",
         "int32" => "i",
@@ -373,69 +334,51 @@ fn field_type(owner: &str, ty: &str) -> String {
     special(&full).map_or(full, str::to_owned)
 }
 
-fn discovery(facts: &Map<String, Value>) -> anyhow::Result<String> {
-    let mut out = String::from("# Written by `cargo xtask gen-kubeschema`; do not edit.\n");
-    for part in ["api", "apis"] {
-        for group in facts[part]["items"].as_array().context("groups")? {
-            writeln!(
-                out,
-                "G {}",
-                group["metadata"]["name"].as_str().unwrap_or_default()
-            )?;
-            for version in group["versions"].as_array().context("versions")? {
-                writeln!(out, "V {}", version["version"].as_str().context("version")?)?;
-                for resource in version["resources"].as_array().context("resources")? {
-                    write_resource(&mut out, resource)?;
-                }
-            }
-        }
-    }
-    Ok(out.replace("G \n", "G\n"))
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
 
-fn write_resource(out: &mut String, resource: &Value) -> anyhow::Result<()> {
-    let text = |v: &Value| v.as_str().map(str::to_owned).context("a text");
-    let list = |v: &Value| -> String {
-        let words: Vec<&str> = v
-            .as_array()
-            .into_iter()
-            .flatten()
-            .filter_map(Value::as_str)
-            .collect();
-        if words.is_empty() {
-            "-".to_owned()
-        } else {
-            words.join(",")
-        }
-    };
-    writeln!(
-        out,
-        "R {} {} {} {} {} {} {}",
-        text(&resource["resource"])?,
-        text(&resource["singularResource"])?,
-        text(&resource["responseKind"]["kind"])?,
-        if resource["scope"] == "Namespaced" {
-            "N"
-        } else {
-            "C"
-        },
-        list(&resource["verbs"]),
-        list(&resource["shortNames"]),
-        list(&resource["categories"]),
-    )?;
-    for sub in resource["subresources"].as_array().into_iter().flatten() {
-        let kind = &sub["responseKind"];
-        let own = match (kind["group"].as_str(), kind["version"].as_str()) {
-            (Some(group), Some(version)) if !version.is_empty() => format!("{group}/{version}"),
-            _ => "-".to_owned(),
-        };
-        writeln!(
-            out,
-            "S {} {} {own} {}",
-            text(&sub["subresource"])?,
-            text(&kind["kind"])?,
-            list(&sub["verbs"])
-        )?;
+    fn table_of_widget(properties: &Value) -> anyhow::Result<String> {
+        let source = "message Widget {
+            optional int32 size = 1;
+            repeated Widget parts = 2;
+            map<string, .k8s.io.apimachinery.pkg.api.resource.Quantity> limits = 4;
+        }";
+        let widget = protobuf::parse(source).unwrap().message_type.remove(0);
+        let swagger = json!({"definitions": {"io.k8s.api.apps.v1.Widget": {
+            "properties": properties,
+            "x-kubernetes-group-version-kind": [{"group": "apps", "version": "v1", "kind": "Widget"}],
+        }}});
+        table(
+            &[("apps.v1.Widget".to_owned(), widget)].into(),
+            &swagger,
+            "apps.v1.Widget ?size",
+        )
     }
-    Ok(())
+
+    #[test]
+    fn a_field_has_its_number_type_presence_and_merge_rules() {
+        let parts = json!({"x-kubernetes-list-type": "map", "x-kubernetes-list-map-keys": ["size"]});
+        let table = table_of_widget(&json!({"size": {}, "parts": parts, "limits": {}})).unwrap();
+        assert_eq!(
+            table.lines().skip(1).collect::<Vec<_>>(),
+            [
+                "@apps.v1.Widget",
+                "=apps/v1/Widget",
+                "1 size i ?",
+                "2 parts []apps.v1.Widget lt=map:size",
+                "4 limits {}q"
+            ]
+        );
+    }
+
+    #[test]
+    fn a_field_with_another_name_in_json_is_an_error() {
+        let error = table_of_widget(&json!({"size": {}, "pieces": {}, "limits": {}})).unwrap_err();
+        assert!(
+            error.to_string().starts_with("apps.v1.Widget.parts isn't"),
+            "{error}"
+        );
+    }
 }

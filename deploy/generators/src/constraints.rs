@@ -1,23 +1,25 @@
 //! Generates the table of required fields, defaults and enums that the API server adds to its OpenAPI documents.
 //!
-//! Input: a directory with the OpenAPI v3 documents of a running kube-apiserver. The format of the output is described
-//! in `apiserver/core/src/openapi/constraints.rs`.
+//! The input is the OpenAPI v3 documents of a running kube-apiserver, because the copies in Kubernetes' source have no
+//! enums. `apiserver/core/src/openapi/constraints.rs` describes the format of the table.
 
+use crate::server::Server;
 use anyhow::Context as _;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::path::Path;
 
-pub fn run(documents: &Path, root: &Path) -> anyhow::Result<()> {
+pub fn table(server: &Server) -> anyhow::Result<String> {
     let mut definitions = BTreeMap::new();
-    for entry in std::fs::read_dir(documents)? {
-        let path = entry?.path();
-        let reading = || format!("reading {}", path.display());
-        let document: Value = serde_json::from_slice(&std::fs::read(&path).with_context(reading)?)?;
+    let groups = server.groups()?;
+    let paths = groups
+        .iter()
+        .flat_map(|group| group.versions.iter().map(|version| group.path(version)));
+    for path in paths {
+        let document = server.get(&format!("/openapi/v3{path}"))?;
         for (name, definition) in document["components"]["schemas"]
             .as_object()
-            .with_context(reading)?
+            .with_context(|| format!("the document of {path} has no schemas"))?
         {
             let parts: Vec<&str> = name.split('.').collect();
             definitions.insert(
@@ -45,10 +47,7 @@ pub fn run(documents: &Path, root: &Path) -> anyhow::Result<()> {
             )?;
         }
     }
-    Ok(std::fs::write(
-        root.join("apiserver/core/src/openapi/constraints.txt"),
-        out,
-    )?)
+    Ok(out)
 }
 
 /// Returns the keywords of a property that don't follow from `kubeschema`'s table.
