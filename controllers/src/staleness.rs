@@ -6,7 +6,7 @@
 //! and show everything that it has certainly written. After a crash, views may be older than earlier writes, which is
 //! worse than what the runner allows.
 //!
-//! These tests cover the plans and the executor alone. `tests/staleness` tests whole controllers with runner, caches and elections in
+//! These tests cover the plans and the executor alone. `tests/manager/staleness` tests whole controllers with runner, caches and elections in
 //! the same way.
 
 mod cluster;

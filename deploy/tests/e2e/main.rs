@@ -11,10 +11,10 @@ mod daily_work;
 mod damage;
 mod database;
 #[allow(dead_code, reason = "shared with the tests of the node agent")]
-#[path = "../../../nodeagent/server/tests/node/device_driver.rs"]
+#[path = "../../../nodeagent/server/tests/agent/node/device_driver.rs"]
 mod device_driver;
 #[allow(dead_code, reason = "shared with the tests of the node agent")]
-#[path = "../../../nodeagent/server/tests/node/device_plugin.rs"]
+#[path = "../../../nodeagent/server/tests/agent/node/device_plugin.rs"]
 mod device_plugin;
 mod devices;
 mod dual_stack;

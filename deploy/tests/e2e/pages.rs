@@ -59,12 +59,12 @@ const ELSEWHERE: &[(&str, &str, &str)] = &[
     (
         "docs/nodes.md",
         "",
-        "nodeagent/server/tests/on_fakes/machine.rs has the settings",
+        "nodeagent/server/tests/agent/on_fakes/machine.rs has the settings",
     ),
     (
         "docs/nodes.md",
         "Container runtimes",
-        "nodeagent/server/tests/on_containerd/runtimes.rs",
+        "nodeagent/server/tests/agent/on_containerd/runtimes.rs",
     ),
     (
         "docs/operations.md",

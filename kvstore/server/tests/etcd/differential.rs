@@ -1,12 +1,8 @@
 //! Sends the same requests to Debian's etcd and to Trireme. The responses must be equal.
 
-#[path = "differential/limits.rs"]
 mod limits;
-#[path = "differential/requests.rs"]
 mod requests;
-#[path = "differential/stores.rs"]
 mod stores;
-#[path = "differential/watches.rs"]
 mod watches;
 
 use super::harness::{runtime, single};

@@ -1,6 +1,5 @@
 //! Members are added, removed and restarted, and lose their directories, while clients continue.
 
-#[path = "membership/seats.rs"]
 mod seats;
 
 use super::harness::{get_prefix, kv, put, put_soon, until};

@@ -1,5 +1,6 @@
 //! Decisions of the scheduler, case by case and at random.
 
+mod devices;
 mod placement;
 mod preemption;
 mod usage;

@@ -1,0 +1,4 @@
+//! The store's simulation and its checkers.
+
+mod recordings;
+mod worlds;

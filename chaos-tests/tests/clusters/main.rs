@@ -1,0 +1,4 @@
+//! Simulations of whole clusters.
+
+mod custom_resources;
+mod whole_plane;

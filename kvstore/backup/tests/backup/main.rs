@@ -1,0 +1,4 @@
+//! The format of backups, and the state that they hold.
+
+mod format;
+mod state;

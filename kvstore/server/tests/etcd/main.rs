@@ -1,0 +1,25 @@
+//! Tests members through etcd's client API, on loopback and in a simulation.
+// Members on loopback run in real time.
+#![allow(clippy::unwrap_used, clippy::disallowed_methods)]
+
+mod auth;
+mod cluster;
+mod contests;
+mod corruption;
+mod differential;
+mod endpoints;
+mod etcdctl;
+mod failovers;
+mod gateway;
+mod gateway_differential;
+mod harness;
+mod http_client;
+mod linearizability;
+mod long_requests;
+mod membership;
+mod range_stream;
+mod regressions;
+mod simulation;
+mod trio;
+mod upkeep;
+mod watching;

@@ -1,0 +1,11 @@
+//! The storage engines and the Raft log, through the crate's public interface.
+
+mod bounded_read;
+mod conformance;
+mod counts;
+mod decoders;
+mod failpoints;
+mod lost_log;
+mod model;
+mod raft_log;
+mod scripts;

@@ -1,0 +1,4 @@
+//! Parsing, printing and arithmetic of quantities.
+
+mod exact_numbers;
+mod units;
