@@ -164,11 +164,13 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ),
     ("chaos-engine", &["duration", "support", "yaml"]),
     ("tap", &[]),
-    ("xtask", &["disk"]),
+    ("results", &[]),
+    ("xtask", &["disk", "results"]),
 ];
 /// The test programs, which may use anything.
 const ROOTS: &[&str] = &[
     "chaos-tests",
+    "chaos-bench",
     "chaos-store",
     "chaos-processes",
     "chaos-floods",

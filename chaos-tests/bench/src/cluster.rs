@@ -1,0 +1,204 @@
+//! A whole control plane as it grows: Deployments with Services, on nodes that this client plays.
+//!
+//! No agent or container runs. One watch stands for all agents, so the figures lack the cost of their watches.
+
+use crate::bound_pods::{self, Metadata};
+use crate::client::{Client, Connection, MERGE, STRATEGIC};
+use crate::load::{EventLog, Events, Rows, until};
+use crate::objects::{self, NODES};
+use crate::plane::{PORT, Parts, Plane};
+use crate::servers::Setup;
+use crate::usage::{Meter, cpu_seconds, figures, percentile_ms};
+use anyhow::ensure;
+use clap::Args;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use serde::Serialize;
+use serde_json::{Value, json};
+use std::convert::Infallible;
+use std::num::{NonZeroU64, NonZeroUsize};
+use std::time::{Duration, Instant};
+use tokio::sync::mpsc;
+use tokio::time::sleep;
+
+const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
+const RENEWAL: Duration = Duration::from_secs(10);
+const NODE_CORES: u32 = 32;
+const NODES_PER_CONNECTION: usize = 250;
+const PODS_PER_NODE: usize = 110;
+const REPLICAS: usize = 30;
+const DEPLOYMENTS_PER_NAMESPACE: usize = 100;
+/// The next Deployment waits while this many pods don't run yet.
+const MOST_STARTING: usize = 3000;
+/// The registrations or status reports that are sent at a time.
+const CONCURRENT: usize = 50;
+
+#[derive(Args, Serialize)]
+#[group(skip)]
+pub struct Options {
+    /// Nodes, which renew their Leases every 10 s.
+    #[arg(long, default_value = "5000")]
+    nodes: NonZeroUsize,
+    /// Rising numbers of pods at which to measure. Each is rounded up to whole Deployments of 30.
+    #[arg(long, value_delimiter = ',', default_value = "15000")]
+    pods: Vec<NonZeroUsize>,
+    /// After each of them, wait this long, and then measure the idle CPU time for as long.
+    #[arg(long, default_value = "15")]
+    idle_seconds: NonZeroU64,
+}
+
+pub async fn round(setup: &Setup<'_>, options: &Options) -> anyhow::Result<Rows> {
+    let steps = Vec::from_iter(options.pods.iter().map(|pods| pods.get().div_ceil(REPLICAS)));
+    ensure!(
+        steps.is_sorted_by(|before, after| before < after),
+        "--pods must rise"
+    );
+    let room = options.nodes.get() * PODS_PER_NODE;
+    ensure!(
+        steps.iter().all(|step| step * REPLICAS <= room),
+        "the nodes have room for {room} pods"
+    );
+    let plane = Plane::start(setup, Parts::All, PORT, &[]).await?;
+    let client = plane.account().await?;
+    let connection = client.connect().await?;
+    let mut running = Events::default();
+    let renewals = start_nodes(&client, options.nodes.get(), &mut running).await?;
+    // The queue is full, and the run fails, only if there are more pods than were asked for.
+    let (bound, to_start) = mpsc::channel(MOST_STARTING + REPLICAS);
+    running.spawn(bound_pods::follow(client.connect().await?, move |pod| {
+        Ok(bound.try_send(pod)?)
+    }));
+    running.spawn(start_pods(client.connect().await?, to_start, running.log()));
+
+    let mut rows = Rows::new();
+    let mut deployments = 0;
+    for step in steps {
+        let meter = Meter::start(&plane.servers)?;
+        renewals.take();
+        for (new, number) in (deployments..step).enumerate() {
+            running
+                .reach((new * REPLICAS).saturating_sub(MOST_STARTING))
+                .await?;
+            create_application(&connection, number).await?;
+        }
+        let mut measured = meter.stop(running.take((step - deployments) * REPLICAS).await?)?;
+        measured.extend(figures([
+            (
+                "idle_cores",
+                idle_cores(&plane, Duration::from_secs(options.idle_seconds.get())).await?,
+            ),
+            (
+                "slowest_renewal_ms",
+                percentile_ms(&mut renewals.take(), 100).max(0.0),
+            ),
+        ]));
+        // Nothing may start or fail while the cluster is idle.
+        running.take(0).await?;
+        rows.push((format!("{} pods", step * REPLICAS), measured));
+        deployments = step;
+    }
+    Ok(rows)
+}
+
+async fn idle_cores(plane: &Plane, interval: Duration) -> anyhow::Result<f64> {
+    let pids = plane.servers.pids();
+    sleep(interval).await;
+    let before = cpu_seconds(&pids)?;
+    sleep(interval).await;
+    Ok((cpu_seconds(&pids)? - before) / interval.as_secs_f64())
+}
+
+/// Registers nodes, and waits until they take pods. Returns the log of their renewals.
+async fn start_nodes(client: &Client, nodes: usize, tasks: &mut Events) -> anyhow::Result<EventLog> {
+    let renewals = EventLog::default();
+    let connections = client.connections(nodes, NODES_PER_CONNECTION).await?;
+    let register = async |number: usize| {
+        connections[number]
+            .ensure(NODES, &objects::node(number, NODE_CORES))
+            .await?;
+        connections[number].ensure(LEASES, &lease(number)).await?;
+        anyhow::Ok(number)
+    };
+    let mut registered = stream::iter((0..nodes).map(&register)).buffer_unordered(CONCURRENT);
+    while let Some(number) = registered.try_next().await? {
+        tasks.spawn(renew(connections[number].clone(), number, renewals.clone()));
+    }
+    for (number, connection) in connections.iter().enumerate() {
+        let path = format!("{NODES}/{}", objects::node_name(number));
+        until("the node controller", async || {
+            let node: Value = serde_json::from_slice(&connection.get(&path).await?)?;
+            ensure!(node["spec"]["taints"][0].is_null(), "{path} has a taint");
+            Ok(())
+        })
+        .await?;
+    }
+    Ok(renewals)
+}
+
+async fn renew(connection: Connection, number: usize, log: EventLog) -> anyhow::Result<Infallible> {
+    let path = format!("{LEASES}/{}", objects::node_name(number));
+    sleep(RENEWAL.mul_f64(rand::random())).await;
+    loop {
+        let sent = Instant::now();
+        connection.patch(&path, MERGE, lease(number).to_string()).await?;
+        log.record([sent.elapsed()]);
+        sleep(RENEWAL.saturating_sub(sent.elapsed())).await;
+    }
+}
+
+fn lease(number: usize) -> Value {
+    let name = objects::node_name(number);
+    let now = format!("{:.6}", jiff::Timestamp::now());
+    json!({"metadata": {"name": name}, "spec": {"holderIdentity": name, "leaseDurationSeconds": 40, "renewTime": now}})
+}
+
+/// Reports bound pods as running, and logs the latency of each report.
+async fn start_pods(
+    connection: Connection,
+    mut pods: mpsc::Receiver<Metadata>,
+    log: EventLog,
+) -> anyhow::Result<Infallible> {
+    let mut reports = stream::poll_fn(move |context| pods.poll_recv(context))
+        .enumerate()
+        .map(|(number, pod)| report_running(&connection, number, pod))
+        .buffer_unordered(CONCURRENT);
+    while let Some(latency) = reports.try_next().await? {
+        log.record([latency]);
+    }
+    // The watch has failed, and its task reports why.
+    std::future::pending().await
+}
+
+async fn report_running(connection: &Connection, number: usize, pod: Metadata) -> anyhow::Result<Duration> {
+    let path = format!("/api/v1/namespaces/{}/pods/{}/status", pod.namespace, pod.name);
+    let sent = Instant::now();
+    connection
+        .patch(&path, STRATEGIC, objects::running(number, ""))
+        .await?;
+    Ok(sent.elapsed())
+}
+
+/// Creates a Deployment and its Service.
+async fn create_application(connection: &Connection, number: usize) -> anyhow::Result<()> {
+    let namespace = format!("team-{}", number / DEPLOYMENTS_PER_NAMESPACE);
+    if number.is_multiple_of(DEPLOYMENTS_PER_NAMESPACE) {
+        objects::create_namespace(connection, &namespace).await?;
+    }
+    let name = format!("app-{number}");
+    let labels = json!({"app": name});
+    let template = json!({"metadata": {"labels": labels}, "spec": objects::pod("", "", "")["spec"]});
+    let deployment = json!({
+        "metadata": {"name": name},
+        "spec": {"replicas": REPLICAS, "selector": {"matchLabels": labels}, "template": template},
+    });
+    connection
+        .ensure(
+            &format!("/apis/apps/v1/namespaces/{namespace}/deployments"),
+            &deployment,
+        )
+        .await?;
+    let service =
+        json!({"metadata": {"name": name}, "spec": {"selector": labels, "ports": [{"port": 8080}]}});
+    connection
+        .ensure(&format!("/api/v1/namespaces/{namespace}/services"), &service)
+        .await
+}

@@ -1,0 +1,183 @@
+//! The command line, the order of the rounds, and the summary.
+
+use crate::load::Rows;
+use crate::servers::{Programs, Setup};
+use crate::{api, cluster, footprint, scheduler, store};
+use anyhow::{Context as _, bail, ensure};
+use clap::{Parser, Subcommand};
+use results::{Results, Round};
+use serde::Serialize;
+use std::num::NonZeroUsize;
+use std::path::PathBuf;
+use tokio::signal::unix::{SignalKind, signal};
+
+/// Measures a build of Trireme, alone or in turns with a peer. Needs root.
+#[derive(Parser)]
+#[command(bin_name = "cargo xtask bench")]
+pub struct Options {
+    #[command(subcommand)]
+    benchmark: Benchmark,
+    /// The build of trireme to measure; required.
+    #[arg(long, global = true, value_name = "FILE", value_parser = program)]
+    binary: Option<PathBuf>,
+    /// Another build of trireme as the peer.
+    #[arg(long, global = true, value_name = "FILE", value_parser = program, conflicts_with_all = ["etcd", "kube_apiserver"])]
+    baseline: Option<PathBuf>,
+    /// etcd as the peer, or as the store of kube-apiserver.
+    #[arg(long, global = true, value_name = "FILE", value_parser = program)]
+    etcd: Option<PathBuf>,
+    /// kube-apiserver as the peer. kube-scheduler and kube-controller-manager are taken from its directory.
+    #[arg(long, global = true, value_name = "FILE", value_parser = program, requires = "etcd")]
+    kube_apiserver: Option<PathBuf>,
+    /// How often each side is measured.
+    #[arg(long, global = true, default_value = "3")]
+    rounds: NonZeroUsize,
+    /// Where servers keep their data during a round. It should be on a disk.
+    #[arg(long, global = true, default_value = "/var/tmp")]
+    directory: PathBuf,
+    /// Write every round to this file, such as docs/results/store.json.
+    #[arg(long, global = true, value_name = "FILE")]
+    results: Option<PathBuf>,
+}
+
+#[derive(Subcommand, Serialize)]
+#[serde(tag = "benchmark", rename_all = "lowercase")]
+enum Benchmark {
+    /// Requests to the store.
+    Store(store::Options),
+    /// Requests to an API server without controllers.
+    Api(api::Options),
+    /// Pods that are created and bound.
+    Scheduler(scheduler::Options),
+    /// A whole control plane as it grows. The client plays the nodes.
+    Cluster(cluster::Options),
+    /// The start and the idle cost of a local cluster with one node.
+    Footprint(footprint::Options),
+}
+
+impl Options {
+    /// Runs the benchmark. A signal ends it, and removes its servers and their data.
+    pub async fn run(&self) -> anyhow::Result<()> {
+        let mut interrupt = signal(SignalKind::interrupt())?;
+        let mut terminate = signal(SignalKind::terminate())?;
+        let results = tokio::select! {
+            results = self.measure() => results?,
+            _ = interrupt.recv() => bail!("interrupted"),
+            _ = terminate.recv() => bail!("terminated"),
+        };
+        print_summary(&results);
+        self.results.iter().try_for_each(|path| results.write(path))
+    }
+
+    async fn measure(&self) -> anyhow::Result<Results> {
+        let trireme = self.binary.as_ref().context("--binary is required")?;
+        let mut sides = vec![Programs::Trireme(trireme.clone())];
+        sides.extend(self.peer()?);
+        let mut parameters = serde_json::to_value(&self.benchmark)?;
+        parameters["rounds"] = self.rounds.get().into();
+        let described = sides.iter().map(Programs::describe).collect::<Result<_, _>>()?;
+        let mut results = Results::begin(described, parameters)?;
+        for (round, side) in turns(self.rounds.get(), sides.len()) {
+            let described = &results.sides[side];
+            eprintln!("round {}: {} {}", round + 1, described.name, described.version);
+            let setup = Setup {
+                side: &sides[side],
+                trireme,
+                directory: &self.directory,
+            };
+            for (row, figures) in self.benchmark.round(&setup).await? {
+                eprintln!("  {row}: {figures:?}");
+                ensure!(
+                    figures.values().all(|value| value.is_finite()),
+                    "`{row}` did no work"
+                );
+                results.rounds.push(Round { row, side, figures });
+            }
+        }
+        Ok(results)
+    }
+
+    fn peer(&self) -> anyhow::Result<Option<Programs>> {
+        let Some(etcd) = self.etcd.clone() else {
+            return Ok(self.baseline.clone().map(Programs::Trireme));
+        };
+        let kube_apiserver = match self.benchmark {
+            Benchmark::Store(_) => None,
+            Benchmark::Footprint(_) => bail!("the peer of `footprint` can only be a --baseline"),
+            _ => Some(
+                self.kube_apiserver
+                    .clone()
+                    .context("--etcd needs --kube-apiserver here")?,
+            ),
+        };
+        Ok(Some(Programs::Upstream { etcd, kube_apiserver }))
+    }
+}
+
+impl Benchmark {
+    async fn round(&self, setup: &Setup<'_>) -> anyhow::Result<Rows> {
+        match self {
+            Self::Store(options) => store::round(setup, options).await,
+            Self::Api(options) => api::round(setup, options).await,
+            Self::Scheduler(options) => scheduler::round(setup, options).await,
+            Self::Cluster(options) => cluster::round(setup, options).await,
+            Self::Footprint(options) => footprint::round(setup, options).await,
+        }
+    }
+}
+
+fn program(path: &str) -> std::io::Result<PathBuf> {
+    std::fs::metadata(path)?;
+    std::path::absolute(path)
+}
+
+/// Returns rounds and sides in the order A B B A, so that a steady drift of the machine favours neither side.
+fn turns(rounds: usize, sides: usize) -> impl Iterator<Item = (usize, usize)> {
+    (0..rounds).flat_map(move |round| (0..sides).map(move |turn| (round, (round + turn) % sides)))
+}
+
+fn print_summary(results: &Results) {
+    println!(
+        "{}\n\n| | figure | median | ratio |\n|---|---|---|---|",
+        results.origin()
+    );
+    for row in results.rows() {
+        let first = results.rounds.iter().find(|round| round.row == row);
+        for figure in first.into_iter().flat_map(|round| round.figures.keys()) {
+            let medians = results.medians(row, figure).unwrap_or_default();
+            let ratio = results.ratio(row, figure).unwrap_or_default();
+            println!("| {row} | {figure} | {medians} | {ratio} |");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_sides_take_turns_to_go_first() {
+        assert!(turns(2, 2).eq([(0, 0), (0, 1), (1, 1), (1, 0)]));
+        assert!(turns(2, 1).eq([(0, 0), (1, 0)]));
+    }
+
+    #[test]
+    fn a_peer_is_complete_and_fits_the_benchmark() {
+        for (line, is_valid) in [
+            ("bench store --etcd /", true),
+            ("bench cluster --etcd / --kube-apiserver /", true),
+            ("bench footprint --baseline /", true),
+            ("bench store --etcd / --baseline /", false),
+            ("bench api --etcd /", false),
+            ("bench scheduler --kube-apiserver /", false),
+            ("bench footprint --etcd /", false),
+        ] {
+            let options = Options::try_parse_from(line.split(' '));
+            assert_eq!(
+                options.is_ok_and(|options| options.peer().is_ok()),
+                is_valid,
+                "{line}"
+            );
+        }
+    }
+}

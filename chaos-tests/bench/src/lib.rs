@@ -1,0 +1,26 @@
+//! Measures Trireme against etcd and Kubernetes, or against another build. `docs/performance.md` has the method.
+//!
+//! - The client speaks only the public protocols, and sends the same requests to both sides.
+//! - Every round starts new servers, and only one side runs at a time.
+//! - A failed request or a missing event fails the run, so that no figure counts errors as work.
+
+mod api;
+mod bound_pods;
+mod client;
+mod cluster;
+mod command;
+mod footprint;
+mod isolation;
+mod load;
+mod objects;
+mod plane;
+mod scheduler;
+mod servers;
+mod store;
+mod usage;
+
+pub use client::{Client, Connection};
+pub use command::Options;
+pub use isolation::isolate;
+pub use plane::{Parts, Plane};
+pub use servers::{Programs, Setup};
