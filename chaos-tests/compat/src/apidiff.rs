@@ -1,0 +1,83 @@
+//! Starts two API servers with the same settings, and lets the Python package `apidiff` compare them.
+
+use crate::run::{Run, existing};
+use anyhow::{Context as _, ensure};
+use chaos_bench::{Parts, Plane, Programs, Setup};
+use clap::Args;
+use results::{Figures, Results, Round};
+use serde_json::json;
+use std::path::{Path, PathBuf};
+use std::time::Instant;
+use tokio::process::Command;
+
+/// Trireme allows privileged pods by default.
+const REFERENCE_FLAGS: &[&str] = &["--allow-privileged"];
+/// These are upstream's defaults. Trireme's own are shorter.
+const CANDIDATE_FLAGS: &[&str] =
+    &["--default-not-ready-toleration-seconds=300", "--default-unreachable-toleration-seconds=300"];
+/// By default, a token's audience is its issuer.
+const ISSUER: &str = "--service-account-issuer=https://kubernetes.default.svc.cluster.local";
+
+#[derive(Args)]
+pub struct Options {
+    #[command(flatten)]
+    run: Run,
+    /// The reference
+    #[arg(long, value_name = "FILE", value_parser = existing)]
+    kube_apiserver: PathBuf,
+    /// The reference's store
+    #[arg(long, value_name = "FILE", value_parser = existing)]
+    etcd: PathBuf,
+    /// Each seed chooses a sample of the variations, and is one round on new servers
+    #[arg(long, value_delimiter = ',', default_value = "1,2,3")]
+    seeds: Vec<u32>,
+    /// A factor for the size of the samples; 100 tries every variation
+    #[arg(long)]
+    scale: Option<f64>,
+    /// Compare only these kinds, or discovery, protocol, schemas, costs and expressions
+    #[arg(long, value_name = "REGEX")]
+    only: Option<String>,
+}
+
+pub async fn run(options: &Options) -> anyhow::Result<()> {
+    let trireme = Programs::Trireme(options.run.binary.clone());
+    let upstream = Programs::Upstream { etcd: options.etcd.clone(), kube_apiserver: Some(options.kube_apiserver.clone()) };
+    let parameters = json!({"seeds": options.seeds, "scale": options.scale, "only": options.only});
+    let mut results = Results::begin(vec![trireme.describe()?, upstream.describe()?], parameters)?;
+    let directory = options.run.create_directory("apidiff")?;
+    let setup = |side| Setup { side, trireme: &options.run.binary, directory: &directory };
+    for &seed in &options.seeds {
+        let reference = Plane::start(&setup(&upstream), Parts::Api, 22443, REFERENCE_FLAGS).await?;
+        let candidate = Plane::start(&setup(&trireme), Parts::Api, 23443, CANDIDATE_FLAGS).await?;
+        let figures = compare(options, [&reference, &candidate], seed, &directory).await?;
+        results.rounds.push(Round { row: "all".to_owned(), side: 0, figures });
+    }
+    let is_whole = options.only.is_none() && options.scale.is_none();
+    options.run.record("apidiff", &results, &directory, is_whole)
+}
+
+async fn compare(options: &Options, planes: [&Plane; 2], seed: u32, directory: &Path) -> anyhow::Result<Figures> {
+    let out = directory.join(format!("seed-{seed}"));
+    std::fs::create_dir_all(&out)?;
+    let started = Instant::now();
+    // Only the system's Python sees the system's PyYAML.
+    let status = Command::new("/usr/bin/python3")
+        .current_dir("chaos-tests/compat")
+        .args(["-B", "-m", "apidiff", &format!("--seed={seed}")])
+        .args(options.scale.map(|scale| format!("--scale={scale}")))
+        .args(options.only.as_ref().map(|only| format!("--only={only}")))
+        .args(planes.map(|plane| plane.path("kubeconfig")))
+        .arg(&out)
+        .kill_on_drop(true)
+        .status()
+        .await
+        .context("failed to start python3")?;
+    ensure!(status.success(), "the comparison failed: {status}");
+    let mut figures: Figures = serde_json::from_slice(&std::fs::read(out.join("totals.json"))?)?;
+    let total: f64 = figures.values().sum();
+    let alike = *figures.get("alike").context("totals.json has no `alike`")?;
+    figures.insert("comparisons".to_owned(), total);
+    figures.insert("alike_percent".to_owned(), 100.0 * alike / total);
+    figures.insert("seconds".to_owned(), started.elapsed().as_secs_f64());
+    Ok(figures)
+}

@@ -1,0 +1,16 @@
+//! Lints and type-checks the Python package `apidiff`. The settings are in `setup.cfg` beside it.
+
+use crate::shell;
+use std::path::Path;
+use std::process::Command;
+
+/// # Errors
+/// When flake8 or mypy is missing or finds something.
+pub fn check(root: &Path) -> anyhow::Result<()> {
+    ["flake8", "mypy"].into_iter().try_for_each(|checker| {
+        // Another Python on the PATH wouldn't see Debian's packages.
+        let mut python = Command::new("/usr/bin/python3");
+        python.current_dir(root.join("chaos-tests/compat"));
+        shell::run(python.args(["-m", checker, "apidiff"]))
+    })
+}
