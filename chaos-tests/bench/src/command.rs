@@ -78,8 +78,7 @@ impl Options {
         let described = sides.iter().map(Programs::describe).collect::<Result<_, _>>()?;
         let mut results = Results::begin(described, parameters)?;
         for (round, side) in turns(self.rounds.get(), sides.len()) {
-            let described = &results.sides[side];
-            eprintln!("round {}: {} {}", round + 1, described.name, described.version);
+            eprintln!("round {}: {}", round + 1, results.sides[side]);
             let setup = Setup {
                 side: &sides[side],
                 trireme,

@@ -28,7 +28,12 @@ const BATCH: usize = 100;
 #[group(skip)]
 pub struct Options {
     /// The loads, in this order.
-    #[arg(long, value_enum, value_delimiter = ',', default_values_t = Load::value_variants().to_vec())]
+    #[arg(
+        long,
+        value_enum,
+        value_delimiter = ',',
+        default_value = "get,range,page,put-one,put,mixed,watch"
+    )]
     loads: Vec<Load>,
     /// The length of each load.
     #[arg(long, default_value_t = 5)]

@@ -100,10 +100,7 @@ impl Results {
 
     /// Returns a sentence that says what was measured, when and where.
     pub fn origin(&self) -> String {
-        let sides = self
-            .sides
-            .iter()
-            .map(|side| format!("{} {}", side.name, side.version));
+        let sides = self.sides.iter().map(ToString::to_string);
         format!(
             "{}, measured on {} with {} cores ({}) and {} GiB.",
             Vec::from_iter(sides).join(" : "),
@@ -129,6 +126,12 @@ impl Side {
             name: "Trireme".to_owned(),
             version: version_of(binary)?,
         })
+    }
+}
+
+impl std::fmt::Display for Side {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(formatter, "{} {}", self.name, self.version)
     }
 }
 

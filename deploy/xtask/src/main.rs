@@ -49,6 +49,8 @@ tasks:
   addons [--binary FILE]  run the four add-ons from images of their real programs; needs root and micromamba
   fix              format the code and apply the suggestions of lints
   bench            measure the time, memory and CPU that a cluster takes; [--release]; needs root
+  bench store|api|scheduler|cluster|footprint --binary FILE  compare a build with etcd, Kubernetes or another build;
+                   --help lists the options; needs root
   tables           generate the tables of the README and the manual from docs/results
   package          build a Debian package, an archive with an installer and a bill of materials;
                    [--debug] [--target TARGET]
@@ -84,8 +86,7 @@ fn main() -> anyhow::Result<()> {
         ["vm", rest @ ..] => vm::run(root, rest),
         ["addons"] => addons::run(root, None),
         ["addons", "--binary", file] => addons::run(root, Some(Path::new(file))),
-        ["bench"] => bench::run(root, false),
-        ["bench", "--release"] => bench::run(root, true),
+        ["bench", rest @ ..] => bench::run(root, rest),
         ["tables"] => tables::run(root),
         ["package", options @ ..] => package::run(root, options),
         ["fix"] => verify::fix(root),

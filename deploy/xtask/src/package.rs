@@ -85,13 +85,23 @@ pub fn pack(root: &Path, binary: PathBuf, platform: Platform) -> anyhow::Result<
 /// # Errors
 /// When the build fails.
 pub fn build(root: &Path, is_release: bool, platform: Platform) -> anyhow::Result<PathBuf> {
+    build_program(root, "trireme", is_release, platform)
+}
+
+/// Builds the program of a crate with the flags and features of the binary, so that both share their dependencies.
+pub fn build_program(
+    root: &Path,
+    name: &str,
+    is_release: bool,
+    platform: Platform,
+) -> anyhow::Result<PathBuf> {
     let library = rocksdb::library(root, platform.cross_compiler())?;
     let target = shell::target_dir(root)?;
     // Use a separate target directory: the flags differ from other builds', so each would invalidate the other's
     // artifacts.
     let built = target.join("package-build");
     let mut build = shell::cargo(root);
-    build.args(["build", "--locked", "-p", "trireme"]);
+    build.args(["build", "--locked", "-p", "trireme", "-p", name, "--bin", name]);
     build.env("CARGO_TARGET_DIR", &built);
     build.env("CARGO_BUILD_BUILD_DIR", &built);
     build.env("ROCKSDB_LIB_DIR", library);
@@ -112,7 +122,7 @@ pub fn build(root: &Path, is_release: bool, platform: Platform) -> anyhow::Resul
     };
     Ok(of_target
         .join(if is_release { "release" } else { "debug" })
-        .join("trireme"))
+        .join(name))
 }
 
 /// Parses the options. Returns whether to make a release build (the default, unless `--debug` is given), and the

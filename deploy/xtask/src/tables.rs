@@ -6,6 +6,7 @@
 //! |---|---|
 //! | `{NAME}` | the versions, date and machine of `docs/results/NAME.json` |
 //! | `{NAME:PARAMETER}` | a parameter of that run |
+//! | `{NAME:peer}` | the name and version of its second side |
 //! | `{NAME/ROW/FIGURE}` | the median of each side |
 //! | `{NAME/ROW/FIGURE/ratio}` | the median and the range of the ratios between the sides |
 //! | `{NAME/*}` | the name of a row. The line is repeated for every row, and `*` stands for it |
@@ -115,6 +116,7 @@ fn value(placeholder: &str, current_row: &str, results: &Results) -> Option<Stri
         .map(|word| if word == "*" { current_row } else { word });
     match Vec::from_iter(words)[..] {
         [name] => match name.split_once(':') {
+            Some((_, "peer")) => results.sides.get(1).map(ToString::to_string),
             Some((_, parameter)) => results.parameters.get(parameter).map(ToString::to_string),
             None => Some(results.origin()),
         },
@@ -165,7 +167,7 @@ mod tests {
         for (template, text) in [
             ("{s/*}: {s/*/rate}", "put: 1,200 : 800\nget: 1,234,567 : 0.75\n"),
             ("{s/put/rate/ratio}", "2.00 (1.50 to 9.00)\n"),
-            ("{s:members} members", "5 members\n"),
+            ("{s:members} of {s:peer}", "5 of etcd 3\n"),
             (
                 "{s}",
                 "Trireme 1+abc : etcd 3, measured on 2026-01-02 with 2 cores (Z80) and 4 GiB.\n",
