@@ -21,6 +21,6 @@ mod usage;
 
 pub use client::{Client, Connection};
 pub use command::Options;
-pub use isolation::isolate;
+pub use isolation::{ADDRESS, isolate};
 pub use plane::{Parts, Plane};
-pub use servers::{Programs, Setup};
+pub use servers::{Programs, Servers, Setup, output};

@@ -134,7 +134,7 @@ impl Plane {
             "--etcd-servers {} --secure-port {port} --advertise-address {ADDRESS} --authorization-mode Node,RBAC
              --tls-cert-file pki/apiserver.crt --tls-private-key-file pki/apiserver.key --client-ca-file pki/ca.crt
              --service-account-key-file pki/sa.pub --service-account-signing-key-file pki/sa.key
-             --service-account-issuer https://kubernetes.default.svc --service-cluster-ip-range 10.96.0.0/16",
+             --service-account-issuer https://kubernetes.default.svc.cluster.local --service-cluster-ip-range 10.96.0.0/16",
             url(port + 1)
         );
         self.start_api(command(server, &line).args(flags)).await?;

@@ -13,10 +13,10 @@ use tokio::process::Command;
 /// Trireme allows privileged pods by default.
 const REFERENCE_FLAGS: &[&str] = &["--allow-privileged"];
 /// These are upstream's defaults. Trireme's own are shorter.
-const CANDIDATE_FLAGS: &[&str] =
-    &["--default-not-ready-toleration-seconds=300", "--default-unreachable-toleration-seconds=300"];
-/// By default, a token's audience is its issuer.
-const ISSUER: &str = "--service-account-issuer=https://kubernetes.default.svc.cluster.local";
+const CANDIDATE_FLAGS: &[&str] = &[
+    "--default-not-ready-toleration-seconds=300",
+    "--default-unreachable-toleration-seconds=300",
+];
 
 #[derive(Args)]
 pub struct Options {
@@ -41,22 +41,38 @@ pub struct Options {
 
 pub async fn run(options: &Options) -> anyhow::Result<()> {
     let trireme = Programs::Trireme(options.run.binary.clone());
-    let upstream = Programs::Upstream { etcd: options.etcd.clone(), kube_apiserver: Some(options.kube_apiserver.clone()) };
+    let upstream = Programs::Upstream {
+        etcd: options.etcd.clone(),
+        kube_apiserver: Some(options.kube_apiserver.clone()),
+    };
     let parameters = json!({"seeds": options.seeds, "scale": options.scale, "only": options.only});
     let mut results = Results::begin(vec![trireme.describe()?, upstream.describe()?], parameters)?;
     let directory = options.run.create_directory("apidiff")?;
-    let setup = |side| Setup { side, trireme: &options.run.binary, directory: &directory };
+    let setup = |side| Setup {
+        side,
+        trireme: &options.run.binary,
+        directory: &directory,
+    };
     for &seed in &options.seeds {
         let reference = Plane::start(&setup(&upstream), Parts::Api, 22443, REFERENCE_FLAGS).await?;
         let candidate = Plane::start(&setup(&trireme), Parts::Api, 23443, CANDIDATE_FLAGS).await?;
         let figures = compare(options, [&reference, &candidate], seed, &directory).await?;
-        results.rounds.push(Round { row: "all".to_owned(), side: 0, figures });
+        results.rounds.push(Round {
+            row: "all".to_owned(),
+            side: 0,
+            figures,
+        });
     }
     let is_whole = options.only.is_none() && options.scale.is_none();
     options.run.record("apidiff", &results, &directory, is_whole)
 }
 
-async fn compare(options: &Options, planes: [&Plane; 2], seed: u32, directory: &Path) -> anyhow::Result<Figures> {
+async fn compare(
+    options: &Options,
+    planes: [&Plane; 2],
+    seed: u32,
+    directory: &Path,
+) -> anyhow::Result<Figures> {
     let out = directory.join(format!("seed-{seed}"));
     std::fs::create_dir_all(&out)?;
     let started = Instant::now();

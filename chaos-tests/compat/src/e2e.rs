@@ -55,7 +55,10 @@ pub struct Options {
 pub async fn run(options: &Options) -> anyhow::Result<()> {
     let parts = options.suite.select(options.part.as_deref())?;
     cluster::enter_namespaces()?;
-    let tests = Side { name: "e2e.test".to_owned(), version: results::version_of(&options.e2e_test)? };
+    let tests = Side {
+        name: "e2e.test".to_owned(),
+        version: results::version_of(&options.e2e_test)?,
+    };
     let sides = vec![Side::trireme(&options.run.binary)?, tests];
     let name = options.suite.results_name();
     let directory = options.run.create_directory(name)?;
@@ -64,7 +67,13 @@ pub async fn run(options: &Options) -> anyhow::Result<()> {
         "focus": options.focus, "skip": options.skip, "procs": options.procs, "images": registry.digests,
     });
     let mut results = Results::begin(sides, parameters)?;
-    let cluster = Cluster::start(&options.run.binary, &directory, options.suite, &registry.mirrors()).await?;
+    let cluster = Cluster::start(
+        &options.run.binary,
+        &directory,
+        options.suite,
+        &registry.mirrors(),
+    )
+    .await?;
     let mut is_whole = options.part.is_none() && options.focus.is_none() && options.skip.is_none();
     let mut is_success = true;
     for part in parts {
@@ -72,27 +81,44 @@ pub async fn run(options: &Options) -> anyhow::Result<()> {
         println!("{}: {outcome}", part.name);
         is_whole &= outcome.is_complete();
         is_success &= outcome.is_success(options.suite);
-        results.rounds.push(Round { row: part.name.to_owned(), side: 0, figures: outcome.figures() });
+        results.rounds.push(Round {
+            row: part.name.to_owned(),
+            side: 0,
+            figures: outcome.figures(),
+        });
     }
     options.run.record(name, &results, &directory, is_whole)?;
     ensure!(is_success, "not all tests passed");
     Ok(())
 }
 
-async fn test(options: &Options, part: &Part, cluster: &Cluster, directory: &Path) -> anyhow::Result<Outcome> {
+async fn test(
+    options: &Options,
+    part: &Part,
+    cluster: &Cluster,
+    directory: &Path,
+) -> anyhow::Result<Outcome> {
     let report = format!("{}.report.json", part.name);
     let log_path = directory.join(format!("{}.log", part.name));
     let log = std::fs::File::create(&log_path)?;
     let mut ginkgo = Command::new(&options.ginkgo);
     ginkgo
         .args(["--no-color", "-v", "--silence-skips"])
-        .arg(format!("--procs={}", if part.is_serial { 1 } else { options.procs }))
+        .arg(format!(
+            "--procs={}",
+            if part.is_serial { 1 } else { options.procs }
+        ))
         .arg(format!("--timeout={}", options.timeout))
         .args(part.filters(options.focus.as_deref(), options.skip.as_deref()))
         .arg(format!("--output-dir={}", directory.display()))
         .arg(format!("--json-report={report}"))
         .arg(&options.e2e_test)
-        .args(["--", "--provider=skeleton", "--allowed-not-ready-nodes=-1", "--minStartupPods=-1"])
+        .args([
+            "--",
+            "--provider=skeleton",
+            "--allowed-not-ready-nodes=-1",
+            "--minStartupPods=-1",
+        ])
         .arg("--dump-logs-on-failure=false")
         .arg(format!("--kubeconfig={}", cluster.kubeconfig.display()))
         .arg(format!("--kubectl-path={}", options.kubectl.display()));
@@ -104,9 +130,18 @@ async fn test(options: &Options, part: &Part, cluster: &Cluster, directory: &Pat
         std::fs::write(&driver, suites::STORAGE_DRIVER)?;
         ginkgo.arg(format!("--storage.testdriver={}", driver.display()));
     }
-    ginkgo.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).kill_on_drop(true);
+    ginkgo
+        .stdin(Stdio::null())
+        .stdout(log.try_clone()?)
+        .stderr(log)
+        .kill_on_drop(true);
     let status = ginkgo.status().await.context("failed to start ginkgo")?;
-    let failed = || format!("failed to read ginkgo's report ({status}); see {}", log_path.display());
+    let failed = || {
+        format!(
+            "failed to read ginkgo's report ({status}); see {}",
+            log_path.display()
+        )
+    };
     let report = std::fs::read(directory.join(report)).with_context(failed)?;
     Outcome::parse(&report, status.success()).with_context(failed)
 }

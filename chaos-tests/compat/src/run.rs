@@ -21,7 +21,8 @@ pub struct Run {
 impl Run {
     /// The directory is new, so no report of an earlier run can be taken for this one's.
     pub fn create_directory(&self, name: &str) -> anyhow::Result<PathBuf> {
-        let directory = std::path::absolute(&self.logs)?.join(format!("{name}-{:08x}", rand::random::<u32>()));
+        let directory =
+            std::path::absolute(&self.logs)?.join(format!("{name}-{:08x}", rand::random::<u32>()));
         std::fs::create_dir_all(&self.logs)
             .and_then(|()| std::fs::create_dir(&directory))
             .with_context(|| format!("failed to create {}", directory.display()))?;
@@ -30,7 +31,13 @@ impl Run {
     }
 
     /// The results of a partial run stay with its logs, so that they don't replace the manual's figures.
-    pub fn record(&self, name: &str, results: &Results, directory: &Path, is_whole: bool) -> anyhow::Result<()> {
+    pub fn record(
+        &self,
+        name: &str,
+        results: &Results,
+        directory: &Path,
+        is_whole: bool,
+    ) -> anyhow::Result<()> {
         let path = if is_whole { &self.results } else { directory }.join(format!("{name}.json"));
         results.write(&path)?;
         println!("results: {}", path.display());

@@ -49,6 +49,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("duration", &[]),
     ("log-limit", &[]),
     ("generators", &[]),
+    ("chaos-compat", &["chaos-bench", "results"]),
     ("cron", &["duration"]),
     ("yaml", &[]),
     ("kubeconfig", &["yaml"]),

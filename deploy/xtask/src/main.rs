@@ -14,6 +14,7 @@ mod fuzz;
 mod package;
 mod paths;
 mod platform;
+mod python;
 mod rocksdb;
 mod scale;
 mod setup;
@@ -44,6 +45,9 @@ tasks:
   fuzz [--seconds N] [TARGET...]  fuzz the parsers, for 600 seconds each by default
   vm [SCENARIO...] test the package on Debian machines under QEMU; [--binary FILE] [--previous FILE] [--containers]; needs root
   addons [--binary FILE]  run the four add-ons from images of their real programs; needs root and micromamba
+  apidiff --binary FILE  compare the API's responses with kube-apiserver's; --help lists the options; needs root
+  e2e conformance|beyond-conformance|slow-and-storage --binary FILE  run upstream's end-to-end tests;
+                   --help lists the options; needs root
   fix              format the code and apply the suggestions of lints
   bench            measure the time, memory and CPU that a cluster takes; [--release]; needs root
   bench store|api|scheduler|cluster|footprint --binary FILE  compare a build with etcd, Kubernetes or another build;
@@ -72,11 +76,7 @@ fn main() -> anyhow::Result<()> {
         ["sweep"] => sweep::run(root, "1"),
         ["sweep", "--seed", seed] => sweep::run(root, seed),
         ["scale", rest @ ..] => scale::run(rest),
-        ["floods", rest @ ..] => shell::run(
-            shell::cargo(root)
-                .args(["run", "--locked", "-p", "chaos-floods", "--"])
-                .args(rest),
-        ),
+        ["floods", rest @ ..] => run_crate(root, "chaos-floods", rest),
         ["fuzz", rest @ ..] => fuzz::run(root, rest),
         ["vm", rest @ ..] => vm::run(root, rest),
         ["addons"] => addons::run(root, None),
@@ -85,12 +85,18 @@ fn main() -> anyhow::Result<()> {
         ["tables"] => tables::run(root),
         ["package", options @ ..] => package::run(root, options),
         ["fix"] => verify::fix(root),
-        ["gen-proto" | "gen-kubeschema" | "gen-openapi", ..] => shell::run(
-            shell::cargo(root)
-                .args(["run", "--locked", "-p", "generators", "--"])
-                .args(&args),
-        ),
+        all @ ["gen-proto" | "gen-kubeschema" | "gen-openapi", ..] => run_crate(root, "generators", all),
+        all @ ["apidiff" | "e2e", ..] => run_crate(root, "chaos-compat", all),
         [] => bail!("no task given\n{TASKS}"),
         other => bail!("unknown task {other:?}\n{TASKS}"),
     }
+}
+
+/// Runs a task that is a crate of its own, so that xtask stays quick to build.
+fn run_crate(root: &Path, name: &str, args: &[&str]) -> anyhow::Result<()> {
+    shell::run(
+        shell::cargo(root)
+            .args(["run", "--locked", "-p", name, "--"])
+            .args(args),
+    )
 }

@@ -12,6 +12,7 @@ const STEPS: &[Step] = &[
     ("format", |root| {
         shell::run(shell::cargo(root).args(["fmt", "--all", "--check"]))
     }),
+    ("python", crate::python::check),
     ("edges", edges::check),
     ("console", console::check),
     ("rocksdb", rocksdb::ensure),

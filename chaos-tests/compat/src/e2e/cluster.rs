@@ -40,10 +40,21 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    pub async fn start(binary: &Path, directory: &Path, suite: Suite, mirrors: &[String]) -> anyhow::Result<Self> {
+    pub async fn start(
+        binary: &Path,
+        directory: &Path,
+        suite: Suite,
+        mirrors: &[String],
+    ) -> anyhow::Result<Self> {
         let state = directory.join("cluster");
         std::fs::create_dir(&state)?;
-        output(tokio::process::Command::new("mount").arg("--bind").arg(&state).arg("/var/lib/trireme")).await?;
+        output(
+            tokio::process::Command::new("mount")
+                .arg("--bind")
+                .arg(&state)
+                .arg("/var/lib/trireme"),
+        )
+        .await?;
         let cluster = Self {
             kubeconfig: directory.join("kubeconfig"),
             binary: binary.to_owned(),
@@ -68,7 +79,11 @@ impl Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        if !self.trireme("delete").status().is_ok_and(|status| status.success()) {
+        if !self
+            .trireme("delete")
+            .status()
+            .is_ok_and(|status| status.success())
+        {
             eprintln!("failed to delete the cluster {}", self.profile);
         }
     }

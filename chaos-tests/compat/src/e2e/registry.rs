@@ -33,9 +33,17 @@ impl Registry {
             "http": {"addr": format!("{ADDRESS}:{PORT}")},
         });
         std::fs::write(server.directory().join("config.yml"), config.to_string())?;
-        server.spawn("registry", std::process::Command::new("docker-registry").args(["serve", "config.yml"]))?;
-        server.ready(async || Ok(tokio::net::TcpStream::connect((ADDRESS, PORT)).await?)).await?;
-        let mut registry = Self { digests: BTreeMap::new(), server };
+        server.spawn(
+            "registry",
+            std::process::Command::new("docker-registry").args(["serve", "config.yml"]),
+        )?;
+        server
+            .ready(async || Ok(tokio::net::TcpStream::connect((ADDRESS, PORT)).await?))
+            .await?;
+        let mut registry = Self {
+            digests: BTreeMap::new(),
+            server,
+        };
         for archive in archives {
             let pushed = registry.push(archive).await;
             pushed.with_context(|| format!("failed to push the images of {}", archive.display()))?;
@@ -45,8 +53,15 @@ impl Registry {
 
     /// Returns the values for `--registry-mirror`.
     pub fn mirrors(&self) -> Vec<String> {
-        let hosts: BTreeSet<&str> = self.digests.keys().filter_map(|name| name.split('/').next()).collect();
-        hosts.iter().map(|host| format!("{host}=http://{ADDRESS}:{PORT}")).collect()
+        let hosts: BTreeSet<&str> = self
+            .digests
+            .keys()
+            .filter_map(|name| name.split('/').next())
+            .collect();
+        hosts
+            .iter()
+            .map(|host| format!("{host}=http://{ADDRESS}:{PORT}"))
+            .collect()
     }
 
     async fn push(&mut self, archive: &Path) -> anyhow::Result<()> {

@@ -39,10 +39,17 @@ struct Failure {
 
 impl Spec {
     fn describe(&self) -> String {
-        let containers = self.container_hierarchy_texts.as_deref().unwrap_or_default().join(" ");
+        let containers = self
+            .container_hierarchy_texts
+            .as_deref()
+            .unwrap_or_default()
+            .join(" ");
         let message = self.failure.as_ref().map_or("", |failure| &failure.message);
         let message = Vec::from_iter(message.split_whitespace()).join(" ");
-        format!("{}: {containers} {}: {message:.300}", self.state, self.leaf_node_text)
+        format!(
+            "{}: {containers} {}: {message:.300}",
+            self.state, self.leaf_node_text
+        )
     }
 }
 
@@ -77,7 +84,9 @@ impl Outcome {
         if outcome.failures.is_empty() && outcome.passed == 0 {
             outcome.suite_failures.push("no test ran".to_owned());
         } else if outcome.failures.is_empty() && !ginkgo_succeeded {
-            outcome.suite_failures.push("ginkgo failed, but no test did".to_owned());
+            outcome
+                .suite_failures
+                .push("ginkgo failed, but no test did".to_owned());
         }
         Ok(outcome)
     }
@@ -108,8 +117,17 @@ impl Outcome {
 
 impl fmt::Display for Outcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} passed, {} failed, {} skipped", self.passed, self.failures.len(), self.skipped())?;
-        self.failures.iter().chain(&self.suite_failures).try_for_each(|line| write!(f, "\n  {line}"))
+        write!(
+            f,
+            "{} passed, {} failed, {} skipped",
+            self.passed,
+            self.failures.len(),
+            self.skipped()
+        )?;
+        self.failures
+            .iter()
+            .chain(&self.suite_failures)
+            .try_for_each(|line| write!(f, "\n  {line}"))
     }
 }
 
@@ -138,10 +156,21 @@ mod tests {
 
     #[test]
     fn only_selected_tests_count() {
-        let specs = [("SynchronizedBeforeSuite", "passed"), PASSED, SKIPPED, ("It", "panicked")];
+        let specs = [
+            ("SynchronizedBeforeSuite", "passed"),
+            PASSED,
+            SKIPPED,
+            ("It", "panicked"),
+        ];
         let outcome = outcome(&specs, None, false);
-        assert_eq!(outcome.to_string(), "1 passed, 1 failed, 0 skipped\n  panicked: Pods run: not ready");
-        assert_eq!(json!(outcome.figures()), json!({"passed": 1.0, "failed": 1.0, "skipped": 0.0, "minutes": 1.5}));
+        assert_eq!(
+            outcome.to_string(),
+            "1 passed, 1 failed, 0 skipped\n  panicked: Pods run: not ready"
+        );
+        assert_eq!(
+            json!(outcome.figures()),
+            json!({"passed": 1.0, "failed": 1.0, "skipped": 0.0, "minutes": 1.5})
+        );
         assert!(outcome.is_complete());
         assert!(!outcome.is_success(Suite::BeyondConformance));
     }
@@ -156,8 +185,16 @@ mod tests {
     #[test]
     fn a_run_that_ended_early_or_ran_nothing_is_incomplete() {
         for outcome in [
-            outcome(&[("It", "timedout"), SKIPPED], Some("Suite Timeout Elapsed"), false),
-            outcome(&[("SynchronizedBeforeSuite", "failed"), ("It", "failed")], None, false),
+            outcome(
+                &[("It", "timedout"), SKIPPED],
+                Some("Suite Timeout Elapsed"),
+                false,
+            ),
+            outcome(
+                &[("SynchronizedBeforeSuite", "failed"), ("It", "failed")],
+                None,
+                false,
+            ),
             outcome(&[SKIPPED, SKIPPED], None, true),
             outcome(&[PASSED], None, false),
         ] {

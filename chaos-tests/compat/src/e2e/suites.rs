@@ -31,9 +31,19 @@ DriverInfo:
     readWriteOncePod: true, controllerExpansion: true}
 ";
 
-const EVERYTHING: Part = Part { name: "", is_serial: false, labels: "", focus: &[], skip: &[] };
+const EVERYTHING: Part = Part {
+    name: "",
+    is_serial: false,
+    labels: "",
+    focus: &[],
+    skip: &[],
+};
 
-const CONFORMANCE: &[Part] = &[Part { name: "conformance", labels: "Conformance", ..EVERYTHING }];
+const CONFORMANCE: &[Part] = &[Part {
+    name: "conformance",
+    labels: "Conformance",
+    ..EVERYTHING
+}];
 
 /// What isn't a quick test of a default feature, or needs access to the node itself.
 const NOT_ORDINARY: &str = concat!(
@@ -43,8 +53,17 @@ const NOT_ORDINARY: &str = concat!(
 );
 const POD_RESIZE: &str = "PLR Pod";
 const BEYOND_CONFORMANCE: &[Part] = &[
-    Part { name: "default-features", skip: &[NOT_ORDINARY, POD_RESIZE], ..EVERYTHING },
-    Part { name: "pod-resize", focus: &[POD_RESIZE], skip: &[NOT_ORDINARY], ..EVERYTHING },
+    Part {
+        name: "default-features",
+        skip: &[NOT_ORDINARY, POD_RESIZE],
+        ..EVERYTHING
+    },
+    Part {
+        name: "pod-resize",
+        focus: &[POD_RESIZE],
+        skip: &[NOT_ORDINARY],
+        ..EVERYTHING
+    },
 ];
 
 /// What needs a cloud, SSH, an outside address or a CSI driver's images, and what loads or disrupts the machine.
@@ -87,7 +106,11 @@ const SLOW_AND_STORAGE: &[Part] = &[
         name: "devices",
         labels: "DRA && !Serial && Feature: isSubsetOf DynamicResourceAllocation",
         // docs/devices.md lists these as missing.
-        skip: &[NEVER, "DRAExtendedResource|DRAConsumableCapacity|ResourceHealthStatus", "with v1beta. API|only drapbv1beta1"],
+        skip: &[
+            NEVER,
+            "DRAExtendedResource|DRAConsumableCapacity|ResourceHealthStatus",
+            "with v1beta. API|only drapbv1beta1",
+        ],
         ..EVERYTHING
     },
     Part {
@@ -131,9 +154,16 @@ impl Suite {
             Self::BeyondConformance => BEYOND_CONFORMANCE,
             Self::SlowAndStorage => SLOW_AND_STORAGE,
         };
-        let selected = Vec::from_iter(all.iter().filter(|part| name.is_none_or(|name| name == part.name)));
+        let selected = Vec::from_iter(
+            all.iter()
+                .filter(|part| name.is_none_or(|name| name == part.name)),
+        );
         let names = Vec::from_iter(all.iter().map(|part| part.name));
-        ensure!(!selected.is_empty(), "no such part; this suite has {}", names.join(", "));
+        ensure!(
+            !selected.is_empty(),
+            "no such part; this suite has {}",
+            names.join(", ")
+        );
         Ok(selected)
     }
 }
@@ -141,14 +171,20 @@ impl Suite {
 impl Part {
     /// Returns ginkgo's flags that select the tests.
     pub fn filters(&self, focus: Option<&str>, skip: Option<&str>) -> Vec<String> {
-        let focus = match (focus, self.focus) {
-            (Some(focus), _) => focus.to_owned(),
-            // Without any focus, e2e.test may apply exclusions of its own.
-            (None, []) => ".".to_owned(),
-            (None, patterns) => patterns.join("|"),
+        let focus = if focus.is_some() {
+            focus.as_slice()
+        } else {
+            self.focus
         };
-        let mut flags = vec![format!("--label-filter={}", self.labels), format!("--focus={focus}")];
-        flags.extend(self.skip.iter().copied().chain(skip).map(|pattern| format!("--skip={pattern}")));
+        let mut flags = vec![format!("--label-filter={}", self.labels)];
+        flags.extend(focus.iter().map(|pattern| format!("--focus={pattern}")));
+        flags.extend(
+            self.skip
+                .iter()
+                .copied()
+                .chain(skip)
+                .map(|pattern| format!("--skip={pattern}")),
+        );
         flags
     }
 }
