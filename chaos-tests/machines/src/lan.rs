@@ -49,7 +49,12 @@ impl Lan {
     /// When a system command fails.
     pub fn machine(&self, number: u8) -> Machine {
         let (namespace, address) = self.plug_in(number);
-        Machine::new(self.directory_of(number), namespace, address, &self.program)
+        // The program is large, and a hard link can't cross mounts. So the machines link to one copy on this mount.
+        let copy = self.directory.path().join("trireme");
+        if !copy.exists() {
+            std::fs::copy(&self.program, &copy).expect("a copy of the program");
+        }
+        Machine::new(self.directory_of(number), namespace, address, &copy)
     }
 
     /// Like [`Lan::machine`], but with systemd, which manages what `trireme init` and `trireme join` set up.

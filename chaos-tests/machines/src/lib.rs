@@ -14,4 +14,4 @@ mod processes;
 pub use booted::Booted;
 pub use host::run;
 pub use lan::Lan;
-pub use machine::{Machine, wait};
+pub use machine::{Machine, poll_interval, wait};

@@ -318,9 +318,14 @@ fn tail(text: &str) -> String {
 /// # Panics
 /// When it doesn't succeed in time, with the last reason.
 pub fn wait(what: &str, mut attempt: impl FnMut() -> Result<(), String>) {
-    let deadline = Instant::now() + PATIENCE;
+    let start = Instant::now();
     while let Err(reason) = attempt() {
-        assert!(Instant::now() < deadline, "{what}: {reason}");
-        std::thread::sleep(Duration::from_millis(100));
+        assert!(start.elapsed() < PATIENCE, "{what}: {reason}");
+        std::thread::sleep(poll_interval(start.elapsed()));
     }
+}
+
+/// The pause between two attempts. It grows in long waits, because most attempts start a program such as kubectl.
+pub fn poll_interval(waited: Duration) -> Duration {
+    (waited / 8).clamp(Duration::from_millis(100), Duration::from_millis(500))
 }

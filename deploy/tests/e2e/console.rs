@@ -3,6 +3,7 @@
 //! The longer parts are scripts in `console/`, which drive the same browser.
 
 use crate::browser::Browser;
+use crate::namespaces;
 use crate::world::World;
 use std::process::{Command, Stdio};
 use std::time::Instant;
@@ -12,6 +13,11 @@ const IMAGES: &str =
 
 #[test]
 fn a_visitor_follows_a_rollout_goes_back_in_time_opens_a_terminal_and_sees_a_leader_replaced() {
+    // A browser drops its connections whenever it sees a network interface come or go, as with every other cluster.
+    namespaces::empty(visit);
+}
+
+fn visit() {
     let world = World::topology("console", "ha-stacked", &["--nodes", "1"]);
     world.kubectl(&[
         "create",

@@ -24,6 +24,7 @@ mod images;
 mod leader_loss;
 mod leaders;
 mod monitoring;
+mod namespaces;
 mod network_plugin;
 mod node_loss;
 mod operator;

@@ -4,24 +4,14 @@
 //! own, which end with the test.
 
 use crate::certificates::mode;
+use crate::namespaces::{self, run_inside};
 use crate::roles::{Running, trireme};
 use crate::world::{World, get, succeed, wait};
 use base64::Engine as _;
 use serde_json::json;
-use std::path::Path;
 use std::process::Command;
 use tempfile::TempDir;
 use test_ports::free_port;
-
-/// Set in the process that is inside of the namespaces. It names a file that the process creates when its test has passed.
-const INSIDE: &str = "TRIREME_TEST_INSIDE";
-const SET_UP: &str = "\
-    ip link set lo up\n\
-    mkdir -p /var/lib/trireme /run/trireme /run/netns\n\
-    mount --bind \"$1\" /var/lib/trireme; shift\n\
-    mount -t tmpfs none /run/trireme\n\
-    mount -t tmpfs none /run/netns\n\
-    exec \"$@\"";
 
 #[test]
 fn a_cluster_of_77c4e30_starts_and_keeps_everything() {
@@ -210,36 +200,10 @@ fn unpack(name: &str) -> TempDir {
     directory
 }
 
-/// Runs the calling test again, in namespaces with no cluster but that of `sample`. There it runs `body`.
+/// Runs `body` in namespaces with no cluster but that of `sample`.
 fn isolated(sample: Option<&str>, body: impl FnOnce()) {
-    if let Some(proof) = std::env::var_os(INSIDE) {
-        body();
-        return std::fs::write(proof, "").expect("written");
+    match sample {
+        Some(sample) => namespaces::with_clusters(|| unpack(sample), body),
+        None => namespaces::empty(body),
     }
-    let thread = std::thread::current();
-    let test = thread.name().expect("a test's thread has its name");
-    let clusters = sample.map_or_else(|| tempfile::tempdir().expect("a folder"), unpack);
-    run_inside(test, clusters.path());
-}
-
-fn run_inside(test: &str, clusters: &Path) {
-    let proof = clusters.join("passed");
-    let passed = Command::new("unshare")
-        .args([
-            "--net",
-            "--mount",
-            "--propagation",
-            "private",
-            "sh",
-            "-ec",
-            SET_UP,
-            "sh",
-        ])
-        .arg(clusters)
-        .arg(std::env::current_exe().expect("this program"))
-        .args(["--exact", test, "--nocapture"])
-        .env(INSIDE, &proof)
-        .status();
-    assert!(passed.expect("unshare").success(), "see above");
-    assert!(proof.exists(), "no test ran: {test}");
 }

@@ -10,7 +10,6 @@ use std::time::{Duration, Instant};
 
 /// Enough for a busy two-core machine; a healthy run needs a tenth.
 pub const PATIENCE: Duration = Duration::from_secs(120);
-const POLL: Duration = Duration::from_millis(100);
 
 /// A running cluster.
 pub struct World {
@@ -200,15 +199,15 @@ pub fn get(url: &str) -> Result<String, String> {
 
 /// Polls until it is true; false after [`PATIENCE`].
 pub fn wait(mut condition: impl FnMut() -> bool) -> bool {
-    let deadline = Instant::now() + PATIENCE;
+    let start = Instant::now();
     loop {
         if condition() {
             return true;
         }
-        if Instant::now() >= deadline {
+        if start.elapsed() >= PATIENCE {
             return false;
         }
-        std::thread::sleep(POLL);
+        std::thread::sleep(test_machines::poll_interval(start.elapsed()));
     }
 }
 
