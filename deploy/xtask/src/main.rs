@@ -1,6 +1,6 @@
 //! Project automation, run as `cargo xtask <task>`.
 //!
-//! `verify` changes nothing; `fix` applies automatic fixes. Nothing here depends on RocksDB, so that the task that builds it
+//! `verify` changes no source file; `fix` applies automatic fixes. Nothing here depends on RocksDB, so that the task that builds it
 //! runs on a fresh clone.
 
 mod addons;
@@ -36,7 +36,8 @@ tasks:
   up [ARGS]        install missing packages, build and install the release binary, and run `trireme up ARGS`
   setup            install the Debian packages that building, running and testing need
   rocksdb          build the RocksDB library once, outside the target folder
-  verify [STEP]    check format, crate edges, console, lints, tests, docs and dependencies; changes nothing
+  verify [STEP...] install missing packages, then check format, crate edges, console, lints, tests, docs and
+                   dependencies; the tests need root, and start clusters on this machine
   test [--quick]   run the tests; the quick ones need no root
   prove            inject every known bug into the simulations, which must find it
   sweep [--seed N] send boundary values for every field and parameter to the release binary; needs root
@@ -66,8 +67,9 @@ fn main() -> anyhow::Result<()> {
         ["up", rest @ ..] => up::run(root, rest),
         ["setup"] => setup::run(true),
         ["rocksdb"] => rocksdb::ensure(root),
+        ["verify", "--step", name] => verify::step(root, name),
         ["verify", rest @ ..] => verify::run(root, rest),
-        ["test"] => test::run(root),
+        ["test"] => verify::run(root, &["packages", "rocksdb", "test"]),
         ["test", "--quick"] => test::quick(root),
         ["prove"] => test::prove(root),
         ["sweep"] => sweep::run(root, "1"),

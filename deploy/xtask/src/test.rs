@@ -1,6 +1,6 @@
 //! Runs the tests. `.config/nextest.toml` has their time limits and the selection of the quick ones.
 
-use crate::{rocksdb, setup, shell, tools};
+use crate::{rocksdb, shell, tools};
 use anyhow::{bail, ensure};
 use std::path::Path;
 use std::process::Command;
@@ -12,16 +12,50 @@ const CLUSTERS_MIB: u64 = 2048;
 /// The default eviction threshold of a node.
 const EVICTION_PERCENT: u64 = 5;
 
-/// Runs all tests, including doctests. They need root.
+/// The tests in simulated time. They never wait, and a slow machine doesn't change their results.
+const SIMULATIONS: &str = "package(=chaos-store) | package(=chaos-tests) | test(/^(simulation|staleness)::/)";
+
+/// Builds the test programs.
+///
+/// # Errors
+/// When the build fails.
+pub fn build(root: &Path) -> anyhow::Result<()> {
+    nextest(root, &["--no-run"])
+}
+
+/// Runs all tests but the simulations and the doctests. They need root.
 ///
 /// # Errors
 /// When a test fails.
-pub fn all(root: &Path) -> anyhow::Result<()> {
-    shell::run(shell::cargo(root).args(["test", "--locked", "--workspace", "--doc", "--quiet"]))?;
-    // Build first, because the build may fill the same disk.
-    nextest(root, &["--no-run"])?;
+pub fn real_time(root: &Path) -> anyhow::Result<()> {
     require_disk_space()?;
-    nextest(root, &["--no-fail-fast"])
+    // A test's cluster keeps about half of a core busy. With many more of them, they would miss their deadlines.
+    let cores = std::thread::available_parallelism()?.get();
+    let threads = std::env::var("NEXTEST_TEST_THREADS").unwrap_or_else(|_| (cores + 1).to_string());
+    let filter = format!("not ({SIMULATIONS})");
+    nextest(
+        root,
+        &["--no-fail-fast", "--test-threads", &threads, "-E", &filter],
+    )
+}
+
+/// Runs the tests in simulated time.
+///
+/// # Errors
+/// When a test fails.
+pub fn simulations(root: &Path) -> anyhow::Result<()> {
+    nextest(
+        root,
+        &["--no-fail-fast", "--profile", "simulations", "-E", SIMULATIONS],
+    )
+}
+
+/// Runs the examples in the documentation.
+///
+/// # Errors
+/// When an example fails.
+pub fn doctests(root: &Path) -> anyhow::Result<()> {
+    shell::run(shell::cargo(root).args(["test", "--locked", "--workspace", "--doc", "--quiet"]))
 }
 
 /// Fails if the nodes of the end-to-end tests would be under disk pressure. Each test would wait for its time limit.
@@ -40,16 +74,6 @@ fn require_disk_space() -> anyhow::Result<()> {
          {EVICTION_PERCENT}% free. `debug/incremental` in cargo's target directory can be deleted"
     );
     Ok(())
-}
-
-/// `cargo xtask test`: installs what the tests need, and runs them.
-///
-/// # Errors
-/// When the setup or a test fails.
-pub fn run(root: &Path) -> anyhow::Result<()> {
-    setup::run(true)?;
-    rocksdb::ensure(root)?;
-    all(root)
 }
 
 /// Runs the quick tests, which need no root, start no cluster, and take seconds at most.

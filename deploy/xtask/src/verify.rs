@@ -1,9 +1,14 @@
-//! Runs all checks without changing anything. CI and developers use the same command.
+//! Runs all checks. CI and developers use the same command.
+
+mod times;
 
 use crate::{console, edges, rocksdb, setup, shell, test, tools};
-use anyhow::bail;
+use anyhow::{Context as _, bail, ensure};
+use std::io::Read as _;
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Stdio};
+use std::time::Instant;
+use times::{Row, Stopwatch};
 
 type Step = (&'static str, fn(&Path) -> anyhow::Result<()>);
 
@@ -16,30 +21,127 @@ const STEPS: &[Step] = &[
     ("console", console::check),
     ("rocksdb", rocksdb::ensure),
     ("lint", lint),
-    ("test", test::all),
+    ("build", test::build),
+    (REAL_TIME, test::real_time),
+    // First of the steps in the background, because the others lock the target directory, which nextest needs to start.
+    ("simulations", test::simulations),
+    ("doctests", test::doctests),
     ("docs", docs),
     ("deny", deny),
 ];
 
-/// Runs all steps, or only those named in `only`.
+/// These tests often wait. The steps after them run at the same time, on the CPU that is left.
+const REAL_TIME: &str = "real-time";
+/// The steps that the name `test` stands for.
+const TEST: [&str; 4] = ["build", REAL_TIME, "simulations", "doctests"];
+
+/// Runs all steps, or only those named in `only`, and prints their times.
 ///
 /// # Errors
-/// When a name is unknown, or a step fails. Later steps don't run then.
+/// When a name is unknown, or a step fails. A failure before the tests ends the run.
 pub fn run(root: &Path, only: &[&str]) -> anyhow::Result<()> {
-    if let Some(unknown) = only
-        .iter()
-        .find(|name| !STEPS.iter().any(|(known, _)| known == *name))
-    {
-        let known: Vec<&str> = STEPS.iter().map(|(name, _)| *name).collect();
-        bail!("no step `{unknown}`; steps: {}", known.join(" "));
-    }
-    for (name, body) in STEPS {
-        if only.is_empty() || only.contains(name) {
-            shell::step(name, || body(root))?;
+    let steps = select(only)?;
+    let total = Stopwatch::start()?;
+    let mut rows = Vec::new();
+    for (index, step) in steps.iter().enumerate() {
+        if step.0 == REAL_TIME {
+            rows.extend(overlapped(root, step, &steps[index + 1..])?);
+            break;
+        }
+        rows.push(in_foreground(root, step)?);
+        if rows.iter().any(|row| !row.passed) {
+            break;
         }
     }
+    let failed: Vec<&str> = rows
+        .iter()
+        .filter(|row| !row.passed)
+        .map(|row| row.name)
+        .collect();
+    rows.push(total.row("total", failed.is_empty())?);
+    times::print(&rows);
+    ensure!(failed.is_empty(), "failed steps: {}", failed.join(" "));
     println!("== verified");
     Ok(())
+}
+
+/// Runs a step without a summary. A step in the background is a process that does this.
+///
+/// # Errors
+/// When the name is unknown, or the step fails.
+pub fn step(root: &Path, name: &str) -> anyhow::Result<()> {
+    select(&[name])?
+        .iter()
+        .try_for_each(|(name, body)| shell::step(name, || body(root)))
+}
+
+fn select(only: &[&str]) -> anyhow::Result<Vec<Step>> {
+    let known: Vec<&str> = STEPS.iter().map(|(name, _)| *name).chain(["test"]).collect();
+    if let Some(unknown) = only.iter().find(|name| !known.contains(name)) {
+        bail!("no step `{unknown}`; steps: {}", known.join(" "));
+    }
+    let is_wanted = |(name, _): &Step| {
+        only.is_empty() || only.contains(name) || (only.contains(&"test") && TEST.contains(name))
+    };
+    Ok(STEPS.iter().copied().filter(is_wanted).collect())
+}
+
+fn in_foreground(root: &Path, &(name, body): &Step) -> anyhow::Result<Row> {
+    let stopwatch = Stopwatch::start()?;
+    let result = shell::step(name, || body(root)).inspect_err(|error| eprintln!("{error:#}"));
+    stopwatch.row(name, result.is_ok())
+}
+
+/// Runs `main`, and meanwhile the `others` in turn. Their output follows that of `main`.
+fn overlapped(root: &Path, main: &Step, others: &[Step]) -> anyhow::Result<Vec<Row>> {
+    let stopwatch = Stopwatch::start()?;
+    let (finished, results) = std::sync::mpsc::channel();
+    std::thread::scope(|scope| {
+        scope.spawn(move || {
+            for (name, _) in others {
+                if finished.send(in_background(name)).is_err() {
+                    break;
+                }
+            }
+        });
+        let mut first = in_foreground(root, main)?;
+        let mut rows = Vec::new();
+        for result in results {
+            let (row, output) = result?;
+            print!("{output}");
+            rows.push(row);
+        }
+        let together = stopwatch.row(first.name, first.passed)?.cpu;
+        first.cpu = together.saturating_sub(rows.iter().map(|row| row.cpu).sum());
+        rows.insert(0, first);
+        Ok(rows)
+    })
+}
+
+/// Runs a step with the lowest priority, and collects its output.
+fn in_background(name: &'static str) -> anyhow::Result<(Row, String)> {
+    let start = Instant::now();
+    let (mut reader, writer) = std::io::pipe()?;
+    // This path stays valid if a build replaces the program.
+    let program = format!("/proc/{}/exe", std::process::id());
+    let mut child = Command::new("chrt")
+        .args(["--idle", "0", &program, "verify", "--step", name])
+        .stdin(Stdio::null())
+        .stdout(writer.try_clone()?)
+        .stderr(writer)
+        .spawn()
+        .context("failed to start chrt")?;
+    let mut output = Vec::new();
+    reader.read_to_end(&mut output)?;
+    // The times of a process can be read until it is waited for.
+    let cpu = times::process_cpu(child.id())?;
+    let row = Row {
+        name,
+        passed: child.wait()?.success(),
+        wall: start.elapsed(),
+        cpu,
+    };
+    Ok((row, String::from_utf8_lossy(&output).into_owned()))
 }
 
 /// Formats the code and applies clippy's automatic fixes.
@@ -92,4 +194,17 @@ fn deny(root: &Path) -> anyhow::Result<()> {
             .current_dir(root)
             .args(["check", "licenses", "bans", "sources"]),
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn test_stands_for_all_steps_that_build_or_run_tests() {
+        let steps = select(&["docs", "test"]).unwrap();
+        let names: Vec<&str> = steps.iter().map(|(name, _)| *name).collect();
+        assert_eq!(names, ["build", "real-time", "simulations", "doctests", "docs"]);
+        assert!(select(&["tests"]).is_err());
+    }
 }
