@@ -174,22 +174,26 @@ impl World {
 
     /// One connection from a namespace; the body, or `None` when it is refused or times out.
     fn get(&self, from: usize, target: &str) -> Option<String> {
-        let output = Command::new("nsenter")
-            .arg(format!("--net=/run/netns/{}", self.names[from]))
-            .args([
-                "curl",
-                "-s",
-                "--http0.9",
-                "--max-time",
-                "2",
-                &format!("http://{target}/"),
-            ])
-            .output()
-            .expect("curl is installed");
+        let output = self.curl(from, target);
         output
             .status
             .success()
             .then(|| String::from_utf8_lossy(&output.stdout).into_owned())
+    }
+
+    /// Whether a connection is refused. For one that times out, curl has another exit code.
+    fn is_refused(&self, from: usize, target: &str) -> bool {
+        const COULD_NOT_CONNECT: i32 = 7;
+        self.curl(from, target).status.code() == Some(COULD_NOT_CONNECT)
+    }
+
+    fn curl(&self, from: usize, target: &str) -> std::process::Output {
+        Command::new("nsenter")
+            .arg(format!("--net=/run/netns/{}", self.names[from]))
+            .args(["curl", "-s", "--http0.9", "--max-time", "2"])
+            .arg(format!("http://{target}/"))
+            .output()
+            .expect("curl is installed")
     }
 
     /// Waits until the servers respond at their own addresses.
@@ -290,9 +294,7 @@ fn services_carry_real_traffic() {
 
     // Connections to a Service that doesn't exist are refused on the node. Nothing leaves by the default route.
     for from in [P1, NODE] {
-        let start = Instant::now();
-        assert_eq!(world.get(from, "10.96.7.7"), None);
-        assert!(start.elapsed() < Duration::from_secs(1), "sent on for {from}");
+        assert!(world.is_refused(from, "10.96.7.7"), "sent on for {from}");
     }
 
     // One endpoint leaves: nothing reaches it any more.
@@ -308,14 +310,8 @@ fn services_carry_real_traffic() {
 
     // Without endpoints, connections are refused at once rather than left to time out.
     change("None", &both, &[]);
-    let start = Instant::now();
-    assert_eq!(world.get(P1, "10.96.0.5"), None);
-    assert_eq!(world.get(CLIENT, "10.200.77.11:30080"), None);
-    assert!(
-        start.elapsed() < Duration::from_secs(3),
-        "refusals took {:?}",
-        start.elapsed()
-    );
+    assert!(world.is_refused(P1, "10.96.0.5"));
+    assert!(world.is_refused(CLIENT, "10.200.77.11:30080"));
 }
 
 #[test]
