@@ -21,6 +21,7 @@ mod intake;
 mod lookup;
 mod metrics;
 mod outcomes;
+mod planning_time;
 #[cfg(test)]
 mod tests;
 mod urgency;

@@ -15,12 +15,16 @@ use apiserver_core::ApiError;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
+use support::CpuShare;
+use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio_util::sync::CancellationToken;
 
 const TIMES_FREE: u64 = 2;
 /// A client's requests work on large objects of this size in all at a time. Each has several decoded copies.
 const WORK_BYTES: usize = 2 << 20;
+/// That work gets this part of the server's threads.
+const WORK_SHARE: f64 = 0.125;
 /// Smaller objects are left to priority and fairness.
 pub(crate) const LARGE_BYTES: usize = 64 << 10;
 
@@ -51,6 +55,7 @@ pub(crate) struct Client {
     name: String,
     held: Mutex<Load>,
     work: Semaphore,
+    cpu: CpuShare,
     encoding: Semaphore,
     store_list: Semaphore,
 }
@@ -146,11 +151,13 @@ impl Clients {
         };
         let mut by_name = self.by_name.lock();
         by_name.get(name).and_then(Weak::upgrade).or_else(|| {
+            let threads = Handle::try_current().map_or(1, |runtime| runtime.metrics().num_workers());
             let client = Arc::new(Client {
                 all: Arc::clone(self),
                 name: name.to_owned(),
                 held: Mutex::default(),
                 work: Semaphore::new(WORK_BYTES),
+                cpu: CpuShare::new(WORK_SHARE * threads as f64),
                 encoding: Semaphore::new(1),
                 store_list: Semaphore::new(1),
             });
@@ -197,12 +204,13 @@ impl Client {
         Ok(claim)
     }
 
-    /// Waits until the client may work on an object of this size.
-    pub(crate) async fn work_on(&self, bytes: usize) -> Option<SemaphorePermit<'_>> {
+    /// Runs `work` on an object of this size, once the client has the memory and the CPU time for it.
+    pub(crate) async fn work_on<F: Future + Unpin>(&self, bytes: usize, work: F) -> F::Output {
         if bytes < LARGE_BYTES {
-            return None;
+            return work.await;
         }
-        self.work.acquire_many(bytes.min(WORK_BYTES) as u32).await.ok()
+        let _memory = self.work.acquire_many(bytes.min(WORK_BYTES) as u32).await;
+        self.cpu.run(work).await
     }
 
     /// Waits until no other list of the client reads from the store.

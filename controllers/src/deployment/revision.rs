@@ -138,7 +138,7 @@ pub fn create(
     let deployment = observed.deployment.as_ref();
     let collisions = collisions(deployment);
     let hash = template_hash(&spec.template, collisions);
-    let name = name(deployment, spec);
+    let name = name_with_hash(deployment.metadata.name(), &hash);
     let mut template = unpacked(&spec.template).into_owned();
     template
         .metadata

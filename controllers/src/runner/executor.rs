@@ -4,6 +4,7 @@ use super::brake::{Brake, Pass};
 use super::cache::{Expectation, version};
 use super::fence::Fence;
 use super::outcomes;
+use super::planning_time::PlanningTime;
 use super::write_rate::WriteRate;
 use crate::action::{Action, Deletion, Event, Propagation, Target};
 use crate::invalid_writes::InvalidWrites;
@@ -98,6 +99,7 @@ pub struct Executor {
     invalid_writes: InvalidWrites,
     pub(super) writes: Arc<WriteRate>,
     pub(super) brake: Arc<Brake>,
+    pub(super) planning_time: PlanningTime,
 }
 
 impl Executor {
@@ -109,6 +111,7 @@ impl Executor {
             invalid_writes: InvalidWrites::default(),
             writes: Arc::new(WriteRate::new()),
             brake: Arc::default(),
+            planning_time: PlanningTime::default(),
         }
     }
 

@@ -14,6 +14,7 @@ use futures::future::join_all;
 use kubeclient::{Degraded, Processing, Queue};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use support::{Env, panics};
@@ -151,13 +152,11 @@ impl Runner {
         }
     }
 
-    /// Makes and executes one plan. Returns the requeue delay, if any.
-    async fn attempt(
-        &self,
-        key: &Key,
-        fence: &Fence,
-        written: &mut Written,
-    ) -> Result<Option<Duration>, AttemptError> {
+    async fn plan(&self, key: &Key) -> Result<Plan, SyncError> {
+        // The object may have changed while its namespace rested.
+        if self.informers.is_unreadable(key) {
+            return Err(SyncError::NotSynced);
+        }
         let context = Context {
             now: self.env.clock.now(),
             failure: self
@@ -167,11 +166,22 @@ impl Runner {
                 .and_then(|failures| failures.last_write.clone()),
             client: self.executor.client().clone(),
         };
+        self.controller.sync(key, &context).await
+    }
+
+    /// Makes and executes one plan. Returns the requeue delay, if any.
+    async fn attempt(
+        &self,
+        key: &Key,
+        fence: &Fence,
+        written: &mut Written,
+    ) -> Result<Option<Duration>, AttemptError> {
+        let planning = pin!(self.plan(key));
         let Plan {
             actions,
             requeue_after,
             owner,
-        } = self.controller.sync(key, &context).await?;
+        } = self.executor.planning_time.run(&key.namespace, planning).await?;
         let requeue_after = requeue_after.map(|delay| delay.min(DELAY_MAX));
         let pass = self.executor.brake.pass(self.controller.name(), key);
         let write_context = WriteContext {

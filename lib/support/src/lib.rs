@@ -9,6 +9,7 @@
 mod any_authority;
 mod backoff;
 mod clock;
+mod cpu_share;
 mod env;
 mod grpc;
 mod injected_bug;
@@ -26,6 +27,7 @@ pub mod traces;
 pub use any_authority::AnyAuthority;
 pub use backoff::Backoff;
 pub use clock::{SystemClock, WallClock};
+pub use cpu_share::CpuShare;
 pub use env::Env;
 pub use grpc::{
     ConnectInfo, Incoming, Security, connect, grpc_channel, incoming, incoming_with, upload_channel,

@@ -1,5 +1,8 @@
-use super::{Arc, Budgets, CancellationToken, Clients, Connection, Load, UserInfo};
+use super::{Arc, Budgets, CancellationToken, Client, Clients, Connection, Load, UserInfo};
 use futures::FutureExt as _;
+use std::future::{pending, ready};
+use std::time::Duration;
+use tokio::time::advance;
 
 fn clients() -> Arc<Clients> {
     Clients::new(Budgets {
@@ -50,8 +53,22 @@ fn new_connections_displace_only_those_without_a_user() {
 async fn large_requests_wait_only_for_those_of_their_own_client() {
     let all = clients();
     let [ann, bob] = ["ann", "bob"].map(|name| all.client(&user(name)).expect("limited"));
-    let _working = ann.work_on(3 << 20).await;
-    assert!(ann.work_on(1 << 20).now_or_never().is_none());
-    assert!(ann.work_on(1000).now_or_never().is_some());
-    assert!(bob.work_on(1 << 20).now_or_never().is_some());
+    let mut working = Box::pin(ann.work_on(3 << 20, pending::<()>()));
+    assert!((&mut working).now_or_never().is_none());
+    assert!(waits(&ann, 1 << 20) && !waits(&ann, 1000) && !waits(&bob, 1 << 20));
+}
+
+#[tokio::test(start_paused = true)]
+async fn large_requests_rest_after_their_client_has_held_a_thread() {
+    let all = clients();
+    let [ann, bob] = ["ann", "bob"].map(|name| all.client(&user(name)).expect("limited"));
+    ann.work_on(1 << 20, Box::pin(advance(Duration::from_millis(200))))
+        .await;
+    assert!(waits(&ann, 1 << 20) && !waits(&ann, 1000) && !waits(&bob, 1 << 20));
+    advance(Duration::from_secs(1)).await;
+    assert!(!waits(&ann, 1 << 20));
+}
+
+fn waits(client: &Client, bytes: usize) -> bool {
+    client.work_on(bytes, ready(())).now_or_never().is_none()
 }

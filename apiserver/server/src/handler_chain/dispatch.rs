@@ -11,6 +11,7 @@ use crate::verbs;
 use apiserver_core::routes::{Route, Verb, route};
 use apiserver_core::{ApiError, RequestInfo, Resource};
 use http::Method;
+use std::pin::pin;
 use std::sync::Arc;
 
 /// Finds the resource and the route of a request. Returns `None` for a non-resource request.
@@ -49,14 +50,19 @@ pub(super) async fn dispatch(
         ApiError::not_acceptable(&MEDIA_TYPES[..count])
     })?;
     let client = Client::of(&call.parts.extensions);
-    let _turn = match &client {
-        Some(client) => client.work_on(object_bytes(state, &resource, &call)).await,
-        None => None,
-    };
-    let response = if call.info.subresource.is_empty() {
-        main_resource(chain, &resource, verb, &mut call).await
-    } else {
-        crate::subresources::handle(state, &resource, verb, &mut call).await
+    let limited = client.map(|client| (client, object_bytes(state, &resource, &call)));
+    let response = {
+        let work = pin!(async {
+            if call.info.subresource.is_empty() {
+                main_resource(chain, &resource, verb, &mut call).await
+            } else {
+                crate::subresources::handle(state, &resource, verb, &mut call).await
+            }
+        });
+        match limited {
+            Some((client, bytes)) => client.work_on(bytes, work).await,
+            None => work.await,
+        }
     };
     let mut response = match response {
         // Warnings of policies and webhooks are also sent when the request is rejected.
