@@ -11,6 +11,7 @@ use serde_json::Value;
 
 const AGGREGATED: &str =
     "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList,application/json";
+const PAGE: u32 = 1000;
 
 /// A resource, in the version the server prefers.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -75,23 +76,45 @@ pub async fn discover(client: &Client) -> Result<Resources, kube::Error> {
 }
 
 /// Lists the metadata of a resource's objects from the API server, in `namespace`, or in all namespaces if `namespace`
-/// is empty. The list is empty if the resource no longer exists or can't be listed.
+/// is empty. The list is empty if the resource no longer exists or can't be listed. It is read in pages, and has only
+/// what `keep` returns.
 ///
 /// # Errors
 /// Fails if the request fails for another reason.
-pub async fn list_metadata(
+pub async fn list_metadata<T>(
     client: &Client,
     found: &Discovered,
     namespace: &str,
-) -> Result<Vec<PartialObjectMeta>, SyncError> {
-    let request = found
-        .resource
-        .requests(namespace)
-        .list_metadata(&ListParams::default())?;
-    match client.request::<ObjectList<PartialObjectMeta>>(request).await {
-        Ok(list) => Ok(list.items),
-        Err(kube::Error::Api(status)) if status.code == 404 || status.code == 405 => Ok(Vec::new()),
-        Err(error) => Err(error.into()),
+    keep: impl Fn(PartialObjectMeta) -> Option<T>,
+) -> Result<Vec<T>, SyncError> {
+    let mut kept = Vec::new();
+    let mut params = ListParams::default().limit(PAGE);
+    loop {
+        let request = found.resource.requests(namespace).list_metadata(&params)?;
+        let next = match client.request::<ObjectList<PartialObjectMeta>>(request).await {
+            Ok(page) => {
+                kept.extend(page.items.into_iter().filter_map(&keep));
+                page.metadata.continue_
+            }
+            Err(kube::Error::Api(status)) if status.code == 404 || status.code == 405 => {
+                return Ok(Vec::new());
+            }
+            // A full store is compacted every few seconds, so starting again might never end. The error's token continues
+            // at a newer revision, which misses no object that exists throughout.
+            Err(kube::Error::Api(status)) if status.code == 410 => {
+                let token = status.metadata.as_ref().and_then(|list| list.continue_.clone());
+                Some(
+                    token
+                        .filter(|token| !token.is_empty())
+                        .ok_or(kube::Error::Api(status))?,
+                )
+            }
+            Err(error) => return Err(error.into()),
+        };
+        params.continue_token = next.filter(|token| !token.is_empty());
+        if params.continue_token.is_none() {
+            return Ok(kept);
+        }
     }
 }
 
@@ -233,8 +256,36 @@ fn legacy(group_version: &str, list: &Value, resources: &mut Resources) {
 
 #[cfg(test)]
 mod tests {
-    use super::{Resources, aggregated};
+    use super::{Client, Discovered, ResourceType, Resources, aggregated, list_metadata};
+    use k8s_openapi::api::core::v1::ConfigMap;
+    use kube::client::Body;
     use serde_json::json;
+
+    #[tokio::test]
+    async fn a_list_is_read_in_pages_and_outlasts_a_compaction() {
+        let server = tower::service_fn(|request: http::Request<Body>| {
+            let query = request.uri().query().unwrap();
+            assert!(query.contains("limit=1000"), "{query}");
+            let page =
+                |name, next| json!({"metadata": {"continue": next}, "items": [{"metadata": {"name": name}}]});
+            let (code, body) = match query.split_once("continue=") {
+                None => (200, page("a", "old")),
+                Some((_, "old")) => (410, json!({"code": 410, "metadata": {"continue": "new"}})),
+                Some(_) => (200, page("b", "")),
+            };
+            let body = Body::from(body.to_string().into_bytes());
+            std::future::ready(http::Response::builder().status(code).body(body))
+        });
+        let found = Discovered {
+            resource: ResourceType::of::<ConfigMap>(),
+            namespaced: true,
+            verbs: Vec::new(),
+            has_scale: false,
+        };
+        let client = Client::new(server, "default");
+        let names = list_metadata(&client, &found, "shop", |object| object.metadata.name).await;
+        assert_eq!(names.unwrap(), ["a", "b"]);
+    }
 
     #[test]
     fn a_stale_version_has_failed_and_offers_no_resources() {

@@ -127,16 +127,15 @@ impl GarbageCollector {
         let resources = resources.filter(|found| found.namespaced || namespace.is_empty());
         let listed: Vec<Vec<Item>> = stream::iter(resources)
             .map(|found| async move {
-                let all = list_metadata(&context.client, &found, namespace)
-                    .await?
-                    .into_iter();
-                let mine = all.filter(|object| object.metadata.owners().iter().any(|owner| owner.uid == uid));
                 let resource = Arc::new(found.resource.clone());
-                let items = mine.map(|object| Item {
-                    resource: Arc::clone(&resource),
-                    meta: Arc::new(object).into(),
-                });
-                Ok::<_, SyncError>(items.collect())
+                list_metadata(&context.client, &found, namespace, |object| {
+                    let is_dependent = object.metadata.owners().iter().any(|owner| owner.uid == uid);
+                    is_dependent.then(|| Item {
+                        resource: Arc::clone(&resource),
+                        meta: Arc::new(object).into(),
+                    })
+                })
+                .await
             })
             .buffered(CONCURRENT_LISTS)
             .try_collect()

@@ -54,15 +54,17 @@ impl NamespaceController {
 }
 
 async fn contents(context: &Context, namespace: &str, found: Discovered) -> Result<Contents, SyncError> {
-    let items = list_metadata(&context.client, &found, namespace).await?;
-    let items = items.into_iter().map(|item| Item {
-        name: item.metadata.name().to_owned(),
-        uid: item.metadata.uid().to_owned(),
-        terminating: item.metadata.is_terminating(),
-        finalizers: item.metadata.finalizers.unwrap_or_default(),
-    });
+    let items = list_metadata(&context.client, &found, namespace, |item| {
+        Some(Item {
+            name: item.metadata.name().to_owned(),
+            uid: item.metadata.uid().to_owned(),
+            terminating: item.metadata.is_terminating(),
+            finalizers: item.metadata.finalizers.unwrap_or_default(),
+        })
+    })
+    .await?;
     Ok(Contents {
-        items: items.collect(),
+        items,
         by_collection: found.can("deletecollection"),
         resource: found.resource,
     })

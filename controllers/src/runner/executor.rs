@@ -17,7 +17,7 @@ use kube::api::{
     DeleteParams, GetParams, ListParams, Patch, PatchParams, PostParams, Preconditions, PropagationPolicy,
 };
 use kube::core::Status;
-use kubeclient::{EventKind, EventRecorder, LeadershipLost, RequestError};
+use kubeclient::{EventKind, EventRecorder, LeadershipLost, RequestError, Unadapted};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::Value;
@@ -170,9 +170,11 @@ impl Executor {
                 }
                 Action::DeleteCollection { resource, namespace } => {
                     let (all, list) = (DeleteParams::default(), ListParams::default());
-                    let request = resource.requests(namespace).delete_collection(&all, &list)?;
-                    match fence.write(self.client.request_text(request)).await? {
-                        Ok(_) => {}
+                    let mut request = resource.requests(namespace).delete_collection(&all, &list)?;
+                    request.extensions_mut().insert(Unadapted);
+                    match fence.write(self.client.request_stream(request)).await? {
+                        // The response has all deleted objects, which may not fit in memory again. They are gone even if it breaks off.
+                        Ok(deleted) => drop(futures::io::copy_buf(deleted, &mut futures::io::sink()).await),
                         Err(kube::Error::Api(status)) if status.code == 404 => {}
                         Err(error) => return Err(classify_error(error)),
                     }

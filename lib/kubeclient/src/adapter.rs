@@ -46,9 +46,9 @@ pub fn is_unreadable(metadata: &ObjectMeta) -> bool {
     annotations.is_some_and(|annotations| annotations.contains_key(UNREADABLE))
 }
 
-/// An `http` request extension. The response is passed on as it arrives, and the caller reads it with a [`Decoder`].
+/// An `http` request extension. The response is passed on as it arrives, so it may not fit the types of `k8s-openapi`.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Unadapted;
+pub struct Unadapted;
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the field {field} of {object} doesn't fit its schema")]

@@ -26,7 +26,7 @@ mod servers;
 mod term;
 mod transport;
 
-pub use adapter::{is_unreadable, pack_parameters};
+pub use adapter::{Unadapted, is_unreadable, pack_parameters};
 pub use client::{client, replaceable_client};
 pub use config::ClientConfig;
 pub use credentials::{ClientError, ClientHandle, Credentials};

@@ -11,8 +11,10 @@ use apiserver_core::{ApiError, Resource};
 use futures::{StreamExt as _, TryStreamExt as _};
 use std::sync::Arc;
 
-/// The number of concurrent deletions. The store commits them as a batch.
-const CONCURRENT: usize = 16;
+/// The most concurrent deletions. The store commits them as a batch.
+const CONCURRENT: usize = 64;
+/// Each deletion decodes its object, so large objects are deleted only up to this size at a time.
+const CONCURRENT_BYTES: usize = 4 << 20;
 
 pub(crate) async fn delete_collection(
     state: &State,
@@ -28,6 +30,12 @@ pub(crate) async fn delete_collection(
     let listed = list_entries(state, resource, call, &selected).await?;
     let writer = Writer::from_call(call, &write_options);
     let (writer, options) = (&writer, &options);
+    let largest = listed
+        .entries
+        .iter()
+        .map(|entry| entry.size())
+        .fold(1, usize::max);
+    let concurrent = (CONCURRENT_BYTES / largest).clamp(1, CONCURRENT);
     let deletions = futures::stream::iter(listed.entries).map(|entry| async move {
         let mut own = writer.clone_without_warnings();
         let deleted = delete_object(state, resource, &mut own, &entry.namespace, &entry.name, options).await;
@@ -38,7 +46,7 @@ pub(crate) async fn delete_collection(
             Err(error) => Err(error),
         }
     });
-    let deleted: Vec<_> = deletions.buffered(CONCURRENT).try_collect().await?;
+    let deleted: Vec<_> = deletions.buffered(concurrent).try_collect().await?;
     let deleted = Listed {
         entries: deleted.into_iter().flatten().collect(),
         remaining: None,
