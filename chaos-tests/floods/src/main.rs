@@ -16,8 +16,11 @@ use http::{Method, StatusCode};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::json;
 use server::Server;
+use std::num::NonZeroU8;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
 const GOAL: Duration = Duration::from_secs(10);
@@ -34,7 +37,10 @@ struct Options {
     /// The length of each flood.
     #[arg(long, default_value_t = 600)]
     seconds: u64,
-    /// The floods to run, one after the other. The default is all.
+    /// How many floods run at a time, each with its own server.
+    #[arg(long, default_value = "1")]
+    jobs: NonZeroU8,
+    /// The floods to run. The default is all.
     #[arg(default_values_t = Kind::value_variants().to_vec(), value_enum)]
     kinds: Vec<Kind>,
     /// The index of the one flood to run, in the namespaces that this process already has.
@@ -59,16 +65,26 @@ async fn main() -> anyhow::Result<()> {
         if measured.is_err() {
             server.print_log()?;
         }
-        return measured;
+        return measured.with_context(|| format!("the flood {kind:?} failed"));
     }
-    let mut failed = Vec::new();
+    let slots = Arc::new(Semaphore::new(options.jobs.get().into()));
+    let mut floods = Vec::new();
     for (index, kind) in options.kinds.iter().enumerate() {
+        let slot = Arc::clone(&slots).acquire_owned().await?;
         let mut unshare = tokio::process::Command::new("unshare");
         unshare.args(["--net", "--mount"]).arg(std::env::current_exe()?);
         unshare
             .arg(format!("--inside={index}"))
             .args(std::env::args_os().skip(1));
-        if !unshare.status().await?.success() {
+        let flood = tokio::spawn(async move {
+            let _slot = slot;
+            unshare.status().await
+        });
+        floods.push((kind, flood));
+    }
+    let mut failed = Vec::new();
+    for (kind, flood) in floods {
+        if !flood.await??.success() {
             failed.push(kind);
         }
     }

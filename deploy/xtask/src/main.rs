@@ -42,7 +42,7 @@ tasks:
   sweep [--seed N] send boundary values for every field and parameter to the release binary; needs root
   scale --binary FILE  measure a cluster with simulated nodes under churn and faults; needs root;
                    [--nodes 1000] [--pods 30000] [--rate 20] [--seconds 300] [--patience 1800]
-  floods --binary FILE [--seconds 600] [KIND...]  flood a small server from one namespace; needs root
+  floods --binary FILE [--seconds 600] [--jobs N] [KIND...]  flood a small server from one namespace; needs root
   fuzz [--seconds N] [TARGET...]  fuzz the parsers, for 600 seconds each by default
   vm [SCENARIO...] test the package on Debian machines under QEMU; [--binary FILE] [--previous FILE] [--containers]; needs root
   addons [--binary FILE]  run the four add-ons from images of their real programs; needs root and micromamba
