@@ -2,7 +2,8 @@
 //! rule only if this table grants it.
 //!
 //! Invariants:
-//! - [`Reservations`] come first. No object gets what the traffic between servers, store members and agents needs.
+//! - [`Reservations`] come first. No object gets what the traffic between servers, store members and agents needs,
+//!   unless the operator has given it away.
 //! - A refused claim costs only the object that makes it.
 
 mod frontends;
@@ -67,6 +68,8 @@ pub struct Reservations {
     pub nodes: Option<BTreeSet<IpAddr>>,
     /// The ports that [`Self::note_listener`] has reserved.
     pub listeners: BTreeSet<u16>,
+    /// The ports that the operator leaves to Services and pods. An unspecified address stands for all.
+    pub unreserved: Vec<SocketAddr>,
 }
 
 /// Who has what an object claims.
@@ -174,6 +177,24 @@ impl Reservations {
         })
     }
 
+    pub(crate) fn is_unreserved(&self, address: Option<IpAddr>, port: u16) -> bool {
+        let mut entries = self.unreserved.iter().filter(|entry| entry.port() == port);
+        entries.any(|entry| entry.ip().is_unspecified() || Some(entry.ip()) == address.or(self.address))
+    }
+
+    /// Whether a frontend is a configured address of the API that no known machine has, so that a balancer must serve it.
+    fn is_shared_endpoint(&self, frontend: Frontend) -> bool {
+        frontend.address.is_some_and(|address| {
+            let is_machine = address.is_loopback()
+                || Some(address) == self.address
+                || self.nodes.as_ref().is_some_and(|nodes| nodes.contains(&address))
+                || self.published_servers.iter().any(|server| server.ip() == address);
+            !is_machine
+                && !STORE_PORTS.contains(&frontend.port)
+                && self.servers.contains(&SocketAddr::new(address, frontend.port))
+        })
+    }
+
     /// Returns who has a port of one of the cluster's machines.
     pub(crate) fn port_owner(&self, frontend: Frontend) -> Option<Owner> {
         let Frontend {
@@ -181,6 +202,9 @@ impl Reservations {
             protocol,
             port,
         } = frontend;
+        if self.is_unreserved(address, port) {
+            return None;
+        }
         let is_here = address.is_none() || address == self.address;
         let is_at = |server: SocketAddr| match address {
             Some(address) => server.ip() == address,
@@ -223,7 +247,8 @@ impl Reservations {
                 return Some(Owner::Pods);
             }
         }
-        let may_be_node = is_external && self.nodes.is_none();
+        let may_be_node =
+            is_external && self.nodes.is_none() && !self.is_unreserved(frontend.address, frontend.port);
         let of_unknown_node = owner_on_every_node(frontend).filter(|_| may_be_node);
         self.port_owner(frontend).or(of_unknown_node)
     }

@@ -47,6 +47,8 @@ pub struct NodeAgentConfig {
     pub api_servers: Vec<String>,
     /// Describes the server on this machine, if there is one.
     pub local_server: Option<Arc<dyn LocalServer>>,
+    /// Reserved ports that Services and pods may have anyway. An unspecified address stands for all.
+    pub unreserved_ports: Vec<SocketAddr>,
     /// The cluster's CA certificates. With `None`, the agent's client and server use plain HTTP, as in simulations.
     pub ca_pem: Option<String>,
     /// The bootstrap token, which authenticates the node until the node has its own certificate.
@@ -200,6 +202,7 @@ impl NodeAgentConfig {
             node_ip,
             api_servers: vec!["127.0.0.1:6443".to_owned()],
             local_server: None,
+            unreserved_ports: Vec::new(),
             ca_pem: None,
             bootstrap_token: None,
             token: None,

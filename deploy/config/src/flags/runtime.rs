@@ -11,7 +11,7 @@ use nodeagent_server::{
 };
 use serde::Serialize;
 use std::collections::BTreeSet;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 const REGISTRIES_FILE: &str = "/etc/trireme/registries.yaml";
@@ -34,6 +34,10 @@ pub struct AgentRuntime {
     #[arg(long, value_name = "PODS", value_parser = clap::value_parser!(u32).range(1..=i64::from(i32::MAX)))]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_pods: Option<u32>,
+    /// Reserved ports that Services and pods may have anyway, separated by commas; `0.0.0.0:22` is that port at all addresses
+    #[arg(long, value_name = "ADDRESS:PORT", value_delimiter = ',')]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unreserved_ports: Vec<SocketAddr>,
     /// What pods must leave to the operating system, such as `cpu=200m,memory=500Mi,ephemeral-storage=1Gi,pid=1000`
     #[arg(long, value_name = "RESOURCE=QUANTITY", value_delimiter = ',', value_parser = entry(NodeResources::parse))]
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -127,6 +131,7 @@ impl AgentRuntime {
         }
         config.taints = node_taints(&self.register_with_taints).context("--register-with-taints")?;
         config.max_pods = self.max_pods.unwrap_or(config.max_pods);
+        config.unreserved_ports.clone_from(&self.unreserved_ports);
         config.provider_id.clone_from(&self.provider_id);
         config.has_cloud_provider = self.cloud_provider.is_some();
         self.apply_resources(config)?;
@@ -265,6 +270,15 @@ mod tests {
         assert!(config.has_cloud_provider && config.provider_id.is_some());
         let unset = yaml::to_string(&super::AgentRuntime::default()).expect("text");
         assert_eq!(unset.trim(), "{}");
+    }
+
+    #[test]
+    fn unreserved_ports_are_saved_and_reach_the_agent() {
+        let config = configured("unreserved-ports: 0.0.0.0:22,10.0.0.9:6443").expect("valid");
+        assert_eq!(
+            format!("{:?}", config.unreserved_ports),
+            "[0.0.0.0:22, 10.0.0.9:6443]"
+        );
     }
 
     #[test]

@@ -107,6 +107,13 @@ impl FrontendOwners {
         affected
     }
 
+    /// Whether a load balancer, such as MetalLB, has given the API's shared address to one of the operator's Services.
+    fn balances_api(&self, service: &str, frontend: Frontend, basis: Basis) -> bool {
+        basis == Basis::Assigned
+            && matches!(service.split_once('/'), Some(("default" | "kube-system", _)))
+            && self.reserved.is_shared_endpoint(frontend)
+    }
+
     pub fn refusals(&self, service: &str) -> Refusals {
         let rival = |frontend: &Frontend, basis: Basis| {
             let (best, _, owner) = self.claimants.get(frontend)?.first()?;
@@ -123,6 +130,9 @@ impl FrontendOwners {
             .flat_map(|claims| &claims.frontends);
         let refused = claims.filter_map(|(frontend, basis)| {
             let owner = self.reserved.frontend_owner(*frontend, *basis);
+            let owner = owner.filter(|owner| {
+                *owner != Owner::ControlPlane || !self.balances_api(service, *frontend, *basis)
+            });
             Some((*frontend, owner.or_else(|| rival(frontend, *basis))?))
         });
         refused.collect()

@@ -1,7 +1,8 @@
 //! What is reserved, as seen from a server's machine.
 
-use super::{Basis, Frontend, Owner, Reservations};
+use super::{Basis, Claims, Frontend, FrontendOwners, Owner, Reservations};
 use crate::runtime_spec::PortMapping;
+use crate::{Family, control_plane_bypass};
 use ipnet::IpNet;
 
 fn net(text: &str) -> IpNet {
@@ -23,6 +24,7 @@ fn reserved() -> Reservations {
             .into(),
         nodes: Some([[10, 0, 0, 3].into(), [10, 96, 0, 5].into()].into()),
         listeners: [22].into(),
+        unreserved: Vec::new(),
     }
 }
 
@@ -118,4 +120,59 @@ fn within_the_clusters_range_a_pod_cidr_yields_only_to_a_network_of_the_clusters
     assert!(!is_refused("10.244.2.0/24", "10.244.2.0/32"));
     assert!(is_refused("10.244.3.0/24", "10.244.2.1/23"));
     assert!(is_refused("fd00:1::/80", "fd00:1::1/64"));
+}
+
+#[test]
+fn only_the_operators_load_balancer_serves_the_shared_address_of_the_api() {
+    for (service, basis, address, port, is_granted) in [
+        ("kube-system/api", Basis::Assigned, "10.0.0.100", 6443, true),
+        ("default/api", Basis::Assigned, "10.0.0.100", 6443, true),
+        ("tenant/api", Basis::Assigned, "10.0.0.100", 6443, false),
+        ("default/api", Basis::External, "10.0.0.100", 6443, false),
+        ("default/api", Basis::Requested, "10.0.0.100", 6443, false),
+        ("default/api", Basis::Assigned, "10.0.0.100", 2379, false),
+        ("default/api", Basis::Assigned, "10.0.0.1", 6443, false),
+        ("default/api", Basis::Assigned, "10.0.0.2", 6443, false),
+        ("default/api", Basis::Assigned, "10.0.0.3", 6443, false),
+    ] {
+        let mut reserved = reserved();
+        reserved
+            .servers
+            .insert(format!("{address}:{port}").parse().expect("a server"));
+        let mut owners = FrontendOwners::default();
+        owners.reserve(reserved);
+        let claims = Claims {
+            created_at: None,
+            frontends: vec![(frontend(address, "TCP", port), basis)],
+        };
+        owners.claim(&service.into(), claims);
+        assert_eq!(
+            owners.refusals(service).is_empty(),
+            is_granted,
+            "{service} {basis:?} {address}:{port}"
+        );
+    }
+}
+
+#[test]
+fn the_operator_gives_a_port_away_at_one_address_or_at_all() {
+    let reserved = Reservations {
+        unreserved: ["10.0.0.100:6443", "0.0.0.0:22"]
+            .map(|text| text.parse().expect("an address"))
+            .into(),
+        ..reserved()
+    };
+    for (address, port, is_free) in [
+        ("10.0.0.100", 6443, true),
+        ("10.0.0.3", 22, true),
+        ("", 22, true),
+        ("10.0.0.100", 2379, false),
+        ("10.0.0.2", 6443, false),
+        ("", 6443, false),
+    ] {
+        let owner = reserved.frontend_owner(frontend(address, "TCP", port), Basis::External);
+        assert_eq!(owner.is_none(), is_free, "{address}:{port}");
+    }
+    let bypass = control_plane_bypass(&reserved, Family::V4).expect("rules");
+    assert!(bypass.contains("10.0.0.2 . 6443") && !bypass.contains("10.0.0.100 . 6443"));
 }

@@ -103,6 +103,7 @@ pub(super) fn frame(settings: &ProxySettings) -> String {
 pub fn control_plane_bypass(reserved: &Reservations, family: Family) -> Option<String> {
     let servers = reserved.control_plane().filter(|server| family.has(server.ip()));
     let servers: BTreeSet<String> = servers
+        .filter(|server| !reserved.is_unreserved(Some(server.ip()), server.port()))
         .map(|server| format!("{} . {}", server.ip(), server.port()))
         .collect();
     let (ip, servers) = (family.header(), Vec::from_iter(servers).join(", "));

@@ -31,6 +31,7 @@ pub(crate) async fn reserve(
         pods: config.pod_ranges(),
         services: services.chain(config.service_cidr_v6.map(IpNet::V6)).collect(),
         servers: literal_addresses(&config.api_servers),
+        unreserved: config.unreserved_ports.clone(),
         ..Reservations::default()
     };
     if let Some(nft) = nft {
