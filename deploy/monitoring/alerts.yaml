@@ -1,5 +1,5 @@
-# Alert rules for Prometheus. Job names are those of prometheus.yaml. Every series is selected by its job, because any
-# scraped pod can serve metrics of the same names.
+# Alert rules for Prometheus. The rules on `up` need the job names of prometheus.yaml. The others read all jobs except
+# those whose names end in "pods", because any scraped pod can serve metrics of the same names.
 groups:
   - name: trireme-store
     rules:
@@ -11,27 +11,27 @@ groups:
           summary: Store member {{ $labels.instance }} is down
           description: The cluster tolerates the loss of less than half of its store members. `trireme status` shows how many more may fail.
       - alert: TriremeStoreNoLeader
-        expr: etcd_server_has_leader{job="trireme-store"} == 0
+        expr: etcd_server_has_leader{job!~".*pods"} == 0
         for: 30s
         labels: {severity: critical}
         annotations:
           summary: Store member {{ $labels.instance }} has no leader
           description: Nothing can be written while a majority of the members is down or disconnected.
       - alert: TriremeStoreLeaderChanges
-        expr: increase(etcd_server_leader_changes_seen_total{job="trireme-store"}[15m]) > 4
+        expr: increase(etcd_server_leader_changes_seen_total{job!~".*pods"}[15m]) > 4
         labels: {severity: warning}
         annotations:
           summary: The store has changed its leader {{ $value | humanize }} times in 15 minutes
           description: The usual causes are an overloaded machine, a slow disk or an unstable network.
       - alert: TriremeStoreSlowDisk
-        expr: histogram_quantile(0.99, sum by (le, instance) (rate(etcd_disk_wal_fsync_duration_seconds_bucket{job="trireme-store"}[5m]))) > 0.5
+        expr: histogram_quantile(0.99, sum by (le, instance) (rate(etcd_disk_wal_fsync_duration_seconds_bucket{job!~".*pods"}[5m]))) > 0.5
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: The disk of store member {{ $labels.instance }} is slow
           description: 1 % of the syncs take {{ $value | humanizeDuration }} or longer. Every write waits for a sync.
       - alert: TriremeStoreAlarm
-        expr: etcd_debugging_server_alarms{job="trireme-store"} > 0
+        expr: etcd_debugging_server_alarms{job!~".*pods"} > 0
         labels: {severity: critical}
         annotations:
           summary: The store has raised an alarm
@@ -52,27 +52,27 @@ groups:
           summary: No API server answers
       - alert: TriremeApiServerErrors
         expr: |
-          sum by (instance) (rate(apiserver_request_total{job="trireme-apiserver", code=~"5.."}[5m]))
-            / sum by (instance) (rate(apiserver_request_total{job="trireme-apiserver"}[5m])) > 0.05
+          sum by (instance) (rate(apiserver_request_total{job!~".*pods", code=~"5.."}[5m]))
+            / sum by (instance) (rate(apiserver_request_total{job!~".*pods"}[5m])) > 0.05
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: API server {{ $labels.instance }} fails {{ $value | humanizePercentage }} of its requests
       - alert: TriremeApiServerRejects
-        expr: sum by (priority_level) (rate(apiserver_flowcontrol_rejected_requests_total{job="trireme-apiserver"}[5m])) > 0
+        expr: sum by (priority_level) (rate(apiserver_flowcontrol_rejected_requests_total{job!~".*pods"}[5m])) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: Requests of priority level {{ $labels.priority_level }} are rejected
           description: Clients get 429 because the API servers are overloaded.
       - alert: TriremeCertificateExpires
-        expr: trireme_certificate_expiration_timestamp_seconds{job=~"trireme-.+"} - time() < 14 * 86400
+        expr: trireme_certificate_expiration_timestamp_seconds{job!~".*pods"} - time() < 14 * 86400
         labels: {severity: critical}
         annotations:
           summary: Certificate {{ $labels.certificate }} of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}
           description: Certificates are renewed after two thirds of their life. `journalctl -u trireme-server` says why this one wasn't.
       - alert: TriremeBackupOverdue
-        expr: time() - trireme_backup_last_success_timestamp_seconds{job=~"trireme-.+"} > trireme_backup_interval_seconds{job=~"trireme-.+"}
+        expr: time() - trireme_backup_last_success_timestamp_seconds{job!~".*pods"} > trireme_backup_interval_seconds{job!~".*pods"}
         for: 30m
         labels: {severity: warning}
         annotations:
@@ -81,21 +81,21 @@ groups:
   - name: trireme-components
     rules:
       - alert: TriremeLeaderNotWorking
-        expr: max by (component) (trireme_leader_working{job=~"trireme-.+"}) == 0
+        expr: max by (component) (trireme_leader_working{job!~".*pods"}) == 0
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: The {{ $labels.component }} has no working leader
           description: Running pods continue, but new ones aren't created or scheduled. `trireme status` gives the reason.
       - alert: TriremeUnreadableObjects
-        expr: trireme_apiserver_unreadable_objects{job=~"trireme-.+"} > 0
+        expr: trireme_apiserver_unreadable_objects{job!~".*pods"} > 0
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} can't read some values in the store"
           description: Lists that could contain them fail. The server's log names their keys.
       - alert: TriremePanic
         # A series starts at 1 with its first panic, which `increase` doesn't see.
-        expr: increase(trireme_panics_total{job=~"trireme-.+"}[15m]) > 0 or (trireme_panics_total{job=~"trireme-.+"} > 0 unless trireme_panics_total{job=~"trireme-.+"} offset 15m)
+        expr: increase(trireme_panics_total{job!~".*pods"}[15m]) > 0 or (trireme_panics_total{job!~".*pods"} > 0 unless trireme_panics_total{job!~".*pods"} offset 15m)
         labels: {severity: warning}
         annotations:
           summary: A panic has ended a unit of work ({{ $labels.unit }}) on {{ $labels.instance }}
@@ -109,7 +109,7 @@ groups:
         annotations:
           summary: Node {{ $labels.instance }} doesn't answer
       - alert: TriremeNodeMemory
-        expr: node_memory_working_set_bytes{job=~"trireme-.+"} / on (instance) machine_memory_bytes{job=~"trireme-.+"} > 0.95
+        expr: node_memory_working_set_bytes{job!~".*pods"} / on (instance) machine_memory_bytes{job!~".*pods"} > 0.95
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -77,8 +77,8 @@ fn the_metrics_of_pods_are_limited_and_fire_no_alert() {
         };
         for word in words.filter(is_series) {
             assert!(
-                word.replace("=~", "=").contains("{job=\"trireme-"),
-                "{word} needs a job"
+                word.starts_with("up{job=\"trireme-") || word.contains("{job!~\".*pods\""),
+                "{word} must read all jobs but those of pods"
             );
             series += 1;
         }
