@@ -25,6 +25,8 @@ pub struct Config {
     pub node: NodeConfig,
     /// `--terminated-pod-gc-threshold`: how many terminated pods may exist before the oldest are deleted.
     pub terminated_pod_gc_threshold: usize,
+    /// `--unscheduled-pod-threshold`: from this many unscheduled pods on, a namespace gets new ones slowly.
+    pub unscheduled_pod_threshold: usize,
 }
 
 /// The CA that signs certificate signing requests (CSRs).
@@ -96,6 +98,7 @@ impl Config {
             api_server_names: Vec::new(),
             node: NodeConfig::default(),
             terminated_pod_gc_threshold: 12_500,
+            unscheduled_pod_threshold: 2000,
         }
     }
 

@@ -80,7 +80,10 @@ impl ControllerManager {
         let informers = Arc::new(Informers::new(self.client.clone(), &self.env));
         let controllers = crate::registry::controllers(&self.config, &self.env, &self.client, &informers);
         let events = EventRecorder::new(self.client.clone(), &self.env, "kube-controller-manager", None);
-        let brake = Arc::new(informers.existing().as_ref().map(Brake::new).unwrap_or_default());
+        let brake = informers
+            .existing()
+            .map(|pods| Brake::new(&pods, self.config.unscheduled_pod_threshold));
+        let brake = Arc::new(brake.unwrap_or_default());
         let executor =
             Executor::new(self.client.clone(), events, self.env.injected_bug).braked_by(Arc::clone(&brake));
         let executor = Arc::new(executor.reporting_to(self.invalid_writes.clone()));

@@ -1,7 +1,7 @@
 //! Slows down the creation of pods in a namespace that has thousands of unscheduled ones.
 //!
 //! Invariants:
-//! - Below [`THRESHOLD`], only the number of concurrent creations is limited. So a rollout that outruns the scheduler
+//! - Below the threshold, only the number of concurrent creations is limited. So a rollout that outruns the scheduler
 //!   continues at the scheduler's pace.
 //! - Creation never stops, because a gang of pods may be scheduled only once it is complete.
 //! - A plan ends at the first pod that it may not create. Its owner waits for a turn without holding a worker. Any change
@@ -14,7 +14,7 @@ use crate::object::{Key, MetaView as _};
 use crate::pod_state;
 use k8s_openapi::api::core::v1::Pod;
 use kubeclient::{Index, Queue};
-use line::{Line, THRESHOLD};
+use line::Line;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -27,6 +27,8 @@ use tokio::time::{Instant, sleep};
 const MAX_IN_FLIGHT: usize = 64;
 /// How often the namespaces with waiting owners are checked.
 const TICK: Duration = Duration::from_millis(100);
+/// How the message of a pod begins that its node didn't admit, as with the kubelet.
+const REJECTED: &str = "Pod was rejected";
 
 /// The name of a controller, and one of its keys.
 type Owner = (&'static str, Key);
@@ -36,6 +38,7 @@ type Owner = (&'static str, Key);
 pub(crate) struct Brake {
     /// The unscheduled pods by namespace. `None` if no controller deals with pods.
     unscheduled: Option<Index<Pod>>,
+    threshold: usize,
     queues: Mutex<BTreeMap<&'static str, Queue<Key>>>,
     lines: Mutex<BTreeMap<String, Line<Owner>>>,
     has_lines: Notify,
@@ -51,13 +54,13 @@ pub(super) struct Pass<'a> {
 }
 
 impl Brake {
-    pub(crate) fn new(pods: &Cache<Pod>) -> Self {
+    pub(crate) fn new(pods: &Cache<Pod>, threshold: usize) -> Self {
         let unscheduled = pods.index("unscheduled", |pod| {
-            let waits = pod_state::node(pod).is_empty() && pod_state::is_active(pod);
-            Vec::from_iter(waits.then(|| pod.metadata.namespace().to_owned()))
+            Vec::from_iter(is_unscheduled(pod).then(|| pod.metadata.namespace().to_owned()))
         });
         Self {
             unscheduled: Some(unscheduled),
+            threshold,
             ..Self::default()
         }
     }
@@ -102,6 +105,12 @@ impl Brake {
         self.unscheduled.as_ref().map_or(0, |pods| pods.count(namespace))
     }
 
+    fn has_room_in(&self, namespace: &str) -> bool {
+        self.unscheduled
+            .as_ref()
+            .is_none_or(|pods| pods.count(namespace) < self.threshold)
+    }
+
     fn slots_of(&self, namespace: &str) -> Arc<Semaphore> {
         let mut all = self.in_flight.lock();
         if let Some(slots) = all.get(namespace).and_then(Weak::upgrade) {
@@ -119,7 +128,7 @@ impl Pass<'_> {
     pub(super) async fn admit(&self) -> Option<OwnedSemaphorePermit> {
         let permit = self.brake.slots_of(self.namespace()).acquire_owned().await.ok()?;
         let spend = |credit: usize| credit.checked_sub(1);
-        let is_admitted = self.brake.unscheduled_in(self.namespace()) < THRESHOLD
+        let is_admitted = self.brake.has_room_in(self.namespace())
             || self.credit.fetch_update(Relaxed, Relaxed, spend).is_ok();
         is_admitted.then_some(permit)
     }
@@ -127,13 +136,14 @@ impl Pass<'_> {
     /// Puts the owner in line for `wanted` pods. Returns the message of an event, if one is due.
     pub(super) fn wait(&self, wanted: usize) -> Option<String> {
         let (mut lines, namespace, now) = (self.brake.lines.lock(), self.namespace(), Instant::now());
+        let threshold = self.brake.threshold;
         let line = lines
             .entry(namespace.to_owned())
-            .or_insert_with(|| Line::new(now));
+            .or_insert_with(|| Line::new(threshold, now));
         self.brake.has_lines.notify_one();
         line.join(self.owner.clone(), wanted, now).then(|| {
             format!(
-                "Pods are created slowly, because namespace {namespace} has at least {THRESHOLD} unscheduled pods. \
+                "Pods are created slowly, because namespace {namespace} has at least {threshold} unscheduled pods. \
                  Check the number of replicas, and why those pods are pending."
             )
         })
@@ -148,5 +158,45 @@ impl Pass<'_> {
 
     fn namespace(&self) -> &str {
         &self.owner.1.namespace
+    }
+}
+
+/// Whether no node has taken the pod. One whose template names a node passes no scheduler, so it counts until that node
+/// reports it, and also if the node rejects it.
+fn is_unscheduled(pod: &Pod) -> bool {
+    if pod_state::node(pod).is_empty() {
+        return pod_state::is_active(pod);
+    }
+    let message = pod_state::status(pod).and_then(|status| status.message.as_deref());
+    match pod_state::phase(pod) {
+        _ if pod.metadata.is_terminating() => false,
+        "Pending" => pod_state::condition(pod, "PodScheduled").is_none(),
+        "Failed" => message.is_some_and(|message| message.starts_with(REJECTED)),
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Pod, is_unscheduled};
+    use crate::testing::object;
+    use serde_json::json;
+
+    #[test]
+    fn a_pod_that_names_its_node_counts_unless_the_node_has_taken_it() {
+        let scheduled = json!([{"type": "PodScheduled", "status": "True"}]);
+        let rejected = "Pod was rejected: Node didn't have enough resource: pods";
+        for (status, counts) in [
+            (json!({"phase": "Pending"}), true),
+            (json!({"phase": "Failed", "message": rejected}), true),
+            (json!({"phase": "Pending", "conditions": scheduled}), false),
+            (json!({"phase": "Running"}), false),
+            (json!({"phase": "Failed"}), false),
+        ] {
+            let pod = object::<Pod>(
+                json!({"metadata": {"name": "p"}, "spec": {"nodeName": "n"}, "status": status}),
+            );
+            assert_eq!(is_unscheduled(&pod), counts, "{status}");
+        }
     }
 }

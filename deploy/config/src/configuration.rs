@@ -222,6 +222,7 @@ pub fn scheduler(options: &Scheduler, env: &Env) -> anyhow::Result<(SchedulerCon
 
 pub fn controllers(options: &Controllers) -> anyhow::Result<controllers::Config> {
     let node = options.monitoring.config()?;
+    let threshold = options.monitoring.unscheduled_pod_threshold;
     let options = &options.client;
     let pki = Pki::new(&options.keys.pki);
     let ca_pem = pki.ca()?;
@@ -230,6 +231,7 @@ pub fn controllers(options: &Controllers) -> anyhow::Result<controllers::Config>
     options.network.check()?;
     config.cluster_cidr = Some(options.network.pod_cidr.to_string());
     config.node = node;
+    config.unscheduled_pod_threshold = threshold.map_or(config.unscheduled_pod_threshold, usize::from);
     config.root_ca_pem = Some(ca_pem.clone());
     config.api_server_names = pki.api_server_names()?;
     config.signing = Some(SigningConfig {

@@ -290,7 +290,7 @@ pub struct Tolerations {
     pub default_unreachable_toleration_seconds: i64,
 }
 
-/// When a node counts as lost, and how many may be given up at once.
+/// When a node counts as lost, how many may be given up at once, and how many pods may wait for one.
 #[derive(Debug, Clone, Args, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct NodeMonitoring {
@@ -318,6 +318,10 @@ pub struct NodeMonitoring {
     /// Share of lost nodes that makes a zone unhealthy
     #[arg(long, value_name = "SHARE", default_value_t = 0.55)]
     pub unhealthy_zone_threshold: f64,
+    /// From this many pods without a node on, a namespace gets new ones slowly [default: 2000]
+    #[arg(long, value_name = "PODS")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unscheduled_pod_threshold: Option<std::num::NonZeroUsize>,
 }
 
 /// What the store reads by itself, as etcd does.

@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// From this many unscheduled pods on, a namespace gets a ration of new pods in each round.
-pub(super) const THRESHOLD: usize = 2000;
 const ROUND: Duration = Duration::from_secs(1);
 /// The largest ration. Source: the default of kube-controller-manager's `--kube-api-qps` (1.36).
 const MAX_RATION: usize = 20;
-/// Beyond this many unscheduled pods, the ration shrinks in inverse proportion, down to one.
-const FULL_RATION_UP_TO: usize = 5000;
+/// This many pods beyond the threshold, the ration begins to shrink in inverse proportion, down to one.
+const FULL_RATION_FOR: usize = 3000;
 const EVENT_INTERVAL: Duration = Duration::from_secs(60);
 
 pub(super) struct Line<T> {
+    /// From this many unscheduled pods on, the namespace gets a ration of new pods in each round.
+    threshold: usize,
     waiters: BTreeMap<T, Waiter>,
     tickets: u64,
     /// When the last round began, or the namespace was last below the threshold.
@@ -31,8 +31,9 @@ struct Waiter {
 }
 
 impl<T: Ord + Clone> Line<T> {
-    pub(super) fn new(now: Instant) -> Self {
+    pub(super) fn new(threshold: usize, now: Instant) -> Self {
         Self {
+            threshold,
             waiters: BTreeMap::new(),
             tickets: 0,
             round_began: now,
@@ -69,15 +70,15 @@ impl<T: Ord + Clone> Line<T> {
 
     /// Returns the owners whose turn has come: those that fill the room below the threshold, or that share a ration.
     pub(super) fn advance(&mut self, unscheduled: usize, now: Instant) -> Vec<T> {
-        let is_rationed = unscheduled >= THRESHOLD;
+        let is_rationed = unscheduled >= self.threshold;
         if is_rationed && now < self.round_began + ROUND {
             return Vec::new();
         }
         self.round_began = now;
         let mut left = if is_rationed {
-            (MAX_RATION * FULL_RATION_UP_TO / unscheduled).clamp(1, MAX_RATION)
+            (MAX_RATION * (self.threshold + FULL_RATION_FOR) / unscheduled.max(1)).clamp(1, MAX_RATION)
         } else {
-            THRESHOLD - unscheduled
+            self.threshold - unscheduled
         };
         let mut waiting = Vec::from_iter(
             self.waiters
@@ -105,11 +106,13 @@ impl<T: Ord + Clone> Line<T> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Instant, Line, ROUND, THRESHOLD};
+    use super::{Instant, Line, ROUND};
+
+    const THRESHOLD: usize = 2000;
 
     fn line(owners: u32, wanted: usize) -> (Line<u32>, Instant) {
         let now = Instant::now();
-        let mut line = Line::new(now);
+        let mut line = Line::new(THRESHOLD, now);
         for owner in 0..owners {
             assert!(!line.join(owner, wanted, now));
         }
@@ -124,6 +127,17 @@ mod tests {
             assert_eq!(line.advance(unscheduled, now + ROUND), [0]);
             assert_eq!([line.take_credit(&0), line.take_credit(&0)], [ration, 0]);
         }
+    }
+
+    #[test]
+    fn a_higher_threshold_leaves_room_and_keeps_the_full_ration() {
+        let now = Instant::now();
+        let mut line = Line::new(50_000, now);
+        line.join(0, 500, now);
+        assert_eq!(line.advance(49_000, now), [0]);
+        line.join(0, 500, now);
+        assert_eq!(line.advance(50_000, now + ROUND), [0]);
+        assert_eq!(line.take_credit(&0), 20);
     }
 
     #[test]
