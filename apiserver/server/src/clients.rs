@@ -123,6 +123,11 @@ impl Clients {
         })
     }
 
+    /// How many sockets of a listener may be in their TLS handshake.
+    pub(crate) fn max_handshakes(&self) -> usize {
+        self.max_strangers / 2
+    }
+
     /// Registers a new connection, which `hang_up` closes.
     pub(crate) fn accept(self: &Arc<Self>, hang_up: CancellationToken) -> Arc<Connection> {
         let mut strangers = self.strangers.lock();

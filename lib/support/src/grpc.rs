@@ -1,5 +1,6 @@
 //! gRPC client channels and server connections over the injected network, with or without TLS.
 
+use crate::handshakes::Handshakes;
 use crate::tls::{ClientTls, PeerIdentity, ServerTls};
 use crate::{BoxedIo, Env, Listener};
 use hyper_util::rt::TokioIo;
@@ -25,6 +26,7 @@ const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 const COLLECTOR_TIMEOUT: Duration = Duration::from_secs(10);
 /// The number of established connections that may wait for the server to take them.
 const HANDSHAKE_BACKLOG: usize = 64;
+const MAX_HANDSHAKES: usize = 4096;
 
 /// A lazy channel to `address` (`host:port`); it connects at the first request and again after a failure.
 pub fn grpc_channel(env: &Env, address: &str, tls: Option<ClientTls>) -> Channel {
@@ -202,9 +204,19 @@ pub fn incoming(
     listener: Box<dyn Listener>,
     security: impl Into<Security>,
 ) -> mpsc::Receiver<io::Result<Incoming>> {
-    incoming_with(
+    incoming_within(listener, security, MAX_HANDSHAKES)
+}
+
+/// Like [`incoming`], with another limit on the handshakes in progress. Beyond it, the oldest is ended.
+pub fn incoming_within(
+    listener: Box<dyn Listener>,
+    security: impl Into<Security>,
+    max_handshakes: usize,
+) -> mpsc::Receiver<io::Result<Incoming>> {
+    accept(
         listener,
-        security,
+        security.into(),
+        max_handshakes,
         |remote, error| tracing::debug!(%remote, %error, "failed to complete a client's TLS handshake"),
     )
 }
@@ -215,7 +227,16 @@ pub fn incoming_with(
     security: impl Into<Security>,
     rejected: impl Fn(SocketAddr, &io::Error) + Clone + Send + 'static,
 ) -> mpsc::Receiver<io::Result<Incoming>> {
-    let security = security.into();
+    accept(listener, security.into(), MAX_HANDSHAKES, rejected)
+}
+
+fn accept(
+    listener: Box<dyn Listener>,
+    security: Security,
+    max_handshakes: usize,
+    rejected: impl Fn(SocketAddr, &io::Error) + Clone + Send + 'static,
+) -> mpsc::Receiver<io::Result<Incoming>> {
+    let mut handshakes = Handshakes::new(max_handshakes);
     let (sender, receiver) = mpsc::channel(HANDSHAKE_BACKLOG);
     tokio::spawn(async move {
         loop {
@@ -234,16 +255,11 @@ pub fn incoming_with(
                 }
             };
             let (sender, security, rejected) = (sender.clone(), security.clone(), rejected.clone());
+            let handshake = handshakes.begin();
             crate::panics::spawn("TLS handshake", async move {
                 let accepted = match security {
                     Security::Plain => Ok((stream, None)),
-                    _ => match tokio::time::timeout(CONNECT_TIMEOUT * 5, security.secure(stream)).await {
-                        Ok(done) => done,
-                        Err(_) => Err(io::Error::new(
-                            io::ErrorKind::TimedOut,
-                            "the TLS handshake timed out",
-                        )),
-                    },
+                    _ => handshake.run(security.secure(stream)).await,
                 };
                 match accepted {
                     Ok((io, identity)) => {

@@ -12,6 +12,7 @@ mod clock;
 mod cpu_share;
 mod env;
 mod grpc;
+mod handshakes;
 mod injected_bug;
 mod net;
 pub mod panics;
@@ -30,7 +31,8 @@ pub use clock::{SystemClock, WallClock};
 pub use cpu_share::CpuShare;
 pub use env::Env;
 pub use grpc::{
-    ConnectInfo, Incoming, Security, connect, grpc_channel, incoming, incoming_with, upload_channel,
+    ConnectInfo, Incoming, Security, connect, grpc_channel, incoming, incoming_with, incoming_within,
+    upload_channel,
 };
 pub use injected_bug::{Bug, InjectedBug};
 pub use net::{BlackholeNetwork, BoxedIo, Io, Listener, Network, TokioNetwork};

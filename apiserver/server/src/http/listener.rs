@@ -59,7 +59,10 @@ pub(crate) async fn serve<H: Handler>(
     clock: Arc<dyn WallClock>,
     cancel: CancellationToken,
 ) {
-    let mut incoming = support::incoming(listener, tls);
+    let mut incoming = match &clients {
+        Some(clients) => support::incoming_within(listener, tls, clients.max_handshakes()),
+        None => support::incoming(listener, tls),
+    };
     let connections = TaskTracker::new();
     let mut builder = Builder::new(panics::Executor("HTTP/2 stream"));
     builder

@@ -103,9 +103,7 @@ async fn a_client_that_reads_no_replies_to_its_frames_is_not_read_either() {
     futures::future::join_all(pipes.into_iter().zip(floods).map(send)).await;
 }
 
-/// The store, the API server and the agent all accept their connections with this function.
-#[tokio::test(start_paused = true)]
-async fn a_client_that_never_begins_its_handshake_is_disconnected() {
+fn server_tls() -> ServerTls {
     let now = jiff::Timestamp::now();
     let request = CertificateRequest {
         common_name: "server".to_owned(),
@@ -118,11 +116,24 @@ async fn a_client_that_never_begins_its_handshake_is_disconnected() {
         .expect("a CA")
         .issue(&request, now)
         .expect("a certificate");
+    ServerTls::new(&identity, None, false).expect("TLS")
+}
+
+/// The store, the API server and the agent all accept their connections with this function.
+#[tokio::test(start_paused = true)]
+async fn a_client_that_never_begins_its_handshake_is_disconnected() {
     let (listener, [mut client]) = Pipes::new();
-    let _incoming = support::incoming(
-        Box::new(listener),
-        Some(ServerTls::new(&identity, None, false).expect("TLS")),
-    );
+    let _incoming = support::incoming(Box::new(listener), Some(server_tls()));
     let end = timeout(DEADLINE, client.read_to_end(&mut Vec::new())).await;
     assert!(matches!(end, Ok(Ok(0))), "{end:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_handshake_beyond_the_limit_displaces_the_oldest() {
+    let (listener, mut clients) = Pipes::new::<3>();
+    let _incoming = support::incoming_within(Box::new(listener), Some(server_tls()), 2);
+    for (client, is_closed) in clients.iter_mut().rev().zip([true, false, false]) {
+        let end = timeout(Duration::from_secs(1), client.read_u8()).await;
+        assert_eq!(end.is_ok(), is_closed);
+    }
 }
