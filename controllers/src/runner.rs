@@ -83,6 +83,8 @@ pub enum SyncError {
     UnknownOwnerKind { api_version: String, kind: String },
     #[error("the garbage collector's caches haven't synced yet")]
     NotSynced,
+    #[error("the object could be read only in part")]
+    Unreadable,
     #[error("failed to sign the certificate")]
     Signing(#[from] TlsError),
 }

@@ -155,7 +155,7 @@ impl Runner {
     async fn plan(&self, key: &Key) -> Result<Plan, SyncError> {
         // The object may have changed while its namespace rested.
         if self.informers.is_unreadable(key) {
-            return Err(SyncError::NotSynced);
+            return Err(SyncError::Unreadable);
         }
         let context = Context {
             now: self.env.clock.now(),
