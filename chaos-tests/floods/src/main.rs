@@ -16,6 +16,7 @@ use http::{Method, StatusCode};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::json;
 use server::Server;
+use std::collections::BTreeMap;
 use std::num::NonZeroU8;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -126,6 +127,11 @@ async fn measure(server: &mut Server, kind: Kind, length: Duration) -> anyhow::R
         rollouts.len(),
         server.peak_memory()?,
         responses.lock()
+    );
+    let missed = |all: &BTreeMap<u16, u64>| !all.is_empty() && all.range(100..300).next().is_none();
+    ensure!(
+        !missed(&responses.lock()),
+        "no request of the flood succeeded, so it has tested nothing"
     );
     let ready = start(server).await?;
     let after = roll_out(server, &mut neighbour.another(), "after", &ours).await?;
