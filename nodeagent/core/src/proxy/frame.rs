@@ -49,6 +49,7 @@ pub(super) fn frame(settings: &ProxySettings) -> String {
         nat_hook("prerouting", DNAT_PRIORITY, "dispatch"),
         nat_hook("output", DNAT_PRIORITY, "dispatch"),
         nat_hook("postrouting", SNAT_PRIORITY, "hide_source"),
+        own_dns_hooks(settings),
     ]
     .concat();
     format!(
@@ -110,6 +111,29 @@ pub fn control_plane_bypass(reserved: &Reservations, family: Family) -> Option<S
     let rule =
         |chain| format!("insert rule {ip} {TABLE} {chain} {ip} daddr . tcp dport {{ {servers} }} return\n");
     (!servers.is_empty()).then(|| ["sources", "dispatch", "refuse"].map(rule).concat())
+}
+
+/// Returns base chains that keep a pod's `hostPort` from taking the node's cluster DNS, whose address is a local one. They
+/// run before the rules for host ports. Translating a connection to its own destination ends the search.
+fn own_dns_hooks(settings: &ProxySettings) -> String {
+    let ip = settings.family.header();
+    let own = settings
+        .served_locally
+        .iter()
+        .filter(|address| settings.family.has(**address));
+    let rules = Vec::from_iter(own.map(|address| {
+        let query = format!("{ip} daddr {address} meta l4proto {{ tcp, udp }} th dport 53");
+        format!("{query} jump dispatch\n{query} dnat to {address}\n")
+    }))
+    .concat();
+    if rules.is_empty() {
+        return rules;
+    }
+    let priority = DNAT_PRIORITY - 1;
+    let chain = |hook| {
+        format!("chain {hook}_dns {{\ntype nat hook {hook} priority {priority}; policy accept;\n{rules}}}\n")
+    };
+    ["prerouting", "output"].map(chain).concat()
 }
 
 /// Returns two base chains that send the first packet of a connection to `chain`. The kernel runs the second one only if

@@ -68,3 +68,35 @@ fn a_pod_does_not_reach_the_loopback_addresses_of_its_node() {
     send(&client, &server, true);
     send(&server, &client, true);
 }
+
+#[test]
+fn a_host_port_does_not_take_the_nodes_cluster_dns() {
+    let world = World::new();
+    world.ip(NODE, "address add 10.96.0.10/32 dev lo");
+    let dns = world.socket((NODE, "10.96.0.10"), 53);
+    for family in [Family::V4, Family::V6] {
+        let served_locally = ["10.96.0.10", "fd00:96::a"]
+            .map(|text| text.parse().expect("an address"))
+            .into();
+        world.apply(
+            &Ruleset::new(ProxySettings {
+                family,
+                served_locally,
+                ..ProxySettings::default()
+            })
+            .full(),
+        );
+    }
+    // These rules do what those of the plugin portmap do.
+    for hook in ["prerouting", "output"] {
+        world.apply(&format!(
+            "table ip host_ports {{\nchain {hook} {{\ntype nat hook {hook} priority -100;\n\
+             fib daddr type local udp dport 53 dnat to 10.244.1.2\n}}\n}}\n"
+        ));
+    }
+    for from in [(POD, "10.244.1.2"), (NODE, "10.244.1.1")] {
+        let client = world.socket(from, 0);
+        send(&client, &dns, true);
+        send(&dns, &client, true);
+    }
+}
