@@ -2,7 +2,9 @@
 
 use crate::identities::{Directory, token};
 use crate::topology::{Machine, Role};
-use apiserver_server::{ApiServer, ApiServerConfig, ServiceAccountConfig, ServingLimits, StoreConfig};
+use apiserver_server::{
+    ApiServer, ApiServerConfig, Budgets, ServiceAccountConfig, ServingLimits, StoreConfig,
+};
 use chaos_store::{Exit, Exits, Terminator};
 use controllers::{ControllerManager, InvalidWrite};
 use kvstore_server::{ClusterPeer, DataDir, Member, MemberConfig};
@@ -23,6 +25,12 @@ use tokio_util::sync::CancellationToken;
 const STOP: Duration = Duration::from_millis(600);
 /// A role that can't start, because another one on the machine doesn't respond yet, is restarted after this time.
 const RESTART: Duration = Duration::from_millis(500);
+/// Those of a small server. The users stay far below them.
+const BUDGETS: Budgets = Budgets {
+    memory_bytes: 256 << 20,
+    store_quota_bytes: Some(64 << 20),
+    descriptors: 1024,
+};
 
 /// All nodes together have at least this many CPUs: what three Deployments of five pods during a roll-out and two
 /// StatefulSets of three pods request at most.
@@ -73,6 +81,7 @@ pub(crate) struct Hardware {
     pub(crate) store_cluster: Rc<Cell<Option<u64>>>,
     pub(crate) node: NodeHardware,
     pub(crate) signing_key_pem: Arc<str>,
+    pub(crate) has_budgets: bool,
 }
 
 /// Runs all roles of a machine from one boot to the next power failure. A store that stops by itself is recorded in
@@ -169,6 +178,9 @@ async fn api_server(hardware: &Hardware, env: Env, asked: CancellationToken) -> 
     let mut server = ApiServer::new(config, env)?;
     if let Some(cluster) = hardware.store_cluster.get() {
         server = server.with_store_cluster(cluster);
+    }
+    if hardware.has_budgets {
+        server = server.with_budgets(BUDGETS);
     }
     server.run(asked).await
 }

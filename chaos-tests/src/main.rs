@@ -31,6 +31,9 @@ struct Arguments {
     /// Instead of faults and users: lose the whole store, and recover it in this way while the nodes keep running
     #[arg(long, conflicts_with_all = ["faults", "workload", "editors", "victims", "trouble_ms", "fault_pace_ms"])]
     recovery: Option<Recovery>,
+    /// Give the API servers budgets for memory, connections and the store
+    #[arg(long)]
+    budgets: bool,
 }
 
 impl Program for Arguments {
@@ -62,6 +65,7 @@ impl Program for Arguments {
         }
         options.editors = self.editors.unwrap_or(options.editors);
         options.recovery = self.recovery;
+        options.has_budgets = self.budgets;
         if self.recovery.is_some() && topology == Topology::AllInOne {
             anyhow::bail!("a recovery needs nodes beside the control plane; choose another --topology");
         }

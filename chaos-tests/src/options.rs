@@ -57,6 +57,8 @@ pub struct Options {
     pub editors: usize,
     /// A disaster recovery scenario that replaces faults and users. It is never chosen by a seed.
     pub recovery: Option<Recovery>,
+    /// Whether the API servers have budgets. It is never chosen by a seed.
+    pub has_budgets: bool,
 }
 
 impl Options {
@@ -100,6 +102,7 @@ impl Options {
             trouble,
             editors,
             recovery: None,
+            has_budgets: false,
             workload,
         }
     }
@@ -172,6 +175,7 @@ impl fmt::Display for Options {
             f,
             "seed {}: {} with {} nodes, {}, workload [{}], {} editors",
             self.seed, self.topology, self.nodes, self.trouble, self.workload, self.editors
-        )
+        )?;
+        f.write_str(if self.has_budgets { ", budgets" } else { "" })
     }
 }

@@ -29,7 +29,14 @@ pub(crate) fn run(options: &Options, recovery: Recovery) -> Summary {
     let network_model = NetworkModel::new(options.seed, options.trouble.environment, &names, &[]);
     let mut sim = simulation(options.seed, patience(LIMIT, 1_000), Duration::from_millis(2));
     let (directory, exits) = (Arc::new(Directory::new(&machines)), Exits::default());
-    let hardware = populate(&mut sim, (&seeds, &network_model), &machines, &directory, &exits);
+    let hardware = populate(
+        &mut sim,
+        (&seeds, &network_model),
+        &machines,
+        &directory,
+        &exits,
+        options.has_budgets,
+    );
     let site = Rc::new(Site::new(hardware, directory, exits));
     // The operator runs the recovery code, so its environment has the injected bug too.
     let env = seeds.boots(&Skew::default())();

@@ -97,7 +97,14 @@ pub fn run(options: Options) -> Report {
     let (history, findings) = (History::default(), Findings::default());
     let (desired, sessions) = (DesiredStates::default(), Sessions::default());
     let calls = Calls::default();
-    let hardware = populate(&mut sim, (&seeds, &network_model), &machines, &directory, &exits);
+    let hardware = populate(
+        &mut sim,
+        (&seeds, &network_model),
+        &machines,
+        &directory,
+        &exits,
+        options.has_budgets,
+    );
     let working = users_of(
         &options,
         (&seeds, &network_model),
@@ -182,6 +189,7 @@ pub(crate) fn populate(
     machines: &[Machine],
     directory: &Arc<Directory>,
     exits: &Exits,
+    has_budgets: bool,
 ) -> BTreeMap<&'static str, Hardware> {
     // All replicas use the same key. Its signatures never cross the network.
     let key: Arc<str> = rcgen::KeyPair::generate()
@@ -199,6 +207,7 @@ pub(crate) fn populate(
             store_cluster: std::rc::Rc::default(),
             node: NodeHardware::new(number + 1, nodes),
             signing_key_pem: Arc::clone(&key),
+            has_budgets,
         };
         all.insert(machine.name, hardware.clone());
         let (boot, exits) = (

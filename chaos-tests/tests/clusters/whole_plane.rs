@@ -69,7 +69,7 @@ fn agents_survive_an_api_server_that_refuses_connections() {
 
 #[test]
 fn a_stacked_control_plane_of_three_keeps_its_promises() {
-    kept("--seed 1 --topology ha-stacked-3 --nodes 3 --trouble-ms 5000 --fault-pace-ms 1000");
+    kept("--seed 1 --topology ha-stacked-3 --nodes 3 --trouble-ms 5000 --fault-pace-ms 1000 --budgets");
 }
 
 #[test]
@@ -106,7 +106,7 @@ fn interrupted(arguments: &str) -> String {
 
 #[test]
 fn the_same_seed_gives_the_same_trace_however_slow_the_machine_is() {
-    let arguments = "--seed 7 --topology single-external --trouble-ms 4000 --fault-pace-ms 1000";
+    let arguments = "--seed 7 --topology single-external --trouble-ms 4000 --fault-pace-ms 1000 --budgets";
     assert_eq!(kept(arguments), interrupted(arguments));
 }
 

@@ -394,6 +394,36 @@ mod tests {
     }
 
     #[test]
+    fn a_servers_limits_reach_its_member_and_its_controllers() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let pki = super::Pki::new(directory.path());
+        pki.ensure(
+            &[[10, 0, 0, 1].into()],
+            &support::Random::from_os(),
+            jiff::Timestamp::now(),
+        )
+        .expect("keys");
+        let path = directory.path().display();
+        for (flags, expected) in [
+            ("", (None, 2000)),
+            (
+                " --store-quota 1Gi --unscheduled-pod-threshold 9",
+                (Some(1 << 30), 9),
+            ),
+        ] {
+            let server = server(&format!(
+                "trireme server --pki {path} --address 10.0.0.1 --data {path}/data{flags}"
+            ));
+            let member = super::member(&server).expect("a member");
+            let controllers = super::controllers(&server.controllers()).expect("controllers");
+            assert_eq!(
+                (member.budget_cap_bytes, controllers.unscheduled_pod_threshold),
+                expected
+            );
+        }
+    }
+
+    #[test]
     fn only_a_lease_duration_other_than_the_default_is_fixed() {
         let Command::Agent(agent) =
             parse("trireme agent --name n --address 10.0.0.2 --server 10.0.0.1:6443 --ca Cargo.toml")

@@ -2,6 +2,7 @@
 
 use crate::cluster::{Client, Cluster};
 use crate::custom::until;
+use crate::pods::with_running_pod;
 use crate::routes::{rule, user_with};
 use apiserver_server::Budgets;
 use bytes::Bytes;
@@ -233,4 +234,53 @@ async fn watches_count_against_their_user_until_the_client_leaves() {
         assert_eq!(ann.get(MAPS).await.0, 429);
         assert_eq!(bob.get(MAPS).await.0, 200);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn sessions_and_large_bodies_count_against_their_user() {
+    let mut cluster = Cluster::without_server().await;
+    start(
+        &mut cluster,
+        Budgets {
+            memory_bytes: 32 << 20,
+            ..AMPLE
+        },
+    )
+    .await;
+    with_running_pod(&cluster).await;
+    let rules = [
+        rule(&["get", "create"], "pods/exec"),
+        rule(&["create"], "configmaps"),
+    ];
+    let ann = user_with(&cluster, "ann", Some("default"), &rules).await;
+    let bob = user_with(&cluster, "bob", Some("default"), &rules).await;
+    let path = format!("{DEFAULT}/pods/p/exec?command=ls&stdout=true");
+    let upgrade = [("connection", "Upgrade"), ("upgrade", "SPDY/3.1")];
+    let exec = async |client: &Client| client.open(Method::POST, &path, &upgrade, Bytes::new()).await;
+    let sessions = std::cell::RefCell::new(Vec::new());
+    // Two thirds of 8 MiB hold 15 sessions with their connections. That leaves room for a connection and 85 KiB.
+    until("the user has its whole share", async || {
+        let response = exec(&ann).await;
+        let mut sessions = sessions.borrow_mut();
+        sessions.extend(Some(response).filter(|response| response.status() == 101));
+        sessions.len() == 15
+    })
+    .await;
+    assert_eq!(exec(&ann).await.status(), 429);
+    until("a small body passes", async || {
+        create(&ann, DEFAULT, "configmaps").await.0 == 201
+    })
+    .await;
+    // A body is refused by its declared length, so none has to be sent.
+    let large = [("content-type", "application/json"), ("content-length", "500000")];
+    assert_eq!(
+        ann.open(Method::POST, MAPS, &large, Bytes::new()).await.status(),
+        429
+    );
+    assert_eq!(exec(&bob).await.status(), 101);
+    drop(sessions);
+    until("the sessions have ended", async || {
+        exec(&ann).await.status() == 101
+    })
+    .await;
 }
