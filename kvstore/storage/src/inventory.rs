@@ -2,6 +2,7 @@
 
 use crate::directory::{DirectoryLock, store_directory};
 use crate::error::StorageError;
+use crate::reserve::{self, RESERVE};
 use std::ffi::OsStr;
 use std::fs::{self, DirEntry};
 use std::io::{self, Read as _};
@@ -10,7 +11,9 @@ use std::path::{Path, PathBuf};
 /// A directory with this name inside the data directory marks an unfinished restore.
 pub const UNFINISHED_RESTORE: &str = ".restoring";
 /// This file exists while a store is being created.
-pub const UNFINISHED_CREATION: &str = ".creating";
+pub const UNFINISHED_CREATION: &str = ".trireme-creating";
+/// The content of that file.
+pub const CREATION_MARK: &[u8] = b"Trireme is creating a store in this directory.\n";
 /// The default directory of the Raft log.
 pub const LOG_DIR: &str = "raft";
 /// The file that names RocksDB's manifest.
@@ -21,8 +24,6 @@ pub const LOCK: &str = "LOCK";
 pub const LOG_NEWEST: &str = "RAFT-LOG";
 /// The file that says up to where the log was durable.
 pub const LOG_END: &str = "RAFT-END";
-/// The file that holds space for the time when the disk is full.
-pub const RESERVE: &str = "RESERVE";
 
 /// What is added to a name while `disk::write` writes the file, and while RocksDB deletes it.
 const TEMPORARY: [&str; 2] = [".trireme.new", ".trash"];
@@ -65,7 +66,7 @@ pub fn holds_store(dir: &Path) -> bool {
     let Ok(files) = store_files(dir) else {
         return true;
     };
-    if dir.join(UNFINISHED_CREATION).exists() {
+    if is_being_created(dir) {
         // A creation writes one table and no log. With more, the mark is a stray copy.
         let count = |ending: &str| {
             files
@@ -76,6 +77,11 @@ pub fn holds_store(dir: &Path) -> bool {
         return count("sst") > 1 || count("raft") > 0 || dir.join(LOG_NEWEST).exists();
     }
     !files.is_empty() || dir.join(UNFINISHED_RESTORE).exists()
+}
+
+/// Whether `dir` has the mark of a creation. It is written only where no file has one of a store's names.
+pub fn is_being_created(dir: &Path) -> bool {
+    fs::read(dir.join(UNFINISHED_CREATION)).is_ok_and(|content| content == CREATION_MARK)
 }
 
 /// Removes the store in `dir`. Other files stay, and so does `dir`.
@@ -103,7 +109,9 @@ pub fn remove_store(dir: &Path) -> io::Result<()> {
 pub fn set_store_aside(dir: &Path, log: Option<&Path>) -> Result<PathBuf, StorageError> {
     let _lock = DirectoryLock::take(dir, LOCK)?;
     let moved = || {
-        disk::remove_file(&dir.join(RESERVE))?;
+        if reserve::is_own(dir) {
+            disk::remove_file(&dir.join(RESERVE))?;
+        }
         let mut files = store_files(dir)?;
         files.extend(log.map(log_files).transpose()?.unwrap_or_default());
         let places = [dir, &dir.join(LOG_DIR), log.unwrap_or(dir)];
@@ -165,7 +173,15 @@ fn is_own(entry: &DirEntry) -> bool {
             && read().is_ok_and(|length| length > 0)
             && header[6] > 2
     };
-    is_store_entry(&entry.file_name()) && !is_other_log(entry.path())
+    let name = entry.file_name();
+    if name == RESERVE {
+        return entry.path().parent().is_some_and(reserve::is_own);
+    }
+    // A draft of the mark precedes the store, and the next creation replaces it.
+    if final_name(&name) == UNFINISHED_CREATION {
+        return name == UNFINISHED_CREATION;
+    }
+    is_store_entry(&name) && !is_other_log(entry.path())
 }
 
 /// The files of the store in `dir` and in its default log directory. The first is `CURRENT`, without which the others

@@ -19,6 +19,7 @@ mod log_files;
 #[cfg(feature = "simulation")]
 mod memory;
 mod raft_log;
+mod reserve;
 mod rocks;
 mod room;
 mod state_stream;

@@ -3,12 +3,9 @@
 //! On a full disk, half of the reserve is released while the store needs new blocks, and what is left is taken back.
 //! The other half goes only to a write that has failed. So a program that keeps filling the disk doesn't get it at once.
 
-use crate::inventory::RESERVE;
+use crate::reserve::{self, RESERVE};
 use parking_lot::Mutex;
-use rustix::fs::{FallocateFlags, fallocate, statvfs};
-use std::fs::File;
-use std::io;
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
+use rustix::fs::statvfs;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -61,6 +58,12 @@ struct State {
 
 impl Room {
     pub fn new(dir: &Path) -> Self {
+        if reserve::is_blocked(dir) {
+            tracing::warn!(
+                path = %dir.join(RESERVE).display(),
+                "failed to reserve disk space: this file is damaged or isn't the store's; move it away"
+            );
+        }
         let total = statvfs(dir).map(|disk| disk.f_blocks.saturating_mul(disk.f_frsize));
         Self {
             dir: dir.to_owned(),
@@ -113,7 +116,7 @@ impl Room {
         let size = self.reserve().min(left.saturating_sub(SLACK));
         if size >= held + SLACK {
             state.withheld = None;
-            if let Err(error) = self.allocate(size) {
+            if let Err(error) = reserve::grow(&self.dir, size) {
                 tracing::debug!(%error, "failed to reserve disk space");
             }
         }
@@ -177,11 +180,8 @@ impl Room {
         Some(available.max(released))
     }
 
-    /// What removing the reserve would free. A sparse copy or a file with a second name frees nothing.
     fn held(&self) -> u64 {
-        let file = self.dir.join(RESERVE).symlink_metadata().ok();
-        let own = file.filter(|file| file.is_file() && file.nlink() == 1);
-        own.map_or(0, |file| file.blocks() * 512)
+        reserve::held(&self.dir)
     }
 
     fn lend_half(&self, state: &mut State) {
@@ -193,39 +193,15 @@ impl Room {
 
     /// Shrinks the reserve to `kept` bytes.
     fn release(&self, state: &mut State, kept: u64) {
-        let held = self.held();
-        if held == 0 {
+        if self.held() == 0 {
             return;
         }
         let disk = statvfs(&self.dir).ok();
         let withheld = disk.map(|disk| disk.f_bfree.saturating_sub(disk.f_bavail) * disk.f_frsize);
         state.withheld = state.withheld.or(withheld);
-        let shrink = |file: File| {
-            // Blocks are freed only if the length falls, and can be used again only after a sync.
-            file.set_len(held)?;
-            file.set_len(kept)?;
-            file.sync_all()
-        };
-        if let Err(error) = File::options()
-            .write(true)
-            .open(self.dir.join(RESERVE))
-            .and_then(shrink)
-        {
+        if let Err(error) = reserve::shrink(&self.dir, kept) {
             tracing::warn!(%error, "failed to release the reserved disk space");
         }
-    }
-
-    fn allocate(&self, size: u64) -> io::Result<()> {
-        let path = self.dir.join(RESERVE);
-        if path
-            .symlink_metadata()
-            .is_ok_and(|found| !found.is_file() || found.nlink() > 1)
-        {
-            disk::remove_file(&path)?;
-        }
-        let file = File::options().append(true).create(true).mode(0o600).open(path)?;
-        // The file's length stays as it is, so that copies and archives of the directory don't grow.
-        Ok(fallocate(file, FallocateFlags::KEEP_SIZE, 0, size)?)
     }
 }
 

@@ -247,12 +247,24 @@ fn an_interrupted_creation_is_repeated_beside_foreign_files() {
     for inner in ["lost+found", "raft"] {
         fs::create_dir_all(seat.data().join(inner)).expect("created");
     }
-    let foreign = ["lost+found/000007.sst", "notes.log", "raft/1.raft"];
-    for name in foreign.iter().chain(&[".creating", "CURRENT", "MANIFEST-000001"]) {
+    let foreign = [
+        ".creating",
+        "RESERVE",
+        "lost+found/000007.sst",
+        "notes.log",
+        "raft/1.raft",
+    ];
+    for name in foreign.iter().chain(&["CURRENT", "MANIFEST-000001"]) {
         fs::write(seat.data().join(name), "torn").expect("written");
     }
+    let mark = seat.data().join(".trireme-creating");
+    fs::write(&mark, "foreign").expect("written");
+    let before = files(&seat.data());
+    assert!(seat.attempt().is_err() && files(&seat.data()) == before);
+
+    fs::write(&mark, "Trireme is creating a store in this directory.\n").expect("written");
     drop(seat.start());
-    assert!(!seat.data().join(".creating").exists());
+    assert!(!mark.exists());
     kvstore_storage::verify_store(&seat.data()).expect("a sound store");
     kvstore_storage::remove_store(&seat.data()).expect("removed");
     assert_eq!(
@@ -283,12 +295,12 @@ fn a_damaged_member_rejoins_with_a_new_id_but_only_beside_a_quorum() {
     assert!(files(&seat.data()) == damaged);
 
     let _second = seats[1].start();
-    fs::write(seat.data().join("notes"), "foreign").expect("written");
+    fs::write(seat.data().join("RESERVE"), "foreign").expect("written");
     drop(outcome(rejoin(seat)).expect("rejoins"));
     let _third = seat.start();
     assert_eq!(seat.ctl(&["get", "key", "--consistency=s"]), "key\nvalue\n");
     assert!(listed().lines().count() == 3 && !listed().contains(&former));
     damaged.remove(Path::new("RESERVE"));
     assert!(files(&seat.data().join("damaged-1")) == damaged);
-    assert!(seat.data().join("notes").exists());
+    assert_eq!(fs::read(seat.data().join("RESERVE")).expect("kept"), b"foreign");
 }

@@ -9,7 +9,9 @@ use super::{RocksEngine, SCAN_READAHEAD, is_disk_full, side, wal};
 use crate::directory::{DirectoryLock, store_directory};
 use crate::engine::Engine;
 use crate::error::{StorageError, failed_to_open};
-use crate::inventory::{self, CURRENT, LOCK, LOG_DIR, UNFINISHED_CREATION, UNFINISHED_RESTORE};
+use crate::inventory::{
+    self, CREATION_MARK, CURRENT, LOCK, LOG_DIR, UNFINISHED_CREATION, UNFINISHED_RESTORE,
+};
 use crate::log_files::LogDir;
 use crate::raft_log::{FORMAT, FORMAT_KEY, RaftLog, inspect};
 use crate::room::Room;
@@ -141,7 +143,9 @@ impl VerifiedStore {
             engine.write(&records)?;
             engine.sync()?;
         }
-        disk::remove_file(&self.path.join(UNFINISHED_CREATION)).map_err(&failed)?;
+        if inventory::is_being_created(&self.path) {
+            disk::remove_file(&self.path.join(UNFINISHED_CREATION)).map_err(&failed)?;
+        }
         Ok(engine)
     }
 
@@ -172,15 +176,14 @@ impl VerifiedStore {
     /// Marks the directory, and removes what an interrupted creation has left.
     fn begin_creation(&self) -> io::Result<()> {
         let mark = self.path.join(UNFINISHED_CREATION);
-        if mark.exists() {
+        if inventory::is_being_created(&self.path) {
             let files = inventory::store_files(&self.path)?;
             return files
                 .iter()
                 .filter(|file| **file != mark)
                 .try_for_each(|file| disk::remove_file(file));
         }
-        std::fs::File::create_new(&mark)?;
-        disk::sync_parent(&mark)
+        disk::write(&mark, CREATION_MARK, 0o600)
     }
 
     /// Opens the database for reading, and checks its format and all blocks of its tables. Also returns its manifest.
