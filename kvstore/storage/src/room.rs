@@ -5,7 +5,8 @@
 
 use crate::reserve::{self, RESERVE};
 use parking_lot::Mutex;
-use rustix::fs::statvfs;
+use rustix::fs::{FsWord, statfs, statvfs};
+use rustix::process::geteuid;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -18,6 +19,7 @@ const SLACK: u64 = 1 << 20;
 const PAUSE: Duration = Duration::from_millis(50);
 /// A write gives up after this many pauses in which nobody has kept the reserve: the member is stopping, or none runs.
 const UNATTENDED_PAUSES: u32 = 200;
+const EXT4: FsWord = 0xef53;
 
 /// A measurement of a store's disk, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,6 +39,7 @@ pub struct Room {
     dir: PathBuf,
     /// The size of the file system, if it reports one.
     pub total: Option<u64>,
+    is_root_on_ext4: bool,
     state: Mutex<State>,
     /// The number of calls of [`Room::keep`].
     kept: AtomicU64,
@@ -51,9 +54,25 @@ struct State {
     borrowers: usize,
     /// Whether half of the reserve has been released for the work that is running.
     is_lent: bool,
-    /// The free bytes that only root could use when the reserve was released. If root has filled the disk, the
-    /// released blocks are reported as free, but not as available.
-    withheld: Option<u64>,
+}
+
+/// What a file system reports.
+struct Blocks {
+    size: u64,
+    total: u64,
+    free: u64,
+    available: u64,
+}
+
+impl Blocks {
+    /// Returns the writable bytes and the `held` ones together. The blocks that ext4 keeps for root raise the sum only to
+    /// `with_roots`: if root has filled the disk, a released reserve is among them, but the store must not grow into them.
+    fn left(&self, held: u64, with_roots: u64) -> u64 {
+        // Not even root gets these. Source: `ext4_set_resv_clusters` in Linux's `fs/ext4/super.c`.
+        let internal = (self.total / 50).min(4096);
+        let left = |blocks: u64| blocks.saturating_mul(self.size).saturating_add(held);
+        left(self.available).max(left(self.free.saturating_sub(internal)).min(with_roots))
+    }
 }
 
 impl Room {
@@ -68,6 +87,7 @@ impl Room {
         Self {
             dir: dir.to_owned(),
             total: total.ok().filter(|total| *total > 0),
+            is_root_on_ext4: geteuid().is_root() && statfs(dir).is_ok_and(|disk| disk.f_type == EXT4),
             state: Mutex::default(),
             kept: AtomicU64::new(0),
             waiting: AtomicU64::new(0),
@@ -86,8 +106,8 @@ impl Room {
         if self.waiting.load(Ordering::Relaxed) > 0 {
             return Some(0);
         }
-        let state = self.state.lock();
-        Some(self.free(&state)?.saturating_add(self.held()))
+        let _unchanging = self.state.lock();
+        self.left_with(self.held())
     }
 
     /// Whether writes may need the reserve.
@@ -104,9 +124,8 @@ impl Room {
     pub fn keep(&self, is_needed: impl FnOnce() -> bool) {
         self.kept.fetch_add(1, Ordering::Relaxed);
         let mut state = self.state.lock();
-        let Some(free) = self.free(&state) else { return };
         let held = self.held();
-        let left = free.saturating_add(held);
+        let Some(left) = self.left_with(held) else { return };
         let is_short = left < self.reserve() * 2;
         self.was_short.store(is_short, Ordering::SeqCst);
         if is_short && (state.borrowers > 0 || is_needed()) {
@@ -114,11 +133,10 @@ impl Room {
         }
         state.is_lent = false;
         let size = self.reserve().min(left.saturating_sub(SLACK));
-        if size >= held + SLACK {
-            state.withheld = None;
-            if let Err(error) = reserve::grow(&self.dir, size) {
-                tracing::debug!(%error, "failed to reserve disk space");
-            }
+        if size >= held + SLACK
+            && let Err(error) = reserve::grow(&self.dir, size)
+        {
+            tracing::debug!(%error, "failed to reserve disk space");
         }
     }
 
@@ -152,7 +170,8 @@ impl Room {
         self.waiting.fetch_add(1, Ordering::Relaxed);
         let outcome = self.lend(|| {
             if self.is_tight() {
-                self.release(&mut self.state.lock(), 0);
+                let _alone = self.state.lock();
+                self.release(0);
             }
             let (mut seen, mut unattended) = (0, 0);
             while outcome.as_ref().is_err_and(&is_full) && unattended < UNATTENDED_PAUSES {
@@ -172,12 +191,22 @@ impl Room {
         outcome
     }
 
-    fn free(&self, state: &State) -> Option<u64> {
+    fn left_with(&self, held: u64) -> Option<u64> {
         let disk = statvfs(&self.dir).ok()?;
-        let [free, available] =
-            [disk.f_bfree, disk.f_bavail].map(|blocks| blocks.saturating_mul(disk.f_frsize));
-        let released = state.withheld.map_or(0, |withheld| free.saturating_sub(withheld));
-        Some(available.max(released))
+        let blocks = Blocks {
+            size: disk.f_frsize,
+            total: disk.f_blocks,
+            free: disk.f_bfree,
+            available: disk.f_bavail,
+        };
+        Some(blocks.left(
+            held,
+            if self.is_root_on_ext4 {
+                self.reserve() + SLACK
+            } else {
+                0
+            },
+        ))
     }
 
     fn held(&self) -> u64 {
@@ -187,18 +216,15 @@ impl Room {
     fn lend_half(&self, state: &mut State) {
         if !state.is_lent && self.is_tight() {
             state.is_lent = true;
-            self.release(state, self.held() / 2);
+            self.release(self.held() / 2);
         }
     }
 
     /// Shrinks the reserve to `kept` bytes.
-    fn release(&self, state: &mut State, kept: u64) {
+    fn release(&self, kept: u64) {
         if self.held() == 0 {
             return;
         }
-        let disk = statvfs(&self.dir).ok();
-        let withheld = disk.map(|disk| disk.f_bfree.saturating_sub(disk.f_bavail) * disk.f_frsize);
-        state.withheld = state.withheld.or(withheld);
         if let Err(error) = reserve::shrink(&self.dir, kept) {
             tracing::warn!(%error, "failed to release the reserved disk space");
         }
@@ -209,4 +235,34 @@ impl Room {
 pub fn available(dir: &Path) -> Option<u64> {
     let disk = statvfs(dir).ok().filter(|disk| disk.f_blocks > 0)?;
     Some(disk.f_bavail.saturating_mul(disk.f_frsize))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Blocks;
+
+    #[test]
+    fn the_blocks_of_root_pay_for_the_reserve_and_for_nothing_more() {
+        // The sizes are in MiB.
+        for (free, available, held, with_roots, left) in [
+            (16, 0, 64, 65, 64),
+            (48, 0, 32, 65, 64),
+            (56, 0, 0, 65, 40),
+            (56, 0, 0, 0, 0),
+            (67, 0, 64, 65, 65),
+            (567, 500, 64, 65, 564),
+        ] {
+            let blocks = Blocks {
+                size: 4096,
+                total: 1024 << 8,
+                free: free << 8,
+                available: available << 8,
+            };
+            assert_eq!(
+                blocks.left(held << 20, with_roots << 20),
+                left << 20,
+                "{free} {held}"
+            );
+        }
+    }
 }
