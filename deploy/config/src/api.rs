@@ -139,6 +139,12 @@ pub fn is_status(error: &anyhow::Error, code: u16) -> bool {
     matches!(error.downcast_ref(), Some(kube::Error::Api(status)) if status.code == code)
 }
 
+/// Whether a write was refused because a budget or the store is full.
+pub fn is_full(error: &anyhow::Error) -> bool {
+    matches!(error.downcast_ref(), Some(kube::Error::Api(status))
+        if status.code == 429 || status.message.contains("database space exceeded"))
+}
+
 /// Gets a Service by namespace and name.
 pub async fn service(client: &kube::Client, namespace: &str, name: &str) -> anyhow::Result<Service> {
     let services: Api<Service> = Api::namespaced(client.clone(), namespace);
@@ -216,10 +222,25 @@ async fn within<T>(limit: Duration, request: impl Future<Output = kube::Result<T
 
 #[cfg(test)]
 mod tests {
-    use super::{is_status, patiently};
+    use super::{is_full, is_status, patiently};
     use kube::core::Status;
     use std::cell::Cell;
     use std::time::Duration;
+
+    #[test]
+    fn a_full_store_is_told_from_other_failures() {
+        for (code, message, expected) in [
+            (429, "has used up its share", true),
+            (500, "etcdserver: mvcc: database space exceeded", true),
+            (500, "no leader", false),
+        ] {
+            let error = kube::Error::Api(Status::failure(message, "").with_code(code).boxed());
+            assert_eq!(
+                is_full(&anyhow::Error::new(error).context("a step failed")),
+                expected
+            );
+        }
+    }
 
     /// Sends a request that takes 10 s and fails with `codes` first. Returns the result and the number of attempts.
     async fn send(codes: &[u16]) -> (anyhow::Result<()>, usize) {

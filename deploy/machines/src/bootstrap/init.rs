@@ -22,6 +22,7 @@ use std::time::Duration;
 use support::Env;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
+use trireme_config::api::is_full;
 use trireme_config::configuration::{check_agent, store_tls};
 use trireme_config::flags::{Agent, ConfigFile, ExternalStore, Keys, Server, StoreState};
 use trireme_config::machine::Part;
@@ -320,7 +321,14 @@ async fn get_ready(
         )?;
         anyhow::Ok(Some((for_servers, for_nodes)))
     };
-    let tokens = steps.step("allowing machines to join", letting).await?;
+    let tokens = match steps.step("allowing machines to join", letting).await {
+        // Only a running server lets the operator delete objects.
+        Err(error) if is_full(&error) => {
+            eprintln!("warning: {error:#}");
+            None
+        }
+        tokens => tokens?,
+    };
     if directories.config(Part::Agent).exists() {
         let agent = directories.node()?;
         setup::wait_for_node(env, steps, &agent, since).await?;
