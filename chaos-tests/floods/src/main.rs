@@ -16,7 +16,6 @@ use http::{Method, StatusCode};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::json;
 use server::Server;
-use std::collections::BTreeMap;
 use std::num::NonZeroU8;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -128,10 +127,9 @@ async fn measure(server: &mut Server, kind: Kind, length: Duration) -> anyhow::R
         server.peak_memory()?,
         responses.lock()
     );
-    let missed = |all: &BTreeMap<u16, u64>| !all.is_empty() && all.range(100..300).next().is_none();
     ensure!(
-        !missed(&responses.lock()),
-        "no request of the flood succeeded, so it has tested nothing"
+        had_effect(admin, kind, &responses).await?,
+        "the flood had no effect"
     );
     let ready = start(server).await?;
     let after = roll_out(server, &mut neighbour.another(), "after", &ours).await?;
@@ -157,6 +155,20 @@ async fn measure(server: &mut Server, kind: Kind, length: Duration) -> anyhow::R
     );
     ensure!(slowest.max(after) <= GOAL, "a rollout took more than {GOAL:?}");
     Ok(())
+}
+
+/// Whether the flood has put a load on the server. One whose requests are all wrong would always pass.
+async fn had_effect(admin: &Client, kind: Kind, responses: &Responses) -> anyhow::Result<bool> {
+    let code = match kind {
+        Kind::Replicas => {
+            let pods = admin.another().get("/api/v1/namespaces/a/pods?limit=1").await?;
+            return Ok(pods["metadata"]["remainingItemCount"].as_u64() >= Some(1000));
+        }
+        Kind::Sessions => 101,
+        Kind::Rewrites | Kind::Lists | Kind::Watches => 200,
+        Kind::LargeObjects | Kind::SmallObjects | Kind::Decoded => 201,
+    };
+    Ok(responses.lock().get(&code).is_some_and(|count| *count >= 10))
 }
 
 async fn start(server: &mut Server) -> anyhow::Result<Duration> {
