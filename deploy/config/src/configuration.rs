@@ -222,6 +222,7 @@ pub fn scheduler(options: &Scheduler, env: &Env) -> anyhow::Result<(SchedulerCon
 
 pub fn controllers(options: &Controllers) -> anyhow::Result<controllers::Config> {
     let node = options.monitoring.config()?;
+    let threshold = options.monitoring.unscheduled_pod_threshold;
     let options = &options.client;
     let pki = Pki::new(&options.keys.pki);
     let ca_pem = pki.ca()?;
@@ -230,6 +231,7 @@ pub fn controllers(options: &Controllers) -> anyhow::Result<controllers::Config>
     options.network.check()?;
     config.cluster_cidr = Some(options.network.pod_cidr.to_string());
     config.node = node;
+    config.unscheduled_pod_threshold = threshold.map_or(config.unscheduled_pod_threshold, usize::from);
     config.root_ca_pem = Some(ca_pem.clone());
     config.api_server_names = pki.api_server_names()?;
     config.signing = Some(SigningConfig {
@@ -389,6 +391,36 @@ mod tests {
         assert_eq!(config.lease_renewal, defaults.lease_renewal);
         assert!(config.lease_renewal_adapts);
         assert_eq!(config.status_interval, defaults.status_interval);
+    }
+
+    #[test]
+    fn a_servers_limits_reach_its_member_and_its_controllers() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let pki = super::Pki::new(directory.path());
+        pki.ensure(
+            &[[10, 0, 0, 1].into()],
+            &support::Random::from_os(),
+            jiff::Timestamp::now(),
+        )
+        .expect("keys");
+        let path = directory.path().display();
+        for (flags, expected) in [
+            ("", (None, 2000)),
+            (
+                " --store-quota 1Gi --unscheduled-pod-threshold 9",
+                (Some(1 << 30), 9),
+            ),
+        ] {
+            let server = server(&format!(
+                "trireme server --pki {path} --address 10.0.0.1 --data {path}/data{flags}"
+            ));
+            let member = super::member(&server).expect("a member");
+            let controllers = super::controllers(&server.controllers()).expect("controllers");
+            assert_eq!(
+                (member.budget_cap_bytes, controllers.unscheduled_pod_threshold),
+                expected
+            );
+        }
     }
 
     #[test]
