@@ -9,6 +9,8 @@ use kubeclient::{Change, Queue};
 use std::sync::Arc;
 use support::panics;
 
+type Map<K> = Box<dyn Fn(&Change<K>) -> Vec<Key> + Send + Sync>;
+
 /// Collects the watches of a controller.
 pub struct Watches<'a> {
     intake: &'a Arc<Intake>,
@@ -109,6 +111,11 @@ impl<'a> Watches<'a> {
         urgency: fn(&Change<K>) -> Urgency,
         map: impl Fn(&Change<K>) -> Vec<Key> + Send + Sync + 'static,
     ) {
+        self.register(cache, urgency, Box::new(map));
+    }
+
+    /// `map` is boxed so that this is compiled once for each kind, not for each watch.
+    fn register<K: Object>(&mut self, cache: &Cache<K>, urgency: fn(&Change<K>) -> Urgency, map: Map<K>) {
         let intake = Arc::clone(self.intake);
         cache.handle(move |change, origin| {
             let handled = panics::contain("event handler", || {
@@ -120,8 +127,7 @@ impl<'a> Watches<'a> {
                 }
             });
             if let Err(error) = handled {
-                let (kind, key) = (K::kind(&()), &change.key);
-                tracing::error!(%kind, key, %error, "failed to handle a watch event");
+                log_panic(&K::kind(&()), &change.key, error);
             }
         });
     }
@@ -135,4 +141,8 @@ impl<'a> Watches<'a> {
     pub fn once(&mut self, key: Key) {
         self.intake.queue.add(key);
     }
+}
+
+fn log_panic(kind: &str, key: &str, error: panics::Panicked) {
+    tracing::error!(%kind, key, %error, "failed to handle a watch event");
 }

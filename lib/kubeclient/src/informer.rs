@@ -3,19 +3,23 @@
 mod changes;
 mod error;
 mod index;
+mod kind;
 mod progress;
 mod reader;
 mod reflector;
 mod source;
 mod store;
+mod table;
 mod texts;
 
 pub use changes::{Change, Changes};
 pub use index::Index;
 pub use source::Delivery;
-pub use store::{ObjectKey, Store, Writer, object_key};
+pub use store::{Store, Writer, object_key};
+pub use table::ObjectKey;
 
 use crate::degraded::Degraded;
+use kind::{Converting, Kind};
 use kube::Api;
 use kube::runtime::watcher;
 use progress::Progress;
@@ -26,6 +30,7 @@ use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
 use support::{Backoff, Env, panics};
+use table::Table;
 use tokio_util::task::AbortOnDropHandle;
 
 /// The backoff after a failed watch. The first retry is quick, because another server is usually available. The maximum
@@ -39,16 +44,14 @@ const RETRY_MAX: Duration = Duration::from_secs(2);
 /// but the API server reads.
 pub struct Informer<K> {
     store: Store<K>,
-    progress: Arc<Progress>,
-    _task: Arc<AbortOnDropHandle<()>>,
+    task: Arc<Task>,
 }
 
 impl<K> Clone for Informer<K> {
     fn clone(&self) -> Self {
         Self {
             store: self.store.clone(),
-            progress: Arc::clone(&self.progress),
-            _task: Arc::clone(&self._task),
+            task: Arc::clone(&self.task),
         }
     }
 }
@@ -103,26 +106,14 @@ impl<K: Send + Sync + 'static> Informer<K> {
         R: kube::Resource + DeserializeOwned + Send + 'static,
     {
         let source = Source::new(api, config, delivery);
-        let progress = Arc::new(Progress::new(source.resource()));
-        let reflector = Reflector {
+        let kind = Converting {
             decoder: source.decoder(),
-            source,
             convert: Box::new(convert),
-            writer: Writer::default(),
-            progress: Arc::clone(&progress),
         };
-        let (store, random) = (reflector.writer.store().clone(), env.random.fork());
-        // After a panic, the task restarts and lists again, which replaces the contents of the cache.
-        let task = tokio::spawn(async move {
-            panics::supervise("informer", || {
-                reflector.run(Backoff::new(RETRY_INITIAL, RETRY_MAX, random.clone()))
-            })
-            .await;
-        });
+        let table = Table::new();
         Self {
-            store,
-            progress,
-            _task: Arc::new(AbortOnDropHandle::new(task)),
+            task: Task::start(source, Box::new(kind), Arc::clone(&table), env),
+            store: Store::new(table),
         }
     }
 
@@ -139,6 +130,53 @@ impl<K: Send + Sync + 'static> Informer<K> {
     /// the cache that it filled while on standby. With our API servers, it costs as much as the changes that are missing.
     /// With others, it may take a list. Subscribers aren't notified of unchanged objects.
     pub async fn refreshed(&self) {
+        self.task.refreshed().await;
+    }
+
+    /// Returns the reason why the cache is currently unreliable, or `None` if it is healthy.
+    pub fn degraded(&self) -> Option<Degraded> {
+        if !self.store.is_synced() {
+            return Some(Degraded::NotListed(self.task.progress.resource.clone()));
+        }
+        self.task.progress.degraded()
+    }
+
+    /// Returns all current objects and then every change; see [`Changes`].
+    pub fn subscribe(&self) -> Changes<K> {
+        self.store.subscribe()
+    }
+}
+
+/// A running reflector.
+struct Task {
+    progress: Arc<Progress>,
+    _handle: AbortOnDropHandle<()>,
+}
+
+impl Task {
+    fn start(source: Source, kind: Box<dyn Kind>, table: Arc<Table>, env: &Env) -> Arc<Self> {
+        let progress = Arc::new(Progress::new(source.resource()));
+        let reflector = Reflector {
+            source,
+            kind,
+            table,
+            progress: Arc::clone(&progress),
+        };
+        let random = env.random.fork();
+        // After a panic, the task restarts and lists again, which replaces the contents of the cache.
+        let handle = tokio::spawn(async move {
+            panics::supervise("informer", || {
+                reflector.run(Backoff::new(RETRY_INITIAL, RETRY_MAX, random.clone()))
+            })
+            .await;
+        });
+        Arc::new(Self {
+            progress,
+            _handle: AbortOnDropHandle::new(handle),
+        })
+    }
+
+    async fn refreshed(&self) {
         let mut mine = 0;
         self.progress.wanted.send_modify(|wanted| {
             *wanted += 1;
@@ -147,19 +185,6 @@ impl<K: Send + Sync + 'static> Informer<K> {
         let mut done = self.progress.done.subscribe();
         // The sender lives in `self`, so waiting can't fail.
         let _ = done.wait_for(|done| *done >= mine).await;
-    }
-
-    /// Returns the reason why the cache is currently unreliable, or `None` if it is healthy.
-    pub fn degraded(&self) -> Option<Degraded> {
-        if !self.store.is_synced() {
-            return Some(Degraded::NotListed(self.progress.resource.clone()));
-        }
-        self.progress.degraded()
-    }
-
-    /// Returns all current objects and then every change; see [`Changes`].
-    pub fn subscribe(&self) -> Changes<K> {
-        self.store.subscribe()
     }
 }
 

@@ -6,7 +6,9 @@
 //!   objects.
 //! - `old` of a change equals `new` of the previous change of the same key, except with [`Changes::with_unseen_deletions`].
 
-use super::store::{Entry, ObjectKey, Store};
+use super::kind::{Object, typed};
+use super::store::Store;
+use super::table::{Entry, ObjectKey, Table};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -26,11 +28,11 @@ pub struct Change<K> {
 /// Receives the changes of a [`Store`], starting with every object it held when subscribed.
 pub struct Changes<K> {
     store: Store<K>,
-    pending: Arc<Pending<K>>,
+    pending: Arc<Pending>,
 }
 
 impl<K> Changes<K> {
-    pub(super) fn new(store: Store<K>, pending: Arc<Pending<K>>) -> Self {
+    pub(super) fn new(store: Store<K>, pending: Arc<Pending>) -> Self {
         Self { store, pending }
     }
 
@@ -41,7 +43,9 @@ impl<K> Changes<K> {
         self.pending.dirty.lock().reports_unseen = true;
         self
     }
+}
 
+impl<K: Send + Sync + 'static> Changes<K> {
     /// Returns the next change, in the order in which keys first changed. This is cancel safe.
     pub async fn recv(&mut self) -> Change<K> {
         loop {
@@ -63,36 +67,30 @@ impl<K> Changes<K> {
 
     /// The next change, if there is one now.
     pub fn try_recv(&mut self) -> Option<Change<K>> {
-        self.store.read(|objects| {
-            let mut dirty = self.pending.dirty.lock();
-            while let Some(key) = dirty.order.pop_front() {
-                let old = dirty.seen.remove(&key).flatten();
-                let new = objects.get(&key).map(Entry::object);
-                // An object that was created and deleted between two calls isn't reported by default.
-                if old.is_some() || new.is_some() {
-                    return Some(Change { key, old, new });
-                }
-            }
-            None
+        let (key, old, new) = self.pending.take(&self.store.table)?;
+        Some(Change {
+            key,
+            old: old.map(typed),
+            new: new.map(typed),
         })
     }
 }
 
 /// The keys that have changed since the subscriber last received them. The informer's store adds keys as objects
 /// change.
-pub(super) struct Pending<K> {
-    dirty: Mutex<Dirty<K>>,
+pub(super) struct Pending {
+    dirty: Mutex<Dirty>,
     notify: Notify,
 }
 
-struct Dirty<K> {
+struct Dirty {
     order: VecDeque<ObjectKey>,
     /// The object that the subscriber last saw for each dirty key.
-    seen: BTreeMap<ObjectKey, Option<Arc<K>>>,
+    seen: BTreeMap<ObjectKey, Option<Object>>,
     reports_unseen: bool,
 }
 
-impl<K> Pending<K> {
+impl Pending {
     pub(super) fn new(existing: impl Iterator<Item = ObjectKey>) -> Self {
         let order: VecDeque<ObjectKey> = existing.collect();
         let seen = order.iter().map(|key| (key.clone(), None)).collect();
@@ -106,7 +104,23 @@ impl<K> Pending<K> {
         }
     }
 
-    pub(super) fn changed(&self, key: &str, old: Option<&Arc<K>>, is_deleted: bool) {
+    /// Takes the next changed key, with its old and its new object.
+    fn take(&self, table: &Table) -> Option<(ObjectKey, Option<Object>, Option<Object>)> {
+        table.read(|objects| {
+            let mut dirty = self.dirty.lock();
+            while let Some(key) = dirty.order.pop_front() {
+                let old = dirty.seen.remove(&key).flatten();
+                let new = objects.get(&key).map(Entry::object);
+                // An object that was created and deleted between two calls isn't reported by default.
+                if old.is_some() || new.is_some() {
+                    return Some((key, old, new));
+                }
+            }
+            None
+        })
+    }
+
+    pub(super) fn changed(&self, key: &str, old: Option<&Object>, is_deleted: bool) {
         let mut dirty = self.dirty.lock();
         if !dirty.seen.contains_key(key) {
             dirty.order.push_back(key.to_owned());

@@ -1,6 +1,8 @@
 //! Secondary indexes of a [`Store`], so that a lookup costs as much as its result.
 
-use super::store::{Entry, ObjectKey, Store};
+use super::kind::Object;
+use super::store::Store;
+use super::table::{Entry, ObjectKey};
 use parking_lot::RwLock;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,7 +11,7 @@ use std::sync::Arc;
 /// together with the store. Cheap to clone; see [`Store::index`].
 pub struct Index<K> {
     store: Store<K>,
-    entries: Arc<Entries<K>>,
+    entries: Arc<Entries>,
 }
 
 impl<K> Clone for Index<K> {
@@ -19,16 +21,19 @@ impl<K> Clone for Index<K> {
 }
 
 impl<K> Index<K> {
-    pub(super) fn new(store: Store<K>, entries: Arc<Entries<K>>) -> Self {
+    pub(super) fn new(store: Store<K>, entries: Arc<Entries>) -> Self {
         Self { store, entries }
     }
 
     /// The objects that have this value, in the order of their keys.
-    pub fn get(&self, value: &str) -> Vec<Arc<K>> {
-        self.store.read(|objects| {
+    pub fn get(&self, value: &str) -> Vec<Arc<K>>
+    where
+        K: Send + Sync + 'static,
+    {
+        self.store.table.read(|objects| {
             let keys = self.entries.keys.read();
             let keys = keys.get(value).into_iter().flatten();
-            keys.filter_map(|key| objects.get(key).map(Entry::object))
+            keys.filter_map(|key| objects.get(key).map(Entry::typed))
                 .collect()
         })
     }
@@ -44,23 +49,23 @@ impl<K> Index<K> {
     }
 }
 
-type Values<K> = Box<dyn Fn(&K) -> Vec<String> + Send + Sync>;
+pub(super) type Values = Box<dyn Fn(&Object) -> Vec<String> + Send + Sync>;
 
 /// The contents of an index. They are only changed under the store's write lock.
-pub(super) struct Entries<K> {
-    values: Values<K>,
+pub(super) struct Entries {
+    values: Values,
     keys: RwLock<BTreeMap<String, BTreeSet<ObjectKey>>>,
 }
 
-impl<K> Entries<K> {
-    pub(super) fn new(values: Values<K>) -> Self {
+impl Entries {
+    pub(super) fn new(values: Values) -> Self {
         Self {
             values,
             keys: RwLock::default(),
         }
     }
 
-    pub(super) fn update(&self, key: &str, old: Option<&K>, new: Option<&K>) {
+    pub(super) fn update(&self, key: &str, old: Option<&Object>, new: Option<&Object>) {
         let [before, after] = [old, new].map(|object| object.map(&self.values).unwrap_or_default());
         if before == after {
             return;

@@ -4,14 +4,13 @@
 //! to watch until it has reached that.
 
 use super::error::Error;
+use super::kind::Kind;
 use super::progress::Progress;
 use super::reader::Versioned;
 use super::source::{SILENCE, Source};
-use super::store::{Writer, object_key};
+use super::table::{Table, key_of};
 use super::texts::Texts;
-use crate::adapter::Decoder;
 use serde::Deserialize;
-use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -24,11 +23,10 @@ const CATCH_UP_SILENCE: Duration = Duration::from_secs(5);
 /// A watch that ends sooner than this, and without an event, is started again only after a backoff.
 const SHORT_WATCH: Duration = Duration::from_millis(100);
 
-pub(super) struct Reflector<R, K> {
+pub(super) struct Reflector {
     pub(super) source: Source,
-    pub(super) decoder: Decoder,
-    pub(super) convert: Box<dyn Fn(R) -> K + Send + Sync>,
-    pub(super) writer: Writer<K>,
+    pub(super) kind: Box<dyn Kind>,
+    pub(super) table: Arc<Table>,
     pub(super) progress: Arc<Progress>,
 }
 
@@ -83,7 +81,7 @@ struct Bookmark {
     metadata: Versioned,
 }
 
-impl<R: kube::Resource + DeserializeOwned, K> Reflector<R, K> {
+impl Reflector {
     /// Runs until the future is dropped.
     pub(super) async fn run(&self, backoff: Backoff) {
         let mut wanted = self.progress.wanted.subscribe();
@@ -116,16 +114,16 @@ impl<R: kube::Resource + DeserializeOwned, K> Reflector<R, K> {
 
     async fn list(&self, position: &mut Position, number: u64) -> Result<(), Error> {
         let reader = self.source.list().await?;
-        let mut listing = self.writer.begin_list();
+        let mut listing = self.table.begin_list();
         if let Some(texts) = &mut position.texts {
             *texts = Texts::default();
         }
         let revision = reader.list(|json| {
-            let object = self.decoder.decode::<R>(json)?;
+            let object = self.kind.decode(json)?;
             if let Some(texts) = &mut position.texts {
-                texts.put(object_key(&object), json);
+                texts.put(key_of(object.meta()), json);
             }
-            listing.add(object, &self.convert);
+            listing.add(object);
             Ok(())
         });
         let revision = revision.await?;
@@ -206,12 +204,12 @@ impl<R: kube::Resource + DeserializeOwned, K> Reflector<R, K> {
                 self.put(position, &json)?
             }
             EventKind::Deleted => {
-                let object: R = self.decoder.decode(object.get())?;
-                let key = object_key(&object);
+                let object = self.kind.decode(object.get())?;
+                let key = key_of(object.meta());
                 if let Some(texts) = &mut position.texts {
                     texts.remove(&key);
                 }
-                self.writer.remove(&key);
+                self.table.remove(&key);
                 object.meta().resource_version.clone()
             }
         };
@@ -222,12 +220,12 @@ impl<R: kube::Resource + DeserializeOwned, K> Reflector<R, K> {
 
     /// Stores an object, and returns its revision.
     fn put(&self, position: &mut Position, json: &str) -> Result<Option<String>, Error> {
-        let object: R = self.decoder.decode(json)?;
+        let object = self.kind.decode(json)?;
         if let Some(texts) = &mut position.texts {
-            texts.put(object_key(&object), json);
+            texts.put(key_of(object.meta()), json);
         }
         let revision = object.meta().resource_version.clone();
-        self.writer.put(object, &self.convert);
+        self.table.put(object);
         Ok(revision)
     }
 

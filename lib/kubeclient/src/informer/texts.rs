@@ -1,6 +1,6 @@
 //! The last JSON of each object, to which the deltas of a watch apply.
 
-use super::store::ObjectKey;
+use super::table::ObjectKey;
 use delta::{Delta, members};
 use std::collections::BTreeMap;
 

@@ -1,0 +1,225 @@
+//! The objects, indexes and subscribers of a store, independent of the objects' type.
+
+use super::changes::Pending;
+use super::index::{Entries, Values};
+use super::kind::{Object, Received, typed};
+use crate::adapter::is_unreadable;
+use kube::core::ObjectMeta;
+use parking_lot::{Mutex, RwLock};
+use std::collections::BTreeMap;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+use std::num::NonZeroU64;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, Weak};
+use tokio::sync::watch;
+
+/// How many objects of the first list are stored in one step.
+const BATCH: usize = 1024;
+
+/// `namespace/name`, or `name` alone for a resource without namespaces.
+pub type ObjectKey = String;
+
+pub(super) fn key_of(meta: &ObjectMeta) -> ObjectKey {
+    let name = meta.name.as_deref().unwrap_or_default();
+    match meta.namespace.as_deref() {
+        Some(namespace) if !namespace.is_empty() => format!("{namespace}/{name}"),
+        _ => name.to_owned(),
+    }
+}
+
+pub(super) struct Table {
+    objects: RwLock<BTreeMap<ObjectKey, Entry>>,
+    indexes: Mutex<BTreeMap<&'static str, Arc<Entries>>>,
+    subscribers: Mutex<Vec<Weak<Pending>>>,
+    synced: watch::Sender<bool>,
+    /// The number of lists that have begun.
+    lists: AtomicU32,
+}
+
+pub(super) struct Entry {
+    object: Object,
+    stamp: Stamp,
+    /// The number of the last list that had begun when the object was received.
+    list: u32,
+}
+
+impl Entry {
+    fn new(received: Box<dyn Received + '_>, stamp: Stamp, list: u32) -> Self {
+        let object = received.convert();
+        Self { object, stamp, list }
+    }
+
+    pub(super) fn object(&self) -> Object {
+        Arc::clone(&self.object)
+    }
+
+    pub(super) fn typed<K: Send + Sync + 'static>(&self) -> Arc<K> {
+        typed(self.object())
+    }
+}
+
+/// Identifies a version of an object, whatever a conversion keeps of its metadata.
+#[derive(Clone, Copy)]
+struct Stamp {
+    /// A hash of the UID.
+    uid: u64,
+    /// A hash of the resource version.
+    version: Option<NonZeroU64>,
+    is_unreadable: bool,
+}
+
+impl Stamp {
+    fn new(metadata: &ObjectMeta) -> Self {
+        let hash = |text: &str| BuildHasherDefault::<DefaultHasher>::default().hash_one(text);
+        let version = metadata.resource_version.as_deref();
+        Self {
+            uid: hash(metadata.uid.as_deref().unwrap_or_default()),
+            version: version.map(hash).and_then(NonZeroU64::new),
+            is_unreadable: is_unreadable(metadata),
+        }
+    }
+
+    fn is_same_version(self, new: Self) -> bool {
+        self.version.is_some() && self.version == new.version && self.uid == new.uid
+    }
+
+    /// Whether to keep this version because `new` is unreadable. An outdated but complete object is safer than a
+    /// partial one.
+    fn is_last_readable(self, new: Self) -> bool {
+        new.is_unreadable && !self.is_unreadable && self.uid == new.uid
+    }
+}
+
+impl Table {
+    pub(super) fn new() -> Arc<Self> {
+        Arc::new(Self {
+            objects: RwLock::default(),
+            indexes: Mutex::default(),
+            subscribers: Mutex::default(),
+            synced: watch::Sender::new(false),
+            lists: AtomicU32::new(0),
+        })
+    }
+
+    pub(super) fn read<T>(&self, look: impl FnOnce(&BTreeMap<ObjectKey, Entry>) -> T) -> T {
+        look(&self.objects.read())
+    }
+
+    pub(super) fn index(&self, name: &'static str, values: Values) -> Arc<Entries> {
+        let objects = self.objects.read();
+        let mut indexes = self.indexes.lock();
+        let entries = indexes.entry(name).or_insert_with(|| {
+            let entries = Entries::new(values);
+            for (key, entry) in objects.iter() {
+                entries.update(key, None, Some(&entry.object));
+            }
+            Arc::new(entries)
+        });
+        Arc::clone(entries)
+    }
+
+    pub(super) fn is_synced(&self) -> bool {
+        *self.synced.borrow()
+    }
+
+    pub(super) async fn synced(&self) {
+        let mut synced = self.synced.subscribe();
+        // The sender lives in `self`, so waiting can't fail.
+        let _ = synced.wait_for(|synced| *synced).await;
+    }
+
+    pub(super) fn subscribe(&self) -> Arc<Pending> {
+        // Writers notify while they hold the write lock, so no change falls between this snapshot and the registration.
+        let objects = self.objects.read();
+        let pending = Arc::new(Pending::new(objects.keys().cloned()));
+        let mut subscribers = self.subscribers.lock();
+        subscribers.retain(|subscriber| subscriber.strong_count() > 0);
+        subscribers.push(Arc::downgrade(&pending));
+        pending
+    }
+
+    /// Converts and stores one object. No lock is held during the conversion.
+    pub(super) fn put(&self, received: Box<dyn Received + '_>) {
+        let key = key_of(received.meta());
+        let stamp = Stamp::new(received.meta());
+        let old = self.read(|objects| objects.get(&key).map(|old| old.stamp));
+        if !old.is_some_and(|old| old.is_last_readable(stamp)) {
+            let entry = Entry::new(received, stamp, self.lists.load(Ordering::Relaxed));
+            self.change([(key, Some(entry))]);
+        }
+    }
+
+    pub(super) fn remove(&self, key: &str) {
+        self.change([(key.to_owned(), None)]);
+    }
+
+    pub(super) fn begin_list(&self) -> Listing<'_> {
+        Listing {
+            table: self,
+            number: self.lists.fetch_add(1, Ordering::Relaxed).wrapping_add(1),
+            changes: Vec::new(),
+        }
+    }
+
+    /// Stores entries, and removes the keys that have none, in one step.
+    fn change(&self, changes: impl IntoIterator<Item = (ObjectKey, Option<Entry>)>) {
+        let mut objects = self.objects.write();
+        for (key, entry) in changes {
+            let new = entry.as_ref().map(Entry::object);
+            let old = match entry {
+                Some(entry) => objects.insert(key.clone(), entry),
+                None => objects.remove(&key),
+            };
+            if old.is_some() || new.is_some() {
+                self.notify(&key, old.as_ref().map(|old| &old.object), new.as_ref());
+            }
+        }
+    }
+
+    /// Passes a change to the indexes and the subscribers. The caller holds the write lock.
+    fn notify(&self, key: &str, old: Option<&Object>, new: Option<&Object>) {
+        for index in self.indexes.lock().values() {
+            index.update(key, old, new);
+        }
+        let subscribers = self.subscribers.lock();
+        for subscriber in subscribers.iter().filter_map(Weak::upgrade) {
+            subscriber.changed(key, old, new.is_none());
+        }
+    }
+}
+
+/// A list that is arriving. The first list is stored in batches. A later list collects only the objects that have
+/// changed, and stores them together, so that readers of a synced store never see a mixture of two revisions.
+pub(super) struct Listing<'a> {
+    table: &'a Table,
+    number: u32,
+    changes: Vec<(ObjectKey, Option<Entry>)>,
+}
+
+impl Listing<'_> {
+    pub(super) fn add(&mut self, received: Box<dyn Received + '_>) {
+        let key = key_of(received.meta());
+        let stamp = Stamp::new(received.meta());
+        if let Some(old) = self.table.objects.write().get_mut(&key) {
+            old.list = self.number;
+            if old.stamp.is_same_version(stamp) || old.stamp.is_last_readable(stamp) {
+                return;
+            }
+        }
+        self.changes
+            .push((key, Some(Entry::new(received, stamp, self.number))));
+        if self.changes.len() >= BATCH && !self.table.is_synced() {
+            self.table.change(self.changes.drain(..));
+        }
+    }
+
+    /// Removes the objects that the list didn't contain, and marks the store as synced.
+    pub(super) fn finish(mut self) {
+        self.table.read(|objects| {
+            let gone = objects.iter().filter(|(_, entry)| entry.list != self.number);
+            self.changes.extend(gone.map(|(key, _)| (key.clone(), None)));
+        });
+        self.table.change(self.changes);
+        self.table.synced.send_replace(true);
+    }
+}
