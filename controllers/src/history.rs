@@ -153,7 +153,7 @@ pub fn template_of(revision: &ControllerRevision) -> Option<PodTemplateSpec> {
     let mut data = unpacked(revision.data.as_ref()?).into_owned();
     let mut template = data.0.pointer_mut("/spec/template")?.take();
     template.as_object_mut()?.remove("$patch");
-    serde_json::from_value(template).ok()
+    kubeclient::from_value(&template).ok()
 }
 
 /// Deletes the oldest revisions beyond `limit` that aren't in use.

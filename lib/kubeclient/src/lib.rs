@@ -36,6 +36,7 @@ pub use election::{
 };
 pub use events::{EventKind, EventRecorder};
 pub use informer::{Change, Changes, Delivery, Index, Informer, ObjectKey, Store, Writer, object_key};
+pub use kubekinds::from_value;
 pub use lanes::Lanes;
 pub use queue::{Measured, Processing, Queue, QueueMeters};
 pub use request_error::RequestError;

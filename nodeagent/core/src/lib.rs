@@ -123,3 +123,7 @@ pub use volumes::{
     BindingError, FileEntry, MountedVolume, NfsShare, TokenProjection, VolumeError, VolumePlan, VolumeTable,
     check_binding, claim_name, expanded, growth, volume_plan,
 };
+
+// The tests reuse its compiled decoders.
+#[cfg(test)]
+use kubekinds as _;

@@ -71,7 +71,7 @@ pub(crate) struct RejectionEvents(BTreeSet<(String, Option<String>)>);
 impl RejectionEvents {
     /// Emits an event for each newly rejected object. `rejected` lists all of them by `namespace/name`, each with the
     /// reason.
-    pub fn report<K: Resource<DynamicType = ()>>(
+    pub fn report<K: Resource<DynamicType = ()> + Send + Sync + 'static>(
         &mut self,
         context: &Context,
         store: &Store<K>,
@@ -81,7 +81,7 @@ impl RejectionEvents {
     }
 
     /// Like [`Self::report`], with `effect` as the description of what happens to the object.
-    pub fn report_as<K: Resource<DynamicType = ()>>(
+    pub fn report_as<K: Resource<DynamicType = ()> + Send + Sync + 'static>(
         &mut self,
         effect: &str,
         context: &Context,
