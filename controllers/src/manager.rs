@@ -97,7 +97,7 @@ impl ControllerManager {
             })
             .collect();
         let _dispatchers = informers.start();
-        let _turns = AbortOnDropHandle::new(tokio::spawn(async move {
+        let _turns = AbortOnDropHandle::new(support::spawn(async move {
             supervise("controller", || brake.run()).await
         }));
         let Some(election) = self.config.leader_election.clone() else {
@@ -149,7 +149,7 @@ impl ControllerManager {
 async fn work(runners: &[Arc<Runner>], fence: Fence) {
     let tasks = runners.iter().map(|runner| {
         let (runner, fence) = (Arc::clone(runner), fence.clone());
-        AbortOnDropHandle::new(tokio::spawn(async move {
+        AbortOnDropHandle::new(support::spawn(async move {
             supervise("controller", || runner.run(fence.clone())).await
         }))
     });

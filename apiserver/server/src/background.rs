@@ -1,5 +1,6 @@
 //! The server's background loops. Each is restarted after a panic and stops with the server.
 
+use futures::future::BoxFuture;
 use std::sync::Arc;
 use support::panics::supervise;
 use tokio_util::sync::CancellationToken;
@@ -21,8 +22,14 @@ impl Background<'_> {
         S: Send + Sync + 'static,
         F: Future<Output = ()> + Send + 'static,
     {
-        let (shared, cancel) = (Arc::clone(shared), self.cancel.clone());
-        let work = supervise(unit, move || Box::pin(start(Arc::clone(&shared))));
+        let shared = Arc::clone(shared);
+        // With the boxes, the supervision and the task are compiled once for all loops.
+        self.spawn(unit, Box::new(move || Box::pin(start(Arc::clone(&shared)))));
+    }
+
+    fn spawn(&self, unit: &'static str, start: Box<dyn Fn() -> BoxFuture<'static, ()> + Send>) {
+        let cancel = self.cancel.clone();
+        let work = supervise(unit, start);
         self.tasks.spawn(async move {
             tokio::select! {
                 biased;

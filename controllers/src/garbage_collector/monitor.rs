@@ -173,7 +173,7 @@ impl Monitor {
     /// Starts periodic discovery and watches all resources found. Uids that must be checked are added to `queue`.
     pub fn start(self: &Arc<Self>, queue: Queue<Key>) {
         let weak = Arc::downgrade(self);
-        let task = tokio::spawn(async move {
+        let task = support::spawn(async move {
             while let Some(monitor) = weak.upgrade() {
                 let pause = panics::contained("discovery", monitor.refresh(&queue)).await;
                 drop(monitor);
@@ -243,10 +243,10 @@ impl Monitor {
             is_complete: AtomicBool::new(false),
         });
         let task = match shared {
-            Some(follow) => tokio::spawn(follow(Arc::clone(&feed))),
+            Some(follow) => support::spawn(follow(Arc::clone(&feed))),
             None => {
                 let (informer, feed) = (self.metadata_informer(resource), Arc::clone(&feed));
-                tokio::spawn(async move { feed.follow(informer.store().clone()).await })
+                support::spawn(async move { feed.follow(informer.store().clone()).await })
             }
         };
         ResourceWatch {

@@ -89,7 +89,7 @@ impl Informers {
     pub(crate) fn start(&self) -> Vec<AbortOnDropHandle<()>> {
         self.entries()
             .into_iter()
-            .map(|entry| tokio::spawn(supervise("controller", move || entry.any.run())))
+            .map(|entry| support::spawn(supervise("controller", move || entry.any.run())))
             .map(AbortOnDropHandle::new)
             .collect()
     }

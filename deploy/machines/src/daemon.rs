@@ -98,7 +98,7 @@ where
     let _traces = traces?
         .map(|traces| traces.start(&Env::production()))
         .transpose()?;
-    tokio::spawn(readiness::at_last());
+    support::spawn(readiness::at_last());
     runtime.block_on(async { role(support::shutdown_signal()?).await })
 }
 
@@ -140,7 +140,7 @@ pub async fn server(mut options: Server, cancel: CancellationToken) -> anyhow::R
         // its bootstrap objects exist.
         let ready = CancellationToken::new();
         let (server, signal) = (options.clone(), ready.clone());
-        tokio::spawn(supervise("readiness check", move || {
+        support::spawn(supervise("readiness check", move || {
             readiness::of_server(server.clone(), signal.clone())
         }));
         supervisor.start("scheduler", |stop| {
@@ -215,7 +215,7 @@ async fn own_member(
 async fn kvstore(member: Member, alone: bool, cancel: CancellationToken) -> anyhow::Result<()> {
     if alone {
         let ready = member.ready();
-        tokio::spawn(async move {
+        support::spawn(async move {
             ready.cancelled().await;
             readiness::notify();
         });
@@ -241,10 +241,10 @@ pub async fn agent(options: Agent, cancel: CancellationToken) -> anyhow::Result<
     }
     let (env, stop) = (Env::production(), cancel.child_token());
     let (agent, since) = (options.clone(), env.clock.now());
-    tokio::spawn(supervise("readiness check", move || {
+    support::spawn(supervise("readiness check", move || {
         readiness::of_agent(agent.clone(), since)
     }));
-    tokio::spawn(readiness::extend_stop(
+    support::spawn(readiness::extend_stop(
         options.pods.shutdown_grace_period,
         cancel.clone(),
     ));

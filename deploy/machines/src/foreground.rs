@@ -43,7 +43,7 @@ impl Children {
                 .stdin(Stdio::null());
             let (stop, guard) = (running.stop.clone(), running.ended.clone().drop_guard());
             let part = *part;
-            tokio::spawn(async move {
+            support::spawn(async move {
                 supervise(part, command, stop).await;
                 drop(guard);
             });

@@ -118,7 +118,7 @@ struct Probing {
 impl Probing {
     fn begin(&self, servers: Vec<Arc<Backend>>) -> anyhow::Result<()> {
         for server in servers {
-            tokio::spawn(Prober::new(&self.env, &self.ca_pem, self.kubeconfig.clone(), server)?.run());
+            support::spawn(Prober::new(&self.env, &self.ca_pem, self.kubeconfig.clone(), server)?.run());
         }
         Ok(())
     }

@@ -3,7 +3,7 @@
 
 use anyhow::anyhow;
 use std::time::Duration;
-use tokio::task::JoinSet;
+use support::TaskSet;
 use tokio_util::sync::CancellationToken;
 
 /// How long to wait for one component to stop before stopping the next one anyway.
@@ -12,7 +12,7 @@ const STAGE_PATIENCE: Duration = Duration::from_secs(4);
 /// Supervises the components that run as tasks of this process.
 #[derive(Default)]
 pub struct Supervisor {
-    tasks: JoinSet<(&'static str, anyhow::Result<()>)>,
+    tasks: TaskSet<(&'static str, anyhow::Result<()>)>,
     started: Vec<Started>,
 }
 

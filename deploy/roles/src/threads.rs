@@ -4,6 +4,7 @@
 //! component never delays Raft, leases or health checks in another.
 
 use anyhow::Context as _;
+use futures::future::BoxFuture;
 use kubeclient::{ClientConfig, LeaseLane};
 use std::num::NonZero;
 use std::sync::LazyLock;
@@ -52,6 +53,13 @@ pub fn lease_lane(env: &Env, client: &ClientConfig) -> anyhow::Result<LeaseLane>
 pub async fn apart(
     build: impl FnOnce() -> std::io::Result<Runtime> + Send + 'static,
     role: impl Future<Output = anyhow::Result<()>> + Send + 'static,
+) -> anyhow::Result<()> {
+    run_apart(Box::new(build), Box::pin(role)).await
+}
+
+async fn run_apart(
+    build: Box<dyn FnOnce() -> std::io::Result<Runtime> + Send>,
+    role: BoxFuture<'static, anyhow::Result<()>>,
 ) -> anyhow::Result<()> {
     let (report, result) = oneshot::channel();
     let abort = CancellationToken::new();

@@ -160,7 +160,7 @@ async fn run(flags: Flags) -> std::io::Result<()> {
             () = stop.cancelled() => return Ok(()),
             accepted = listener.accept() => match accepted {
                 Ok((client, _)) => {
-                    tokio::spawn(pass_on(client, Arc::clone(&members)));
+                    support::spawn(pass_on(client, Arc::clone(&members)));
                 }
                 Err(error) => {
                     tracing::warn!(%error, "failed to accept a connection");

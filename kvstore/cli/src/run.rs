@@ -221,7 +221,7 @@ fn run(
             member.ready(),
             surroundings.variables.get(NOTIFY_VARIABLE).cloned(),
         );
-        tokio::spawn(async move {
+        support::spawn(async move {
             ready.cancelled().await;
             if let Some(Err(error)) = manager.map(|socket| readiness::notify(&socket)) {
                 tracing::warn!(%error, "failed to notify systemd");

@@ -80,7 +80,7 @@ impl Forwarder {
         let queue = queues.entry(to).or_insert_with_key(|target| {
             let (queue, proposals) = mpsc::channel(QUEUE);
             // The task ends when the last `Forwarder` is dropped.
-            tokio::spawn(self.sender.clone().run(target.clone(), proposals));
+            support::spawn(self.sender.clone().run(target.clone(), proposals));
             queue
         });
         queue.clone()

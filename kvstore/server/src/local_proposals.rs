@@ -40,7 +40,7 @@ impl LocalProposals {
     /// Starts the task that batches proposals. It runs until all handles are dropped.
     pub fn start(raft: Raft, random: Random) -> Self {
         let (queue, proposals) = mpsc::channel(QUEUE);
-        tokio::spawn(batches::run(
+        support::spawn(batches::run(
             proposals,
             |proposal: &Proposal| proposal.command.len(),
             move |batch| {

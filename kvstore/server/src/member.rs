@@ -51,9 +51,8 @@ use std::collections::BTreeMap;
 use std::num::NonZero;
 use std::sync::Arc;
 use std::time::Duration;
-use support::{Env, Listener, Security};
+use support::{Env, Listener, Security, TaskSet};
 use tokio::runtime::{Builder, Runtime};
-use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 /// How long open streams may take to end after the services were stopped.
@@ -127,7 +126,7 @@ impl OpenMember {
         let services = CancellationToken::new();
         let gate = Arc::new(RaftGate::default());
         let for_peers = ForPeers::default();
-        let mut tasks: JoinSet<Result<(), MemberError>> = JoinSet::new();
+        let mut tasks: TaskSet<Result<(), MemberError>> = TaskSet::default();
         for peers in self.config.all_peer_listeners() {
             let listener = listeners.take(&self.env, &peers.address).await?;
             tasks.spawn(self.serve_peers(
@@ -320,7 +319,7 @@ impl OpenMember {
     /// Spawns the maintenance tasks: quota, automatic compaction and consistency checks.
     fn spawn_maintenance(
         &self,
-        tasks: &mut JoinSet<Result<(), MemberError>>,
+        tasks: &mut TaskSet<Result<(), MemberError>>,
         shared: &Shared,
         stop_tasks: &CancellationToken,
     ) {

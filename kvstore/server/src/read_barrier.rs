@@ -26,7 +26,7 @@ impl ReadBarrier {
     pub fn start(consensus: Consensus, metrics: Arc<Metrics>) -> Self {
         let injected_bug = consensus.injected_bug;
         let (queue, mut waiting) = mpsc::channel(QUEUE);
-        tokio::spawn(async move {
+        support::spawn(async move {
             let mut readers: Vec<Waiter> = Vec::new();
             while waiting.recv_many(&mut readers, QUEUE).await > 0 {
                 // The read index is requested after all these readers arrived, so it is recent enough for each.

@@ -72,7 +72,7 @@ impl EventRecorder {
             oldest: BTreeMap::new(),
             uses: 0,
         };
-        let task = tokio::spawn(writer.run(Arc::clone(&backlog)));
+        let task = support::spawn(writer.run(Arc::clone(&backlog)));
         Self {
             backlog,
             _task: Arc::new(AbortOnDropHandle::new(task)),

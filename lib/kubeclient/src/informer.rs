@@ -164,7 +164,7 @@ impl Task {
         };
         let random = env.random.fork();
         // After a panic, the task restarts and lists again, which replaces the contents of the cache.
-        let handle = tokio::spawn(async move {
+        let handle = support::spawn(async move {
             panics::supervise("informer", || {
                 reflector.run(Backoff::new(RETRY_INITIAL, RETRY_MAX, random.clone()))
             })

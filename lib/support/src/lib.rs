@@ -19,6 +19,7 @@ mod random;
 #[cfg(feature = "simulation")]
 pub mod sim;
 mod stopping;
+mod tasks;
 pub mod telemetry;
 pub mod tls;
 pub mod traces;
@@ -35,3 +36,4 @@ pub use net::{BlackholeNetwork, BoxedIo, Io, Listener, Network, TokioNetwork};
 pub use private_directory::private_directory;
 pub use random::Random;
 pub use stopping::shutdown_signal;
+pub use tasks::{TaskSet, spawn};

@@ -8,6 +8,7 @@
 //!   looking healthy after one of its tasks has died.
 //! - Values that a panic's message quotes are not logged, because they may be secrets.
 
+use crate::tasks::BoxFuture;
 use parking_lot::Mutex;
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -61,6 +62,7 @@ pub fn spawn<F>(unit: &'static str, work: F) -> JoinHandle<Result<F::Output, Pan
 where
     F: Future<Output: Send> + Send + 'static,
 {
+    let work: BoxFuture<'static, F::Output> = Box::pin(work);
     tokio::spawn(contained(unit, work))
 }
 

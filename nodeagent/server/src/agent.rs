@@ -35,9 +35,8 @@ use nodeagent_core::{DnsSettings, Registries, trim_service};
 use std::error::Error;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use support::Env;
+use support::{Env, TaskSet};
 use tokio::sync::{Notify, Semaphore, watch};
-use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
@@ -233,7 +232,7 @@ impl NodeAgent {
         if let Err(error) = context.host.limit_pods(root, context.pod_limits()).await {
             tracing::warn!(%error, "failed to limit the pods' cgroup; pods can use the resources that are reserved for the system");
         }
-        let mut tasks: JoinSet<anyhow::Result<()>> = JoinSet::new();
+        let mut tasks: TaskSet<anyhow::Result<()>> = TaskSet::default();
         let rotated = context.config.identity.is_none() && secure;
         if let (true, Credentials::Certificate(identity)) = (rotated, credentials) {
             let certificates = Certificates::new(&context.config, &env, Purpose::Client);

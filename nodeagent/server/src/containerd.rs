@@ -135,7 +135,7 @@ impl Containerd {
             .process_group(0)
             .spawn()?;
         let log = child.stderr.take().expect("it is piped");
-        let log = tokio::spawn(panics::contained("containerd log", forward(log)));
+        let log = support::spawn(panics::contained("containerd log", forward(log)));
         if let Some(pid) = child.id() {
             disk::write(&self.pid_file, pid.to_string().as_bytes(), 0o644)?;
         }

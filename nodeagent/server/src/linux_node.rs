@@ -41,7 +41,7 @@ async fn live(config: NodeAgentConfig, env: Env, cancel: CancellationToken) -> a
         tracing::info!(%error, "the agent and critical pods aren't protected from the OOM killer");
     }
     let sources = config.registries.clone();
-    let _reloading = AbortOnDropHandle::new(tokio::spawn(async move {
+    let _reloading = AbortOnDropHandle::new(support::spawn(async move {
         tasks::supervise("registry settings", || {
             registries::reload(&sources, is_external, &current)
         })
@@ -63,7 +63,7 @@ async fn live(config: NodeAgentConfig, env: Env, cancel: CancellationToken) -> a
     // containerd has its own cancellation token, so that it is stopped only after the agent has finished.
     let supervised = CancellationToken::new();
     let stop = supervised.clone();
-    let mut supervisor = tokio::spawn(async move {
+    let mut supervisor = support::spawn(async move {
         let run = || containerd.supervise(stop.clone(), || ready.notify_one());
         tasks::supervise("runtime supervisor", run).await
     });
@@ -131,7 +131,7 @@ fn preload(
 ) -> (watch::Receiver<Preload>, AbortOnDropHandle<()>) {
     let (progress, images) = watch::channel(Preload::Nothing);
     let (config, runtime) = (config.clone(), runtime.clone());
-    let task = tokio::spawn(async move {
+    let task = support::spawn(async move {
         ready.notified().await;
         tasks::supervise("image import", || {
             containerd::preload(&config, &runtime, &importer, &progress)

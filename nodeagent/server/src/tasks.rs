@@ -38,6 +38,14 @@ pub(crate) async fn blocking_as<T: Send + 'static>(
     unit: &'static str,
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
+    run_blocking(unit, Box::new(work)).await
+}
+
+/// `work` is boxed so that the task is compiled once for each type of result.
+async fn run_blocking<T: Send + 'static>(
+    unit: &'static str,
+    work: Box<dyn FnOnce() -> io::Result<T> + Send>,
+) -> io::Result<T> {
     let done = tokio::task::spawn_blocking(move || panics::contain(unit, work));
     done.await?.map_err(io::Error::other)?
 }

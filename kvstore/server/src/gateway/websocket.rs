@@ -58,7 +58,7 @@ pub fn handle(mut request: Request<Body>, key: &str, call: Call) -> Response<Bod
         headers.insert(AUTHORIZATION, token);
         response_headers.insert(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static("Bearer"));
     }
-    tokio::spawn(serve(hyper::upgrade::on(&mut request), headers, call));
+    support::spawn(serve(hyper::upgrade::on(&mut request), headers, call));
     response
 }
 

@@ -124,7 +124,7 @@ impl election_server::Election for ElectionService {
         let (caller, request) = Caller::from_request(&self.services, request);
         let (leaders, receiver) = mpsc::channel(QUEUE);
         let cancel = self.cancel.clone();
-        tokio::spawn(async move {
+        support::spawn(async move {
             let prefix = prefix(&request.name);
             let observed = tokio::select! {
                 biased;

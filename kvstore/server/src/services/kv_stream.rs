@@ -61,7 +61,7 @@ pub async fn start(
     page.limit = chunk_limit(limit, FIRST_CHUNK);
     let first = kv::handle_range(&shared, caller.as_ref(), &page, range_page).await?;
     let (sender, receiver) = mpsc::channel(QUEUE);
-    tokio::spawn(async move {
+    support::spawn(async move {
         let mut chunk = first;
         let total = chunk.count;
         let revision = Revision(chunk.header.unwrap_or_default().revision);

@@ -188,7 +188,7 @@ impl lease_server::Lease for LeaseService {
         let needs_leader = requires_leader(&request);
         let mut requests = request.into_inner();
         let (sender, receiver) = mpsc::channel(QUEUE);
-        tokio::spawn(async move {
+        support::spawn(async move {
             let end = tokio::select! {
                 biased;
                 () = shared.cancel.cancelled() => status::stopped(),

@@ -105,7 +105,7 @@ impl Snapshots {
             true
         });
         messages.extend(done.err().map(Err));
-        tokio::spawn(async move {
+        support::spawn(async move {
             for message in messages {
                 if sender.send(message).await.is_err() {
                     break;

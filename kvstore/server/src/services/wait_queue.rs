@@ -214,7 +214,7 @@ pub async fn hold(
     cancel: CancellationToken,
 ) -> Result<QueuePosition, Status> {
     let (responder, held) = oneshot::channel();
-    tokio::spawn(wait_for_turn(caller, position, lost, cancel, responder));
+    support::spawn(wait_for_turn(caller, position, lost, cancel, responder));
     held.await.map_err(|_| status::stopped())?
 }
 

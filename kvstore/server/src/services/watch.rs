@@ -54,7 +54,7 @@ fn start(
     let (sender, receiver) = mpsc::channel(QUEUE);
     let (store, id) = (Arc::clone(&shared.store), shared.consensus.id);
     let stop = shared.cancel.child_token();
-    tokio::spawn(async move {
+    support::spawn(async move {
         let mut serving = pin!(serve(options, request.into_inner(), sender, stop.clone()));
         tokio::select! {
             biased;

@@ -109,7 +109,7 @@ impl Probers {
                 pod_ips: sources::pod_ips(&self.context, model, observed),
             };
             let run = async move { panics::supervise("probe", || probe.run()).await };
-            let task = AbortOnDropHandle::new(tokio::spawn(run.in_current_span()));
+            let task = AbortOnDropHandle::new(support::spawn(run.in_current_span()));
             self.tasks.insert(key, task);
         }
     }

@@ -91,7 +91,7 @@ impl HealthServers {
                     let (sender, states) = watch::channel(state);
                     let env = self.env.clone();
                     let serve = move || serve(env.clone(), port, states.clone());
-                    let serving = tokio::spawn(panics::supervise("health check server", serve));
+                    let serving = support::spawn(panics::supervise("health check server", serve));
                     self.running
                         .insert(port, (sender, AbortOnDropHandle::new(serving)));
                 }

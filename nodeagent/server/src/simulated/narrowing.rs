@@ -114,7 +114,7 @@ async fn send(
     }
     let mut dropping = None;
     if narrowing.is_watch {
-        dropping = Some(AbortOnDropHandle::new(tokio::spawn(discard(whole.into_body()))));
+        dropping = Some(AbortOnDropHandle::new(support::spawn(discard(whole.into_body()))));
     } else {
         discard(whole.into_body()).await;
     }
