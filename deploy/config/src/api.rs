@@ -3,6 +3,7 @@
 use crate::flags::Server;
 use crate::pki::{Holder, Pki};
 use anyhow::{Context as _, bail};
+use futures::future::BoxFuture;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, NodeCondition, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
@@ -72,8 +73,8 @@ pub async fn healthy(client: &kube::Client) -> anyhow::Result<()> {
 }
 
 /// Sends a GET request with a short timeout, and returns the response body.
-pub async fn get(client: &kube::Client, path: &str) -> anyhow::Result<String> {
-    bounded(client.request_text(http::Request::get(path).body(Vec::new())?)).await
+pub fn get<'a>(client: &'a kube::Client, path: &'a str) -> BoxFuture<'a, anyhow::Result<String>> {
+    Box::pin(async move { bounded(client.request_text(http::Request::get(path).body(Vec::new())?)).await })
 }
 
 /// Checks whether the node is ready. The inner error is the reason why it isn't.
@@ -109,20 +110,22 @@ pub async fn node_joined(client: &kube::Client, name: &str) -> anyhow::Result<Re
 }
 
 /// Returns the node's `Ready` condition, or the reason why it has none.
-pub async fn ready_condition(
-    client: &kube::Client,
-    name: &str,
-) -> anyhow::Result<Result<NodeCondition, String>> {
-    let nodes: Api<Node> = Api::all(client.clone());
-    let Some(node) = bounded(nodes.get_opt(name)).await? else {
-        return Ok(Err("it has not joined".to_owned()));
-    };
-    let conditions = node.status.and_then(|status| status.conditions);
-    let ready = conditions
-        .into_iter()
-        .flatten()
-        .find(|condition| condition.type_ == "Ready");
-    Ok(ready.ok_or_else(|| "it has not reported yet".to_owned()))
+pub fn ready_condition<'a>(
+    client: &'a kube::Client,
+    name: &'a str,
+) -> BoxFuture<'a, anyhow::Result<Result<NodeCondition, String>>> {
+    Box::pin(async move {
+        let nodes: Api<Node> = Api::all(client.clone());
+        let Some(node) = bounded(nodes.get_opt(name)).await? else {
+            return Ok(Err("it has not joined".to_owned()));
+        };
+        let conditions = node.status.and_then(|status| status.conditions);
+        let ready = conditions
+            .into_iter()
+            .flatten()
+            .find(|condition| condition.type_ == "Ready");
+        Ok(ready.ok_or_else(|| "it has not reported yet".to_owned()))
+    })
 }
 
 /// Deletes the Node object. Succeeds if it is already gone.

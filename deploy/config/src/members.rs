@@ -6,6 +6,7 @@ use crate::pki::{Holder, MEMBERS, Pki};
 use anyhow::{Context as _, bail};
 use apiserver_server::store_health::{StoreHealth, evaluate, observe};
 use disk::Checkpoint;
+use futures::future::BoxFuture;
 use proto::etcdserverpb::cluster_client::ClusterClient;
 use proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use proto::etcdserverpb::{
@@ -61,32 +62,38 @@ impl Members {
     ///
     /// # Errors
     /// Fails if no member responds, or there is no quorum.
-    pub async fn list(&self) -> anyhow::Result<Vec<Member>> {
-        let response = self.ask(|channel| async move {
-            let request = MemberListRequest { linearizable: true };
-            ClusterClient::new(channel).member_list(request).await
-        });
-        Ok(response
-            .await
-            .context("failed to list the store's members")?
-            .members)
+    pub fn list(&self) -> BoxFuture<'_, anyhow::Result<Vec<Member>>> {
+        Box::pin(async move {
+            let response = self.ask(|channel| async move {
+                let request = MemberListRequest { linearizable: true };
+                ClusterClient::new(channel).member_list(request).await
+            });
+            Ok(response
+                .await
+                .context("failed to list the store's members")?
+                .members)
+        })
     }
 
     /// Checks the health of all members. This also works without a quorum.
-    pub async fn health(&self) -> StoreHealth {
-        let known = self
-            .endpoints
-            .iter()
-            .map(|endpoint| (endpoint.clone(), self.channel(endpoint)));
-        evaluate(&observe(known.collect(), |endpoint| Some(self.channel(endpoint))).await)
+    pub fn health(&self) -> BoxFuture<'_, StoreHealth> {
+        Box::pin(async move {
+            let known = self
+                .endpoints
+                .iter()
+                .map(|endpoint| (endpoint.clone(), self.channel(endpoint)));
+            evaluate(&observe(known.collect(), |endpoint| Some(self.channel(endpoint))).await)
+        })
     }
 
     /// Returns the status of the member at `endpoint`.
-    pub async fn status(&self, endpoint: &str) -> anyhow::Result<StatusResponse> {
-        let mut client = MaintenanceClient::new(self.channel(endpoint));
-        Ok(timeout(ANSWER, client.status(StatusRequest {}))
-            .await??
-            .into_inner())
+    pub fn status<'a>(&'a self, endpoint: &'a str) -> BoxFuture<'a, anyhow::Result<StatusResponse>> {
+        Box::pin(async move {
+            let mut client = MaintenanceClient::new(self.channel(endpoint));
+            Ok(timeout(ANSWER, client.status(StatusRequest {}))
+                .await??
+                .into_inner())
+        })
     }
 
     /// Identifies the member that belongs to `server`. `known` is the server's saved member list.

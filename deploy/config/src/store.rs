@@ -6,11 +6,13 @@ use crate::flags::Server;
 use crate::members;
 use anyhow::{Context as _, bail};
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use proto::etcdserverpb::kv_client::KvClient;
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{
-    CompactionRequest, Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
+    CompactionRequest, Compare, DeleteRangeRequest, PutRequest, RangeRequest, RangeResponse, RequestOp,
+    TxnRequest,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -65,15 +67,7 @@ impl Notes {
     }
 
     async fn range<T: DeserializeOwned>(&self, key: &str, end: Vec<u8>) -> anyhow::Result<Vec<Note<T>>> {
-        let found = self.ask(|mut client| {
-            let request = RangeRequest {
-                key: key.to_owned().into(),
-                range_end: end.clone().into(),
-                serializable: true,
-                ..RangeRequest::default()
-            };
-            async move { client.range(request).await }
-        });
+        let found = self.stale_range(key, end);
         let note = |kv: proto::mvccpb::KeyValue| {
             let full = String::from_utf8_lossy(&kv.key).into_owned();
             Ok(Note {
@@ -85,15 +79,35 @@ impl Notes {
         found.await?.kvs.into_iter().map(note).collect()
     }
 
+    fn stale_range<'a>(&'a self, key: &'a str, end: Vec<u8>) -> BoxFuture<'a, anyhow::Result<RangeResponse>> {
+        Box::pin(async move {
+            let found = self.ask(|mut client| {
+                let request = RangeRequest {
+                    key: key.to_owned().into(),
+                    range_end: end.clone().into(),
+                    serializable: true,
+                    ..RangeRequest::default()
+                };
+                async move { client.range(request).await }
+            });
+            found.await
+        })
+    }
+
     /// Writes a record, replacing an existing one.
     pub async fn write(&self, key: &str, content: &impl Serialize) -> anyhow::Result<()> {
-        let value = serde_json::to_vec(content)?;
-        self.ask(|mut client| {
-            let request = put(key, &value);
-            async move { client.put(request).await }
+        self.write_bytes(key, serde_json::to_vec(content)?).await
+    }
+
+    fn write_bytes<'a>(&'a self, key: &'a str, value: Vec<u8>) -> BoxFuture<'a, anyhow::Result<()>> {
+        Box::pin(async move {
+            self.ask(|mut client| {
+                let request = put(key, &value);
+                async move { client.put(request).await }
+            })
+            .await
+            .map(drop)
         })
-        .await
-        .map(drop)
     }
 
     /// Writes a record if its current revision is `revision`, where 0 means that it doesn't exist. Returns whether it
@@ -107,90 +121,103 @@ impl Notes {
     }
 
     /// Like [`Notes::replace`], but writes raw bytes, for values that the API server owns.
-    pub async fn replace_bytes(&self, key: &str, revision: i64, value: &[u8]) -> anyhow::Result<bool> {
-        let answer = self.ask(|mut client| {
-            let request = TxnRequest {
-                compare: vec![Compare {
-                    result: CompareResult::Equal.into(),
-                    target: CompareTarget::Mod.into(),
-                    key: key.to_owned().into(),
-                    target_union: Some(TargetUnion::ModRevision(revision)),
-                    ..Compare::default()
-                }],
-                success: vec![RequestOp {
-                    request: Some(Request::RequestPut(put(key, value))),
-                }],
-                failure: Vec::new(),
-            };
-            async move { client.txn(request).await }
-        });
-        Ok(answer.await?.succeeded)
+    pub fn replace_bytes<'a>(
+        &'a self,
+        key: &'a str,
+        revision: i64,
+        value: &'a [u8],
+    ) -> BoxFuture<'a, anyhow::Result<bool>> {
+        Box::pin(async move {
+            let answer = self.ask(|mut client| {
+                let request = TxnRequest {
+                    compare: vec![Compare {
+                        result: CompareResult::Equal.into(),
+                        target: CompareTarget::Mod.into(),
+                        key: key.to_owned().into(),
+                        target_union: Some(TargetUnion::ModRevision(revision)),
+                        ..Compare::default()
+                    }],
+                    success: vec![RequestOp {
+                        request: Some(Request::RequestPut(put(key, value))),
+                    }],
+                    failure: Vec::new(),
+                };
+                async move { client.txn(request).await }
+            });
+            Ok(answer.await?.succeeded)
+        })
     }
 
     /// Removes a record, and with `and_below` also all records below its key.
-    pub async fn remove(&self, key: &str, and_below: bool) -> anyhow::Result<()> {
-        let end = if and_below {
-            after(&format!("{key}/"))
-        } else {
-            Vec::new()
-        };
-        self.ask(|mut client| {
-            let request = DeleteRangeRequest {
-                key: key.to_owned().into(),
-                range_end: end.clone().into(),
-                ..DeleteRangeRequest::default()
+    pub fn remove<'a>(&'a self, key: &'a str, and_below: bool) -> BoxFuture<'a, anyhow::Result<()>> {
+        Box::pin(async move {
+            let end = if and_below {
+                after(&format!("{key}/"))
+            } else {
+                Vec::new()
             };
-            async move { client.delete_range(request).await }
+            self.ask(|mut client| {
+                let request = DeleteRangeRequest {
+                    key: key.to_owned().into(),
+                    range_end: end.clone().into(),
+                    ..DeleteRangeRequest::default()
+                };
+                async move { client.delete_range(request).await }
+            })
+            .await
+            .map(drop)
         })
-        .await
-        .map(drop)
     }
 
     /// Lists all keys below `prefix`, which must end in a slash, with linearizable reads.
     ///
     /// # Errors
     /// Fails if no member responds, or there is no quorum.
-    pub async fn keys(&self, prefix: &str) -> anyhow::Result<Vec<String>> {
-        let (mut keys, mut start) = (Vec::new(), prefix.as_bytes().to_vec());
-        loop {
-            let page = self.ask(|mut client| {
+    pub fn keys<'a>(&'a self, prefix: &'a str) -> BoxFuture<'a, anyhow::Result<Vec<String>>> {
+        Box::pin(async move {
+            let (mut keys, mut start) = (Vec::new(), prefix.as_bytes().to_vec());
+            loop {
+                let page = self.ask(|mut client| {
+                    let request = RangeRequest {
+                        key: start.clone().into(),
+                        range_end: after(prefix).into(),
+                        limit: PAGE,
+                        keys_only: true,
+                        ..RangeRequest::default()
+                    };
+                    async move { client.range(request).await }
+                });
+                let page = page.await?;
+                let Some(last) = page.kvs.last() else {
+                    return Ok(keys);
+                };
+                start = [&last.key[..], &[0]].concat();
+                let names = page.kvs.iter().map(|kv| String::from_utf8_lossy(&kv.key));
+                keys.extend(names.map(|name| name.into_owned()));
+                if !page.more {
+                    return Ok(keys);
+                }
+            }
+        })
+    }
+
+    /// Reads the raw value of a key with a linearizable read.
+    pub fn bytes<'a>(&'a self, key: &'a str) -> BoxFuture<'a, anyhow::Result<Option<Note<Bytes>>>> {
+        Box::pin(async move {
+            let found = self.ask(|mut client| {
                 let request = RangeRequest {
-                    key: start.clone().into(),
-                    range_end: after(prefix).into(),
-                    limit: PAGE,
-                    keys_only: true,
+                    key: key.to_owned().into(),
                     ..RangeRequest::default()
                 };
                 async move { client.range(request).await }
             });
-            let page = page.await?;
-            let Some(last) = page.kvs.last() else {
-                return Ok(keys);
+            let note = |kv: proto::mvccpb::KeyValue| Note {
+                key: key.to_owned(),
+                content: kv.value,
+                revision: kv.mod_revision,
             };
-            start = [&last.key[..], &[0]].concat();
-            let names = page.kvs.iter().map(|kv| String::from_utf8_lossy(&kv.key));
-            keys.extend(names.map(|name| name.into_owned()));
-            if !page.more {
-                return Ok(keys);
-            }
-        }
-    }
-
-    /// Reads the raw value of a key with a linearizable read.
-    pub async fn bytes(&self, key: &str) -> anyhow::Result<Option<Note<Bytes>>> {
-        let found = self.ask(|mut client| {
-            let request = RangeRequest {
-                key: key.to_owned().into(),
-                ..RangeRequest::default()
-            };
-            async move { client.range(request).await }
-        });
-        let note = |kv: proto::mvccpb::KeyValue| Note {
-            key: key.to_owned(),
-            content: kv.value,
-            revision: kv.mod_revision,
-        };
-        Ok(found.await?.kvs.into_iter().next().map(note))
+            Ok(found.await?.kvs.into_iter().next().map(note))
+        })
     }
 
     /// Compacts the store at its current revision, which discards all earlier values.

@@ -3,6 +3,7 @@
 use crate::after_restore;
 use anyhow::{Context as _, bail};
 use apiserver_server::store_record;
+use futures::future::LocalBoxFuture;
 use kvstore_server::{Member, MemberConfig, Recovered, Succession, recover};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -38,23 +39,25 @@ pub enum Nodes {
 }
 
 /// Bootstraps a new cluster's store in the server's data directory. Stale machines are marked as gone.
-pub async fn bootstrap_store(server: &Server, nodes: Nodes) -> anyhow::Result<()> {
-    let env = Env::production();
-    let mut config = configuration::member(&Server {
-        store_state: StoreState::New,
-        ..server.clone()
-    })?;
-    // Use a random token. Otherwise the ids would depend only on the address, and match those of earlier clusters on
-    // this machine.
-    config.cluster_token = env.random.uuid();
-    let forgetting = async {
-        if nodes == Nodes::Current {
-            return Ok(());
-        }
-        let codec = server.codec(&env.random)?;
-        after_restore::forget(&Notes::new(&env, server)?, &codec, env.clock.now()).await
-    };
-    run_once(config, forgetting).await
+pub fn bootstrap_store(server: &Server, nodes: Nodes) -> LocalBoxFuture<'_, anyhow::Result<()>> {
+    Box::pin(async move {
+        let env = Env::production();
+        let mut config = configuration::member(&Server {
+            store_state: StoreState::New,
+            ..server.clone()
+        })?;
+        // Use a random token. Otherwise the ids would depend only on the address, and match those of earlier clusters on
+        // this machine.
+        config.cluster_token = env.random.uuid();
+        let forgetting = async {
+            if nodes == Nodes::Current {
+                return Ok(());
+            }
+            let codec = server.codec(&env.random)?;
+            after_restore::forget(&Notes::new(&env, server)?, &codec, env.clock.now()).await
+        };
+        run_once(config, forgetting).await
+    })
 }
 
 /// Turns the server's store member into the only member of a new cluster with the same data.

@@ -23,6 +23,7 @@ pub use lease::LeaseRecord;
 use crate::degraded::{Check, Degraded};
 use crate::informer::{Changes, Informer};
 use crate::term::{Protection, Term};
+use futures::future::BoxFuture;
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::Api;
 use kube::runtime::watcher;
@@ -162,12 +163,14 @@ impl LeaderElection {
     }
 
     /// Waits until this candidate becomes leader. Returns `None` if it is cancelled first.
-    pub async fn acquire(&self, cancel: &CancellationToken) -> Option<Leadership> {
-        tokio::select! {
-            biased;
-            () = cancel.cancelled() => None,
-            leadership = panics::supervise("election", || self.campaign()) => Some(leadership),
-        }
+    pub fn acquire<'a>(&'a self, cancel: &'a CancellationToken) -> BoxFuture<'a, Option<Leadership>> {
+        Box::pin(async move {
+            tokio::select! {
+                biased;
+                () = cancel.cancelled() => None,
+                leadership = panics::supervise("election", || self.campaign()) => Some(leadership),
+            }
+        })
     }
 
     /// Runs `work` whenever this candidate leads, until cancelled. `work` receives the `Leadership`, with which it

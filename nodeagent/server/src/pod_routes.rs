@@ -14,6 +14,7 @@ pub(crate) use server_addresses::{literal_addresses, resolve};
 use crate::host::network::{FENCE_TABLE, KernelRoutes};
 use crate::nftables::{Nft, RulesetSink as _};
 use crate::tasks;
+use futures::future::BoxFuture;
 use ipnet::{IpNet, Ipv4Net};
 use k8s_openapi::api::core::v1::Node;
 use kube::{Client, Resource as _};
@@ -50,21 +51,28 @@ pub struct PodRoutesConfig {
 /// route are rejected, instead of leaving by the default route.
 ///
 /// Without permission to change routes, this logs a warning. The rest of the process continues.
-pub async fn keep_pod_routes(client: Client, env: Env, config: PodRoutesConfig, cancel: CancellationToken) {
-    let nft = Nft::default();
-    tokio::select! {
-        biased;
-        () = cancel.cancelled() => {}
-        () = tasks::supervise("fence writer", || reconcile_fence(&nft, config.service_cidr)) => {}
-        () = tasks::supervise("route writer", || sync_routes(&client, &env, &config)) => {}
-    }
-    let gone = format!("add table ip {FENCE_TABLE}\ndelete table ip {FENCE_TABLE}\n");
-    // Errors are ignored, because the table may never have been created.
-    let _ = nft.apply(&gone).await;
-    // Keep the `unreachable` routes if an agent on this machine still needs them.
-    if nft.has_table(nodeagent_core::PROXY_TABLE).await.ok() != Some(true) {
-        KernelRoutes::allow_unknown(&config.pod_ranges).await;
-    }
+pub fn keep_pod_routes(
+    client: Client,
+    env: Env,
+    config: PodRoutesConfig,
+    cancel: CancellationToken,
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let nft = Nft::default();
+        tokio::select! {
+            biased;
+            () = cancel.cancelled() => {}
+            () = tasks::supervise("fence writer", || reconcile_fence(&nft, config.service_cidr)) => {}
+            () = tasks::supervise("route writer", || sync_routes(&client, &env, &config)) => {}
+        }
+        let gone = format!("add table ip {FENCE_TABLE}\ndelete table ip {FENCE_TABLE}\n");
+        // Errors are ignored, because the table may never have been created.
+        let _ = nft.apply(&gone).await;
+        // Keep the `unreachable` routes if an agent on this machine still needs them.
+        if nft.has_table(nodeagent_core::PROXY_TABLE).await.ok() != Some(true) {
+            KernelRoutes::allow_unknown(&config.pod_ranges).await;
+        }
+    })
 }
 
 async fn sync_routes(client: &Client, env: &Env, config: &PodRoutesConfig) {

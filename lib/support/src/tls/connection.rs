@@ -9,6 +9,7 @@ use super::trusted_cas::TrustedCas;
 use super::version1::readable;
 use super::{Identity, Subject, TlsError};
 use crate::BoxedIo;
+use crate::tasks::BoxFuture;
 use jiff::Timestamp;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier;
@@ -98,16 +99,18 @@ impl ClientTls {
     ///
     /// # Errors
     /// When the host isn't a valid name or the handshake fails.
-    pub async fn connect(&self, address: &str, stream: BoxedIo) -> io::Result<BoxedIo> {
-        // The path of a Unix socket may have the form `host:port`, which gives the expected server name.
-        let address = address.strip_prefix("unix:").unwrap_or(address);
-        let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-        let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
-        let name =
-            ServerName::try_from(host).map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
-        Ok(Box::new(
-            TlsConnector::from(self.config()).connect(name, stream).await?,
-        ))
+    pub fn connect<'a>(&'a self, address: &'a str, stream: BoxedIo) -> BoxFuture<'a, io::Result<BoxedIo>> {
+        Box::pin(async move {
+            // The path of a Unix socket may have the form `host:port`, which gives the expected server name.
+            let address = address.strip_prefix("unix:").unwrap_or(address);
+            let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+            let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
+            let name = ServerName::try_from(host)
+                .map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
+            Ok(Box::new(
+                TlsConnector::from(self.config()).connect(name, stream).await?,
+            ))
+        })
     }
 }
 
@@ -170,15 +173,17 @@ impl ServerTls {
     ///
     /// # Errors
     /// When the handshake fails or the client's certificate isn't trusted.
-    pub async fn accept(&self, stream: BoxedIo) -> io::Result<(BoxedIo, Option<PeerIdentity>)> {
-        let stream = TlsAcceptor::from(self.config.current()).accept(stream).await?;
-        let identity = stream
-            .get_ref()
-            .1
-            .peer_certificates()
-            .and_then(<[_]>::first)
-            .and_then(|c| peer_identity(c));
-        Ok((Box::new(stream), identity))
+    pub fn accept(&self, stream: BoxedIo) -> BoxFuture<'_, io::Result<(BoxedIo, Option<PeerIdentity>)>> {
+        Box::pin(async move {
+            let stream = TlsAcceptor::from(self.config.current()).accept(stream).await?;
+            let identity = stream
+                .get_ref()
+                .1
+                .peer_certificates()
+                .and_then(<[_]>::first)
+                .and_then(|c| peer_identity(c));
+            Ok((Box::new(stream), identity))
+        })
     }
 }
 

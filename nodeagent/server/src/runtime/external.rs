@@ -9,6 +9,7 @@ use super::{CriRuntime, Runtime as _};
 use crate::config::{ExternalRuntime, NodeAgentConfig};
 use crate::host::{Cgroups, NodeHost};
 use anyhow::Context as _;
+use futures::future::BoxFuture;
 use nodeagent_core::CgroupDriver;
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -37,13 +38,15 @@ pub(crate) struct RuntimeSettings {
 
 impl ExternalRuntime {
     /// Checks that a CRI runtime responds at the socket.
-    pub async fn reach(&self) -> anyhow::Result<()> {
-        let health = CriRuntime::new(&self.socket).health().await;
-        health.map(drop).with_context(|| {
-            format!(
-                "no CRI runtime responds at {}; start it, and for containerd check that `cri` isn't in `disabled_plugins`",
-                self.socket.display()
-            )
+    pub fn reach(&self) -> BoxFuture<'_, anyhow::Result<()>> {
+        Box::pin(async move {
+            let health = CriRuntime::new(&self.socket).health().await;
+            health.map(drop).with_context(|| {
+                format!(
+                    "no CRI runtime responds at {}; start it, and for containerd check that `cri` isn't in `disabled_plugins`",
+                    self.socket.display()
+                )
+            })
         })
     }
 }
@@ -135,35 +138,37 @@ pub(crate) async fn network_problem(config: &NodeAgentConfig, host: &dyn NodeHos
 ///
 /// # Errors
 /// When the runtime doesn't respond, or something can't be removed.
-pub async fn remove_pods(config: &NodeAgentConfig) -> anyhow::Result<()> {
-    let mut config = config.clone();
-    if let Some(external) = config.external_runtime.clone() {
-        external.reach().await?;
-        let runtime = CriRuntime::shared(&external.socket, &config.node_name);
-        runtime.settings().await?.apply(&mut config);
-        runtime
-            .remove_sandboxes()
-            .await
-            .context("failed to remove the node's pods")?;
-        let file = config.cni_conf_dir().join(CNI_FILE);
-        match std::fs::remove_file(&file) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            removed => removed.with_context(|| format!("failed to remove {}", file.display()))?,
-        }
-    }
-    if config.cgroup_driver == CgroupDriver::Cgroupfs {
-        return Ok(());
-    }
-    let deadline = Instant::now() + SLICE_STOP;
-    loop {
-        match Cgroups(config.cgroup_driver).remove(&config.cgroup_root) {
-            // The slice's processes are still exiting.
-            Err(error) if error.kind() == io::ErrorKind::ResourceBusy && Instant::now() < deadline => {
-                sleep(POLL).await
+pub fn remove_pods(config: &NodeAgentConfig) -> BoxFuture<'_, anyhow::Result<()>> {
+    Box::pin(async move {
+        let mut config = config.clone();
+        if let Some(external) = config.external_runtime.clone() {
+            external.reach().await?;
+            let runtime = CriRuntime::shared(&external.socket, &config.node_name);
+            runtime.settings().await?.apply(&mut config);
+            runtime
+                .remove_sandboxes()
+                .await
+                .context("failed to remove the node's pods")?;
+            let file = config.cni_conf_dir().join(CNI_FILE);
+            match std::fs::remove_file(&file) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                removed => removed.with_context(|| format!("failed to remove {}", file.display()))?,
             }
-            removed => return removed.context("failed to stop the slice of the node's pods"),
         }
-    }
+        if config.cgroup_driver == CgroupDriver::Cgroupfs {
+            return Ok(());
+        }
+        let deadline = Instant::now() + SLICE_STOP;
+        loop {
+            match Cgroups(config.cgroup_driver).remove(&config.cgroup_root) {
+                // The slice's processes are still exiting.
+                Err(error) if error.kind() == io::ErrorKind::ResourceBusy && Instant::now() < deadline => {
+                    sleep(POLL).await
+                }
+                removed => return removed.context("failed to stop the slice of the node's pods"),
+            }
+        }
+    })
 }
 
 #[cfg(test)]

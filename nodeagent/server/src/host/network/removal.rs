@@ -2,6 +2,7 @@
 
 use super::tools::{batch, links, nat_rules, run};
 use super::{FENCE_TABLE, addresses, cni, cni_cache, firewall, routes};
+use futures::future::BoxFuture;
 use nodeagent_core::{
     AllowedTraffic, Held, OVERLAY, POD_BRIDGE, POLICY_TABLE, PROXY_TABLE, PodRoutes, Reservations,
     RouteOrigin, TUNNEL, Uplink, host_ports_removal, unreachable_ranges,
@@ -13,39 +14,41 @@ use std::net::Ipv4Addr;
 /// have stopped, and the pods of the node must have ended. This function is idempotent.
 ///
 /// Forwarding stays on, because other programs may rely on it by now.
-pub async fn remove_network(node_name: Option<&str>) -> io::Result<()> {
-    if let Some(network) = node_name.map(cni::network_name) {
-        remove_host_ports(&network).await?;
-        // Delete the pods' bridge ports explicitly, because the kernel removes a namespace's devices only after a
-        // delay.
-        for port in cni_cache::ports_of_network(&network).await? {
-            run(&format!("ip link del {port}"), "").await?;
+pub fn remove_network(node_name: Option<&str>) -> BoxFuture<'_, io::Result<()>> {
+    Box::pin(async move {
+        if let Some(network) = node_name.map(cni::network_name) {
+            remove_host_ports(&network).await?;
+            // Delete the pods' bridge ports explicitly, because the kernel removes a namespace's devices only after a
+            // delay.
+            for port in cni_cache::ports_of_network(&network).await? {
+                run(&format!("ip link del {port}"), "").await?;
+            }
+            cni_cache::forget_network(&network).await?;
         }
-        cni_cache::forget_network(&network).await?;
-    }
-    match remove_rules().await {
-        // A machine without nft has no rules to remove.
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-        removed => removed?,
-    }
-    let origin = RouteOrigin {
-        node_name: None,
-        address: Ipv4Addr::UNSPECIFIED,
-        uplink: Uplink::default(),
-        reserved: Reservations::default(),
-        held: Held::default(),
-    };
-    routes::set_routes(&origin, &PodRoutes::default()).await?;
-    addresses::claim(&[]).await?;
-    let links = links().await?;
-    // Other container engines use the same bridge name. So keep a bridge that still has ports, or that no agent made.
-    let unused = [OVERLAY, TUNNEL].into_iter().chain(node_name.map(|_| POD_BRIDGE));
-    let unused = unused.filter(|name| links.get(name).is_some() && !links.has_ports(name));
-    batch(
-        "ip",
-        &Vec::from_iter(unused.map(|name| format!("link del {name}"))),
-    )
-    .await
+        match remove_rules().await {
+            // A machine without nft has no rules to remove.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            removed => removed?,
+        }
+        let origin = RouteOrigin {
+            node_name: None,
+            address: Ipv4Addr::UNSPECIFIED,
+            uplink: Uplink::default(),
+            reserved: Reservations::default(),
+            held: Held::default(),
+        };
+        routes::set_routes(&origin, &PodRoutes::default()).await?;
+        addresses::claim(&[]).await?;
+        let links = links().await?;
+        // Other container engines use the same bridge name. So keep a bridge that still has ports, or that no agent made.
+        let unused = [OVERLAY, TUNNEL].into_iter().chain(node_name.map(|_| POD_BRIDGE));
+        let unused = unused.filter(|name| links.get(name).is_some() && !links.has_ports(name));
+        batch(
+            "ip",
+            &Vec::from_iter(unused.map(|name| format!("link del {name}"))),
+        )
+        .await
+    })
 }
 
 /// Removes the rules of the `portmap` plugin, which uses the machine's default iptables backend.
