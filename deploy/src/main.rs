@@ -20,7 +20,8 @@ use trireme_host::runtime::single_threaded;
 use trireme_host::{output, sudo};
 use trireme_local::cluster::Cluster;
 use trireme_local::{commands, minikube};
-use trireme_machines::{bootstrap, daemon, doctor, foreground};
+use trireme_machines::commands::doctor;
+use trireme_machines::{bootstrap, daemon, foreground};
 use trireme_roles::{member, simulated_nodes};
 
 /// When the binary is invoked under this name, for example through a link, it runs a store member as a replacement for
@@ -61,7 +62,7 @@ fn run(Cli { command, listing }: Cli) -> anyhow::Result<ExitCode> {
         Command::Dashboard(options) => single_threaded()?
             .block_on(dashboard::open(&options))
             .map(|()| ExitCode::SUCCESS),
-        Command::Doctor(options) => single_threaded()?.block_on(doctor::run(&options)),
+        Command::Doctor(options) => single_threaded()?.block_on(doctor(&options)),
         Command::Bootstrap(command) => {
             bootstrap::run(command, listing.output, |name| Cluster::open(name)?.client())
                 .map(|()| ExitCode::SUCCESS)

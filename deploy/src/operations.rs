@@ -9,8 +9,7 @@ use trireme_local::profile::Profile;
 use trireme_local::{access, upgrade};
 use trireme_machines::cli::DEFAULT_PROFILE;
 use trireme_machines::cli::operations::{Backup, Command};
-use trireme_machines::migration::{export, import};
-use trireme_machines::{backup, keys, restore, servers};
+use trireme_machines::{backup, commands, keys, servers};
 
 /// Runs a maintenance command: `keys`, `backup`, `restore`, `import`, `export` or `upgrade`.
 pub fn run(command: Command) -> anyhow::Result<()> {
@@ -19,12 +18,12 @@ pub fn run(command: Command) -> anyhow::Result<()> {
             Ok(local_cluster(profile, pki)?.map(|cluster| cluster.profile.pki()))
         }),
         Command::Backup(Backup::Save(options)) => {
-            single_threaded()?.block_on(backup::save(&options, access::open))
+            single_threaded()?.block_on(commands::save(&options, access::open))
         }
         Command::Backup(Backup::Schedule(options)) => backup::schedule::set(&options),
-        Command::Restore(options) => runtime::multi_threaded()?.block_on(restore::restore(&options)),
-        Command::Import(options) => runtime::multi_threaded()?.block_on(import::import(&options)),
-        Command::Export(options) => single_threaded()?.block_on(export::export(&options, access::open)),
+        Command::Restore(options) => runtime::multi_threaded()?.block_on(commands::restore(&options)),
+        Command::Import(options) => runtime::multi_threaded()?.block_on(commands::import(&options)),
+        Command::Export(options) => single_threaded()?.block_on(commands::export(&options, access::open)),
         Command::Upgrade(options) => single_threaded()?.block_on(upgrade::upgrade(&options)),
     }
 }

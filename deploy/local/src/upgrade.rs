@@ -22,7 +22,7 @@ use trireme_machines::cli::operations::Upgrade;
 use trireme_machines::overview::Overview;
 use trireme_machines::processes;
 use trireme_machines::upgrade::release::{self, Release};
-use trireme_machines::upgrade::{PATIENCE, TURN, crashes, machine};
+use trireme_machines::upgrade::{PATIENCE, TURN, crashes};
 
 /// Upgrades a local cluster or this machine.
 ///
@@ -45,7 +45,7 @@ pub async fn upgrade(options: &Upgrade) -> anyhow::Result<()> {
         {
             local(&name, release.path, options.force).await
         }
-        _ => machine::upgrade(&target.pki, &release, options.force).await,
+        _ => trireme_machines::commands::upgrade(&target.pki, &release, options.force).await,
     }
 }
 

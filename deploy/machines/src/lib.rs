@@ -9,6 +9,7 @@ pub mod backup;
 pub mod bootstrap;
 mod bundle;
 pub mod cli;
+pub mod commands;
 pub mod daemon;
 mod discovery;
 pub mod doctor;

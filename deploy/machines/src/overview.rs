@@ -19,6 +19,7 @@ use crate::access::Access;
 use crate::backup;
 use crate::leaders::{self, Leader};
 use apiserver_server::store_health::Quorum;
+use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::Node;
 use kube::api::{Api, ListParams};
 use serde::Serialize;
@@ -113,64 +114,70 @@ pub struct Certificate {
 
 impl Overview {
     /// Queries all components. `keys` lists the PKI directories of additional servers whose certificates are checked.
-    pub async fn of(access: &Access, keys: &[PathBuf]) -> Self {
-        let (mut overview, client) = Self::of_control_plane(access).await;
-        overview.certificates = certificates(access.keys.iter().chain(keys));
-        let client = match client {
-            Ok(client) => client,
-            Err(reason) => {
-                let sections = [Section::Leaders, Section::Nodes, Section::LastBackup];
-                overview
-                    .unknown
-                    .extend(sections.map(|section| (section, reason.to_owned())));
-                return overview;
+    pub fn of<'a>(access: &'a Access, keys: &'a [PathBuf]) -> BoxFuture<'a, Self> {
+        Box::pin(async move {
+            let (mut overview, client) = Self::of_control_plane(access).await;
+            overview.certificates = certificates(access.keys.iter().chain(keys));
+            let client = match client {
+                Ok(client) => client,
+                Err(reason) => {
+                    let sections = [Section::Leaders, Section::Nodes, Section::LastBackup];
+                    overview
+                        .unknown
+                        .extend(sections.map(|section| (section, reason.to_owned())));
+                    return overview;
+                }
+            };
+            let (leaders, nodes, backup) = tokio::join!(
+                leaders::within(&client, leaders::HANDOVER),
+                nodes(&client),
+                backup::last(&client)
+            );
+            overview.leaders = leaders;
+            for node in overview.or_unknown(Section::Nodes, nodes) {
+                overview.add_node(node);
             }
-        };
-        let (leaders, nodes, backup) = tokio::join!(
-            leaders::within(&client, leaders::HANDOVER),
-            nodes(&client),
-            backup::last(&client)
-        );
-        overview.leaders = leaders;
-        for node in overview.or_unknown(Section::Nodes, nodes) {
-            overview.add_node(node);
-        }
-        overview.last_backup = overview.or_unknown(Section::LastBackup, backup);
-        overview
+            overview.last_backup = overview.or_unknown(Section::LastBackup, backup);
+            overview
+        })
     }
 
     /// Queries all components, measures round-trip times between members, and evaluates the loss of each region.
-    pub async fn for_status(access: &Access, keys: &[PathBuf]) -> Self {
-        let mut overview = Self::of(access, keys).await;
-        overview.round_trips = round_trips::measure(access, &overview).await;
-        overview.regions = regions::evaluate(&overview);
-        overview
+    pub fn for_status<'a>(access: &'a Access, keys: &'a [PathBuf]) -> BoxFuture<'a, Self> {
+        Box::pin(async move {
+            let mut overview = Self::of(access, keys).await;
+            overview.round_trips = round_trips::measure(access, &overview).await;
+            overview.regions = regions::evaluate(&overview);
+            overview
+        })
     }
 
     /// Queries only the store and the API servers. Also returns a client for a working API server, or the reason why
     /// there is none.
-    pub async fn of_control_plane(access: &Access) -> (Self, Result<kube::Client, &'static str>) {
-        let mut overview = Self::default();
-        let (health, listed) = tokio::join!(store::health(access), access.api_servers());
-        let health = overview.or_unknown(Section::Store, health.map(Some));
-        let machines = health.as_ref().map_or(&[][..], |health| &health.machines);
-        overview.servers = servers::ask(access, listed.as_deref().unwrap_or_default(), machines).await;
-        if let Some(health) = health {
-            overview.store = store::members(&health);
-            (overview.quorum, overview.alarms) = (health.quorum, health.alarms);
-        }
-        let ready = overview.servers.iter().find(|server| server.healthy);
-        let client = match (&listed, ready) {
-            _ if overview.quorum == Quorum::Lost => Err("no quorum of the store can be reached"),
-            (Ok(_), _) => Ok(access.client.clone()),
-            (Err(_), Some(ready)) => access.client_of(&ready.name).or(Err("no API server answers")),
-            (Err(_), None) => Err("no API server answers"),
-        };
-        if overview.servers.is_empty() {
-            let reason = listed.map_or_else(|error| explain(&error), |_| "none is listed".to_owned());
-            overview.unknown.insert(Section::Servers, reason);
-        }
-        (overview, client)
+    pub fn of_control_plane(access: &Access) -> BoxFuture<'_, (Self, Result<kube::Client, &'static str>)> {
+        Box::pin(async move {
+            let mut overview = Self::default();
+            let (health, listed) = tokio::join!(store::health(access), access.api_servers());
+            let health = overview.or_unknown(Section::Store, health.map(Some));
+            let machines = health.as_ref().map_or(&[][..], |health| &health.machines);
+            overview.servers = servers::ask(access, listed.as_deref().unwrap_or_default(), machines).await;
+            if let Some(health) = health {
+                overview.store = store::members(&health);
+                (overview.quorum, overview.alarms) = (health.quorum, health.alarms);
+            }
+            let ready = overview.servers.iter().find(|server| server.healthy);
+            let client = match (&listed, ready) {
+                _ if overview.quorum == Quorum::Lost => Err("no quorum of the store can be reached"),
+                (Ok(_), _) => Ok(access.client.clone()),
+                (Err(_), Some(ready)) => access.client_of(&ready.name).or(Err("no API server answers")),
+                (Err(_), None) => Err("no API server answers"),
+            };
+            if overview.servers.is_empty() {
+                let reason = listed.map_or_else(|error| explain(&error), |_| "none is listed".to_owned());
+                overview.unknown.insert(Section::Servers, reason);
+            }
+            (overview, client)
+        })
     }
 
     fn add_node(&mut self, object: Node) {

@@ -56,7 +56,7 @@ impl Object {
             .insert(ADDON_LABEL.to_owned(), addon.name.to_owned());
         let template = body.data.pointer_mut("/spec/template");
         let mut template: Option<PodTemplateSpec> = template
-            .map(|template| kubeclient::from_value(&template.take()))
+            .map(|template| kubekinds::from_value(&template.take()))
             .transpose()?;
         if let Some(template) = &mut template {
             complete(template, addon);

@@ -1,0 +1,43 @@
+//! The async commands that other crates run. They are boxed, so that what they share is compiled only in this crate.
+
+use crate::access::Access;
+use crate::cli::Target;
+use crate::cli::operations::{Export, Import, Restore, Save};
+use crate::doctor::Doctor;
+use crate::upgrade::release::Release;
+use futures::future::LocalBoxFuture;
+use std::path::Path;
+use std::process::ExitCode;
+
+type Running<'a, T = ()> = LocalBoxFuture<'a, anyhow::Result<T>>;
+type Open = fn(&Target) -> anyhow::Result<Access>;
+
+/// Runs `trireme backup save`.
+pub fn save(options: &Save, open: Open) -> Running<'_> {
+    Box::pin(crate::backup::save(options, open))
+}
+
+/// Runs `trireme restore`.
+pub fn restore(options: &Restore) -> Running<'_> {
+    Box::pin(crate::restore::restore(options))
+}
+
+/// Runs `trireme import`.
+pub fn import(options: &Import) -> Running<'_> {
+    Box::pin(crate::migration::import::import(options))
+}
+
+/// Runs `trireme export`.
+pub fn export(options: &Export, open: Open) -> Running<'_> {
+    Box::pin(crate::migration::export::export(options, open))
+}
+
+/// Runs `trireme doctor`.
+pub fn doctor(options: &Doctor) -> Running<'_, ExitCode> {
+    Box::pin(crate::doctor::run(options))
+}
+
+/// Runs `trireme upgrade` for this machine.
+pub fn upgrade<'a>(pki: &'a Path, release: &'a Release, force: bool) -> Running<'a> {
+    Box::pin(crate::upgrade::machine::upgrade(pki, release, force))
+}
