@@ -21,6 +21,7 @@ mod random;
 #[cfg(feature = "simulation")]
 pub mod sim;
 mod stopping;
+mod tasks;
 pub mod telemetry;
 pub mod tls;
 pub mod traces;
@@ -39,3 +40,4 @@ pub use net::{BlackholeNetwork, BoxedIo, Io, Listener, Network, TokioNetwork};
 pub use private_directory::private_directory;
 pub use random::Random;
 pub use stopping::shutdown_signal;
+pub use tasks::{TaskSet, spawn};
