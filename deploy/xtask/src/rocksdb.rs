@@ -1,15 +1,17 @@
 //! Builds `librocksdb.a` once, as a unity build, outside of any target directory.
 //!
 //! The crate `librocksdb-sys` would compile some 340 C++ files one by one, about 30 CPU minutes, again
-//! for every profile and target directory. The same sources, included from eight generated files (a unity
-//! build), take about seven. The crate then links the library through `ROCKSDB_LIB_DIR`, which
+//! for every profile and target directory. This module includes the files that the store needs from a few generated ones,
+//! and optimises only those on its hot paths. The crate then links the library through `ROCKSDB_LIB_DIR`, which
 //! `.cargo/config.toml` points at the link `.build/rocksdb` that this module makes.
 //!
-//! - The library is cached by crate version, compiler version and flags. A change of any of them builds a new one, and
+//! - The library is cached by crate version, compiler, flags and levels. A change of any of them builds a new one, and
 //!   clones share the cache.
 //! - The library appears in the cache atomically: it is built in a temporary directory, which is then renamed.
 //! - `CXX` names another compiler. Packages for another machine are built with a cross compiler.
 //! - Sources and defines follow the crate's own `build.rs` and `rocksdb_lib_sources.txt`.
+
+mod parts;
 
 use crate::{paths, shell};
 use anyhow::{Context as _, bail, ensure};
@@ -20,21 +22,26 @@ use std::hash::{Hash as _, Hasher as _};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
-/// The number of generated source files. More files can use more cores; fewer files parse the headers less often.
-const PARTS: usize = 8;
-/// The number of concurrent compiler processes. Each needs up to 1 GiB of memory.
-const PARALLEL: usize = 2;
+/// The memory that one compiler process needs.
+const COMPILER_MIB: usize = 2048;
 
 const FLAGS: &[&str] = &[
-    "-O2",
-    "-fPIC",
+    // The linker can then drop each function that the store doesn't reach.
+    "-ffunction-sections",
+    "-fdata-sections",
+    "-fPIE",
+    "-fvisibility=hidden",
     "-std=c++20",
     "-w",
     "-include",
     "cstdint",
     "-DNDEBUG",
+    // The store doesn't read these counters of each thread.
+    "-DNPERF_CONTEXT",
+    "-DNIOSTATS_CONTEXT",
     "-DHAVE_ALIGNED_NEW",
     "-DHAVE_UINT128_EXTENSION",
     "-DLZ4=1",
@@ -114,19 +121,18 @@ impl Sources {
         })
     }
 
-    /// Returns the absolute paths of the C++ source files.
-    fn files(&self) -> anyhow::Result<Vec<PathBuf>> {
+    /// Returns the names of the C++ source files, one on each line.
+    fn list(&self) -> anyhow::Result<String> {
         let list = self.crate_directory.join("rocksdb_lib_sources.txt");
-        let text = std::fs::read_to_string(&list).with_context(|| format!("reading {}", list.display()))?;
-        let mut files: Vec<PathBuf> = text
-            .split_whitespace()
-            // The crate has its own `build_version.cc`, with the version filled in.
-            .filter(|file| *file != "util/build_version.cc")
-            .map(|file| self.crate_directory.join("rocksdb").join(file))
-            .collect();
-        ensure!(!files.is_empty(), "{} names no file", list.display());
-        files.push(self.crate_directory.join("build_version.cc"));
-        Ok(files)
+        std::fs::read_to_string(&list).with_context(|| format!("reading {}", list.display()))
+    }
+
+    fn path(&self, file: &str) -> PathBuf {
+        match file {
+            // The crate has its own copy, with the version filled in.
+            "util/build_version.cc" => self.crate_directory.join("build_version.cc"),
+            _ => self.crate_directory.join("rocksdb").join(file),
+        }
     }
 
     fn includes(&self) -> Vec<String> {
@@ -171,7 +177,7 @@ fn flags(machine: &str) -> Vec<&'static str> {
 
 fn fingerprint(flags: &[&str]) -> u32 {
     let mut hasher = DefaultHasher::new();
-    flags.hash(&mut hasher);
+    (flags, parts::LEVELS).hash(&mut hasher);
     // Half of the hash is enough, and eight hex digits keep the path readable.
     (hasher.finish() >> 32) as u32
 }
@@ -182,46 +188,46 @@ fn build(sources: &Sources, compiler: &str, flags: &[&str], directory: &Path) ->
     work.push(format!(".{}.partial", std::process::id()));
     let work = PathBuf::from(work);
     std::fs::create_dir_all(&work).with_context(|| format!("making {}", work.display()))?;
-    let files = sources.files()?;
+    let list = sources.list()?;
+    let parts = parts::divide(&Vec::from_iter(list.split_whitespace()), parts::LEVELS)?;
     println!(
-        "building RocksDB {} once: {} sources in {PARTS} parts, {PARALLEL} at a time (some minutes)",
+        "building RocksDB {} once, in {} parts",
         sources.version,
-        files.len()
+        parts.len()
     );
-    let mut jobs = Vec::new();
-    for (number, part) in files.chunks(files.len().div_ceil(PARTS)).enumerate() {
-        let mut text = String::new();
-        for file in part {
-            writeln!(text, "#include \"{}\"", file.display())?;
-        }
-        let source = work.join(format!("part{number}.cc"));
-        std::fs::write(&source, text)?;
-        jobs.push(source);
-    }
     // Keep this out of `flags`, which are part of the cache key: the location of the sources doesn't affect the result.
     let neutral = paths::c_flag_of_libraries()?;
-    let objects: Vec<PathBuf> = jobs.iter().map(|source| source.with_extension("o")).collect();
-    compile(&jobs, |source| {
-        let mut command = Command::new(compiler);
-        command
-            .args(flags)
-            .arg(&neutral)
-            .args(sources.includes())
-            .arg("-c")
-            .arg(source)
-            .arg("-o")
-            .arg(source.with_extension("o"));
-        command
-    })?;
+    let objects = work.join("objects");
+    std::fs::create_dir_all(&objects)?;
+    // Several parts have copies of the same inline function. Linking them in order keeps the most optimised copy.
+    let mut combine = Command::new(compiler);
+    combine
+        .current_dir(&objects)
+        .args(["-r", "-nostdlib", "-o", "rocksdb.o"]);
+    let mut jobs = Vec::new();
+    for (number, part) in parts.iter().enumerate() {
+        let mut text = String::new();
+        for file in &part.files {
+            writeln!(text, "#include \"{}\"", sources.path(file).display())?;
+        }
+        let source = format!("part{number}.cc");
+        std::fs::write(objects.join(&source), text)?;
+        let mut job = Command::new(compiler);
+        job.current_dir(&objects)
+            .args([part.optimisation, &neutral])
+            .args(flags);
+        job.args(sources.includes()).args(["-c", &source]);
+        jobs.push(job);
+        combine.arg(format!("part{number}.o"));
+    }
+    compile(jobs)?;
+    shell::run(&mut combine)?;
     shell::run(
         Command::new("ar")
-            .arg("crs")
-            .arg(work.join("librocksdb.a"))
-            .args(&objects),
+            .current_dir(&objects)
+            .args(["crs", "../librocksdb.a", "rocksdb.o"]),
     )?;
-    for leftover in jobs.iter().chain(&objects) {
-        std::fs::remove_file(leftover)?;
-    }
+    disk::remove_tree(&objects)?;
     match std::fs::rename(&work, directory) {
         Ok(()) => {}
         // Another clone built the same library meanwhile.
@@ -236,21 +242,37 @@ fn build(sources: &Sources, compiler: &str, flags: &[&str], directory: &Path) ->
     Ok(())
 }
 
-/// Compiles all sources, [`PARALLEL`] at a time. Returns an error if any of them fails to compile.
-fn compile(sources: &[PathBuf], command: impl Fn(&Path) -> Command + Sync) -> anyhow::Result<()> {
-    let waiting = Mutex::new(sources.iter().rev().collect::<Vec<_>>());
-    let next = || waiting.lock().map(|mut list| list.pop()).unwrap_or_default();
+/// Returns how many compilers the cores and the available memory allow at once.
+fn parallelism() -> usize {
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let memory = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
+    let kibibytes = memory.lines().find_map(|line| {
+        line.strip_prefix("MemAvailable:")?
+            .split_whitespace()
+            .next()?
+            .parse::<usize>()
+            .ok()
+    });
+    (kibibytes.unwrap_or(0) / 1024 / COMPILER_MIB).clamp(1, cores)
+}
+
+/// Runs the compilers, and prints the progress.
+fn compile(jobs: Vec<Command>) -> anyhow::Result<()> {
+    let total = jobs.len();
+    let done = AtomicUsize::new(0);
+    let waiting = Mutex::new(jobs.into_iter());
+    let next = || waiting.lock().ok()?.next();
     std::thread::scope(|scope| {
-        let workers: Vec<_> = (0..PARALLEL)
+        let workers: Vec<_> = (0..parallelism())
             .map(|_| {
                 scope.spawn(|| -> anyhow::Result<()> {
-                    while let Some(source) = next() {
-                        let start = Instant::now();
-                        let status = command(source).status().context("starting the C++ compiler")?;
-                        if !status.success() {
-                            bail!("compiling {} failed: {status}", source.display());
-                        }
-                        println!("  {} in {}", source.display(), shell::seconds(start.elapsed()));
+                    while let Some(mut job) = next() {
+                        let status = job.status().context("starting the C++ compiler")?;
+                        ensure!(status.success(), "failed to compile RocksDB: {status}");
+                        println!(
+                            "  compiled {} of {total}",
+                            done.fetch_add(1, Ordering::Relaxed) + 1
+                        );
                     }
                     Ok(())
                 })
