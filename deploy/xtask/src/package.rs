@@ -103,7 +103,7 @@ pub fn build(root: &Path, is_release: bool, platform: Platform) -> anyhow::Resul
         build.arg("--release");
     }
     Paths::of(root, &built)?.remove_from(&mut build);
-    shell::step("build", || shell::run(&mut build))?;
+    shell::run(&mut build)?;
     // With `--target`, cargo puts its output into a subdirectory named after the target.
     let of_target = if platform.is_native() {
         built
@@ -113,6 +113,15 @@ pub fn build(root: &Path, is_release: bool, platform: Platform) -> anyhow::Resul
     Ok(of_target
         .join(if is_release { "release" } else { "debug" })
         .join("trireme"))
+}
+
+/// Writes the binary as it is shipped: without symbols. A panic still names its file and line.
+///
+/// # Errors
+/// When `strip` fails.
+pub fn strip(built: &Path, shipped: &Path, platform: Platform) -> anyhow::Result<()> {
+    let mut strip = Command::new(platform.tool("strip"));
+    shell::run(strip.arg("--strip-unneeded").arg(built).arg("-o").arg(shipped))
 }
 
 /// Parses the options. Returns whether to make a release build (the default, unless `--debug` is given), and the
@@ -153,9 +162,7 @@ impl Release {
     fn stage(&self, root: &Path, bill: &str, prefix: &Path, installed: &str) -> anyhow::Result<()> {
         let program = prefix.join("bin/trireme");
         fs::create_dir_all(prefix.join("bin"))?;
-        fs::copy(&self.binary, &program).with_context(|| format!("copying {}", self.binary.display()))?;
-        let strip = self.platform.tool("strip");
-        shell::run(Command::new(strip).arg("--strip-unneeded").arg(&program))?;
+        strip(&self.binary, &program, self.platform)?;
         let ask = |arguments: &[&str]| shell::output(self.platform.run(&program).args(arguments));
         for (shell, file) in [
             ("bash", "share/bash-completion/completions/trireme"),

@@ -3,7 +3,7 @@
 use crate::platform::Platform;
 use crate::{package, rocksdb, setup, shell};
 use anyhow::Context as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// Where the binary is installed, so that `trireme` is on the PATH afterwards.
@@ -14,19 +14,19 @@ const INSTALLED: &str = "/usr/local/bin/trireme";
 /// # Errors
 /// When a step fails; the error names the step.
 pub fn run(root: &Path, args: &[&str]) -> anyhow::Result<()> {
-    shell::step("packages", || setup::run(false))?;
-    shell::step("RocksDB", || rocksdb::ensure(root))?;
-    let built = package::build(root, true, Platform::native()?)?;
-    shell::step("install", || install(&built))?;
+    // Find out now, and not after the build.
+    let fresh = PathBuf::from(format!("{INSTALLED}.new"));
+    std::fs::write(&fresh, "")
+        .and_then(|()| std::fs::remove_file(&fresh))
+        .with_context(|| format!("failed to write {}; `up` needs root", fresh.display()))?;
+    let platform = Platform::native()?;
+    shell::step("1/4 packages", || setup::run(false))?;
+    shell::step("2/4 RocksDB", || rocksdb::ensure(root))?;
+    let built = shell::step("3/4 Trireme", || package::build(root, true, platform))?;
+    shell::step("4/4 install", || {
+        package::strip(&built, &fresh, platform)?;
+        // With a rename, running processes keep their binary.
+        std::fs::rename(&fresh, INSTALLED).with_context(|| format!("failed to install {INSTALLED}"))
+    })?;
     shell::run(Command::new(INSTALLED).arg("up").args(args))
-}
-
-/// Installs the binary by copying it next to the old one and renaming it, so that running processes keep their binary.
-fn install(built: &Path) -> anyhow::Result<()> {
-    let fresh = format!("{INSTALLED}.new");
-    std::fs::copy(built, &fresh)
-        .with_context(|| format!("copying {} to {fresh}; `up` needs root", built.display()))?;
-    std::fs::rename(&fresh, INSTALLED).with_context(|| format!("moving {fresh} to {INSTALLED}"))?;
-    println!("{INSTALLED} is this build");
-    Ok(())
 }
