@@ -16,8 +16,11 @@ use http::{Method, StatusCode};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::json;
 use server::Server;
+use std::num::NonZeroU8;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
 const GOAL: Duration = Duration::from_secs(10);
@@ -34,7 +37,10 @@ struct Options {
     /// The length of each flood.
     #[arg(long, default_value_t = 600)]
     seconds: u64,
-    /// The floods to run, one after the other. The default is all.
+    /// How many floods run at a time, each with its own server.
+    #[arg(long, default_value = "1")]
+    jobs: NonZeroU8,
+    /// The floods to run. The default is all.
     #[arg(default_values_t = Kind::value_variants().to_vec(), value_enum)]
     kinds: Vec<Kind>,
     /// The index of the one flood to run, in the namespaces that this process already has.
@@ -59,16 +65,26 @@ async fn main() -> anyhow::Result<()> {
         if measured.is_err() {
             server.print_log()?;
         }
-        return measured;
+        return measured.with_context(|| format!("the flood {kind:?} failed"));
     }
-    let mut failed = Vec::new();
+    let slots = Arc::new(Semaphore::new(options.jobs.get().into()));
+    let mut floods = Vec::new();
     for (index, kind) in options.kinds.iter().enumerate() {
+        let slot = Arc::clone(&slots).acquire_owned().await?;
         let mut unshare = tokio::process::Command::new("unshare");
         unshare.args(["--net", "--mount"]).arg(std::env::current_exe()?);
         unshare
             .arg(format!("--inside={index}"))
             .args(std::env::args_os().skip(1));
-        if !unshare.status().await?.success() {
+        let flood = tokio::spawn(async move {
+            let _slot = slot;
+            unshare.status().await
+        });
+        floods.push((kind, flood));
+    }
+    let mut failed = Vec::new();
+    for (kind, flood) in floods {
+        if !flood.await??.success() {
             failed.push(kind);
         }
     }
@@ -111,6 +127,10 @@ async fn measure(server: &mut Server, kind: Kind, length: Duration) -> anyhow::R
         server.peak_memory()?,
         responses.lock()
     );
+    ensure!(
+        had_effect(admin, kind, &responses).await?,
+        "the flood had no effect"
+    );
     let ready = start(server).await?;
     let after = roll_out(server, &mut neighbour.another(), "after", &ours).await?;
     println!(
@@ -135,6 +155,20 @@ async fn measure(server: &mut Server, kind: Kind, length: Duration) -> anyhow::R
     );
     ensure!(slowest.max(after) <= GOAL, "a rollout took more than {GOAL:?}");
     Ok(())
+}
+
+/// Whether the flood has put a load on the server. One whose requests are all wrong would always pass.
+async fn had_effect(admin: &Client, kind: Kind, responses: &Responses) -> anyhow::Result<bool> {
+    let code = match kind {
+        Kind::Replicas => {
+            let pods = admin.another().get("/api/v1/namespaces/a/pods?limit=1").await?;
+            return Ok(pods["metadata"]["remainingItemCount"].as_u64() >= Some(1000));
+        }
+        Kind::Sessions => 101,
+        Kind::Rewrites | Kind::Lists | Kind::Watches => 200,
+        Kind::LargeObjects | Kind::SmallObjects | Kind::Decoded => 201,
+    };
+    Ok(responses.lock().get(&code).is_some_and(|count| *count >= 10))
 }
 
 async fn start(server: &mut Server) -> anyhow::Result<Duration> {

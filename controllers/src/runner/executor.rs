@@ -4,6 +4,7 @@ use super::brake::{Brake, Pass};
 use super::cache::{Expectation, version};
 use super::fence::Fence;
 use super::outcomes;
+use super::planning_time::PlanningTime;
 use super::write_rate::WriteRate;
 use crate::action::{Action, Deletion, Event, Propagation, Target};
 use crate::invalid_writes::InvalidWrites;
@@ -16,7 +17,7 @@ use kube::api::{
     DeleteParams, GetParams, ListParams, Patch, PatchParams, PostParams, Preconditions, PropagationPolicy,
 };
 use kube::core::Status;
-use kubeclient::{EventKind, EventRecorder, LeadershipLost, RequestError};
+use kubeclient::{EventKind, EventRecorder, LeadershipLost, RequestError, Unadapted};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::Value;
@@ -98,6 +99,7 @@ pub struct Executor {
     invalid_writes: InvalidWrites,
     pub(super) writes: Arc<WriteRate>,
     pub(super) brake: Arc<Brake>,
+    pub(super) planning_time: PlanningTime,
 }
 
 impl Executor {
@@ -109,6 +111,7 @@ impl Executor {
             invalid_writes: InvalidWrites::default(),
             writes: Arc::new(WriteRate::new()),
             brake: Arc::default(),
+            planning_time: PlanningTime::default(),
         }
     }
 
@@ -167,9 +170,11 @@ impl Executor {
                 }
                 Action::DeleteCollection { resource, namespace } => {
                     let (all, list) = (DeleteParams::default(), ListParams::default());
-                    let request = resource.requests(namespace).delete_collection(&all, &list)?;
-                    match fence.write(self.client.request_text(request)).await? {
-                        Ok(_) => {}
+                    let mut request = resource.requests(namespace).delete_collection(&all, &list)?;
+                    request.extensions_mut().insert(Unadapted);
+                    match fence.write(self.client.request_stream(request)).await? {
+                        // The response has all deleted objects, which may not fit in memory again. They are gone even if it breaks off.
+                        Ok(deleted) => drop(futures::io::copy_buf(deleted, &mut futures::io::sink()).await),
                         Err(kube::Error::Api(status)) if status.code == 404 => {}
                         Err(error) => return Err(classify_error(error)),
                     }
