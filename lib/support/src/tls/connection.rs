@@ -107,9 +107,8 @@ impl ClientTls {
             let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
             let name = ServerName::try_from(host)
                 .map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
-            Ok(Box::new(
-                TlsConnector::from(self.config()).connect(name, stream).await?,
-            ))
+            let stream = TlsConnector::from(self.config()).connect(name, stream).await?;
+            Ok(Box::new(stream) as BoxedIo)
         })
     }
 }
@@ -182,7 +181,7 @@ impl ServerTls {
                 .peer_certificates()
                 .and_then(<[_]>::first)
                 .and_then(|c| peer_identity(c));
-            Ok((Box::new(stream), identity))
+            Ok((Box::new(stream) as BoxedIo, identity))
         })
     }
 }
