@@ -5,11 +5,11 @@
 //!   work.
 //! - If a process exits while a command waits for it, the command fails and prints the process's last log lines.
 
-mod bootstrapped;
 pub mod disk;
 pub mod fault;
 pub mod forwarder;
 mod images;
+mod launch;
 pub mod pause;
 mod removal;
 mod simulators;
@@ -20,9 +20,9 @@ pub use removal::remove_node;
 
 use crate::cli::Up;
 use crate::cli::minikube::Network;
-use crate::cluster::bootstrapped::{BALANCER, Source};
 use crate::cluster::disk::Disk;
 use crate::cluster::forwarder::FORWARDER;
+use crate::cluster::launch::{BALANCER, Source};
 use crate::profile::regions::{self, Regions};
 use crate::profile::{self, Machine, Profile, Role, Topology};
 use crate::{machine, network, preflight};
