@@ -5,6 +5,7 @@
 //!   work.
 //! - If a process exits while a command waits for it, the command fails and prints the process's last log lines.
 
+mod command_line;
 pub mod disk;
 pub mod fault;
 pub mod forwarder;
@@ -13,16 +14,17 @@ mod launch;
 pub mod pause;
 mod removal;
 mod simulators;
-mod single_process;
 
+pub use crate::profile::CONTROL_PLANE;
 pub use images::{open_for_images, remove_images};
 pub use removal::remove_node;
 
 use crate::cli::Up;
 use crate::cli::minikube::Network;
+use crate::cluster::command_line::Source;
 use crate::cluster::disk::Disk;
 use crate::cluster::forwarder::FORWARDER;
-use crate::cluster::launch::{BALANCER, Source};
+use crate::cluster::launch::BALANCER;
 use crate::profile::regions::{self, Regions};
 use crate::profile::{self, Machine, Profile, Role, Topology};
 use crate::{machine, network, preflight};
@@ -43,8 +45,6 @@ use trireme_host::{command, files, leftovers, sudo};
 use trireme_machines::access::Access;
 use trireme_machines::setup::wait_for_serving_certificate;
 
-/// The name of the process that runs the whole control plane in a cluster created without `--topology`.
-pub const CONTROL_PLANE: &str = "control-plane";
 /// The startup timeout. It allows for a first start on a slow, busy machine, and is as long as that of `init` and `join`.
 const START_PATIENCE: Duration = Duration::from_secs(180);
 /// The timeout for nodes with a CNI plugin, whose images may have to be pulled first.
@@ -146,17 +146,13 @@ impl Cluster {
     /// Name and address of every process of the cluster.
     pub fn components(&self) -> Vec<(String, Ipv4Addr)> {
         let profile = &self.profile;
-        let beside_switch = match profile.topology {
-            None => CONTROL_PLANE,
-            Some(_) => BALANCER,
-        };
-        let mut components = vec![(beside_switch.to_owned(), profile.control_address())];
-        components.extend(
-            profile
-                .machines()
-                .map(|machine| (machine.name.clone(), profile.address_of(machine))),
-        );
-        components
+        let balancer = profile
+            .has_balancer()
+            .then(|| (BALANCER.to_owned(), profile.control_address()));
+        let machines = profile
+            .all_machines()
+            .map(|machine| (machine.name.clone(), profile.address_of(machine)));
+        balancer.into_iter().chain(machines).collect()
     }
 
     /// Returns the processes in a component's namespace that run the same binary as the component.
@@ -195,10 +191,7 @@ impl Cluster {
 
     async fn launch_in(&self, steps: &Steps) -> anyhow::Result<()> {
         pause::resume(self);
-        match self.profile.topology {
-            None => self.launch_single_process(steps).await?,
-            Some(_) => self.launch_bootstrapped(steps).await?,
-        }
+        self.launch_machines(steps).await?;
         trireme_machines::leaders::wait(&self.client()?, START_PATIENCE).await?;
         self.launch_simulators(steps).await?;
         steps.finish(&format!(
@@ -217,11 +210,11 @@ impl Cluster {
 
     /// Starts the named machine's process again, for example after a fault killed it. Does nothing if it is running.
     pub fn start_again(&self, name: &str) -> anyhow::Result<()> {
-        match (self.profile.machine(name), self.profile.topology) {
-            (None, _) => self.start_control_plane(),
-            (Some(machine), _) if machine.role == Role::Simulator => self.start_simulator(machine),
-            (Some(machine), None) => self.start_agent(machine),
-            (Some(machine), Some(_)) => self.start_machine(machine, None),
+        let machine = self.profile.all_machines().find(|machine| machine.name == name);
+        let machine = machine.with_context(|| format!("the cluster has no machine `{name}`"))?;
+        match machine.role {
+            Role::Simulator => self.start_simulator(machine),
+            Role::Node | Role::Server | Role::Store => self.start_machine(machine, None),
         }
     }
 
@@ -332,14 +325,12 @@ impl Cluster {
         let mut machines = self.profile.machines();
         machines.try_for_each(|machine| fault::heal_disk(&self.profile, &machine.name))?;
         // Stop the nodes first, because they report to the control plane while they shut down.
-        let profile = &self.profile;
-        let machines = [
-            &profile.simulators,
-            &profile.nodes,
-            &profile.servers,
-            &profile.stores,
-        ];
-        for machine in machines.into_iter().flatten() {
+        let roles = [Role::Simulator, Role::Node, Role::Server, Role::Store];
+        let machines: Vec<&Machine> = roles
+            .into_iter()
+            .flat_map(|role| self.profile.all_of(role))
+            .collect();
+        for machine in machines {
             if machine.role.is_control_plane() {
                 // Signal all servers and store members at once. Otherwise the last ones would wait for a quorum that is
                 // gone.
@@ -358,22 +349,14 @@ impl Cluster {
                 )
                 .await?;
         }
-        let beside_switch = match self.profile.topology {
-            None => (CONTROL_PLANE, "stopping the control plane"),
-            Some(_) => (BALANCER, "stopping the balancer"),
-        };
         steps
-            .step(beside_switch.1, async {
-                self.processes.stop(beside_switch.0, STOP_PATIENCE).await?;
+            .step("removing the network", async {
+                self.processes.stop(BALANCER, STOP_PATIENCE).await?;
                 process::end(
                     &process::inhabitants(&self.profile.lan_namespace()),
                     CONTAINER_PATIENCE,
                 )
-                .await
-            })
-            .await?;
-        steps
-            .step("removing the network", async {
+                .await?;
                 self.processes.stop(FORWARDER, STOP_PATIENCE).await?;
                 fault::forget(&self.profile)?;
                 network::remove(&self.profile)

@@ -7,9 +7,12 @@
 //! - Only one command at a time changes a profile, and holds the [`Guard`] while it does.
 //! - `profile.json` has a format version. A file with a newer version is rejected, and never rewritten.
 
+mod layout;
 pub mod regions;
 mod simulators;
 mod state;
+
+pub use layout::CONTROL_PLANE;
 
 use crate::profile::regions::Regions;
 use anyhow::{Context as _, bail, ensure};
@@ -289,7 +292,7 @@ impl Profile {
         }
     }
 
-    /// Iterates over all machines: servers, then store machines, nodes and simulators.
+    /// Iterates over the machines with namespaces of their own: servers, then store machines, nodes and simulators.
     pub fn machines(&self) -> impl Iterator<Item = &Machine> {
         [&self.servers, &self.stores, &self.nodes, &self.simulators]
             .into_iter()
@@ -317,9 +320,7 @@ impl Profile {
 
     /// Finds a node or a server by name. The profile's prefix may be omitted, as in `2`.
     pub fn node(&self, name: &str) -> anyhow::Result<&Machine> {
-        let found = self
-            .machine(name)
-            .filter(|machine| matches!(machine.role, Role::Node | Role::Server));
+        let found = self.machine(name).filter(|machine| machine.has_runtime());
         found.with_context(|| {
             let known: Vec<&str> = self.with_runtime().map(|node| node.name.as_str()).collect();
             format!("the cluster has no node `{name}`; nodes: {}", known.join(", "))
@@ -420,7 +421,7 @@ impl Profile {
     /// Iterates over the machines that have a container runtime: the servers, which are nodes too, and the worker
     /// nodes.
     pub fn with_runtime(&self) -> impl Iterator<Item = &Machine> {
-        self.servers.iter().chain(&self.nodes)
+        self.machines().filter(|machine| machine.has_runtime())
     }
 
     /// The IP address of the API endpoint: the single-process control plane, or the load balancer in front of the
@@ -485,6 +486,9 @@ impl Profile {
     }
 
     pub fn namespace_of(&self, node: &Machine) -> String {
+        if node.is_beside_switch() {
+            return self.lan_namespace();
+        }
         format!("trireme-{}", node.name)
     }
 

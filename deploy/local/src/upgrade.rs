@@ -1,7 +1,7 @@
 //! `trireme upgrade`. For a local cluster, it upgrades all machines one by one; otherwise it upgrades only this
 //! machine.
 
-use crate::cluster::{CONTROL_PLANE, Cluster};
+use crate::cluster::Cluster;
 use crate::profile::{self, Machine, Role};
 use anyhow::{Context as _, bail};
 use std::fs::File;
@@ -55,20 +55,14 @@ async fn local(name: &str, program: PathBuf, force: bool) -> anyhow::Result<()> 
     let access = cluster.access()?;
     let steps = Steps::begin(&format!("upgrading cluster `{name}`:"));
     let profile = &cluster.profile;
-    if profile.topology.is_none() {
-        let address = format!("{}:{API_PORT}", profile.control_address());
-        let ready = async || wait(&access, &address).await;
-        replace(&cluster, &steps, CONTROL_PLANE, true, ready).await?;
-    }
-    let machines = [
-        &profile.stores,
-        &profile.servers,
-        &profile.nodes,
-        &profile.simulators,
-    ];
-    for (index, machine) in machines.into_iter().flat_map(|role| role.iter().enumerate()) {
+    let roles = [Role::Store, Role::Server, Role::Node, Role::Simulator];
+    let machines: Vec<_> = roles
+        .into_iter()
+        .flat_map(|role| profile.all_of(role).enumerate())
+        .collect();
+    for (index, machine) in machines {
         let address = profile.address_of(machine).to_string();
-        if machine.role.is_control_plane() && !force {
+        if machine.role.is_control_plane() && !machine.is_beside_switch() && !force {
             steps
                 .step(
                     &format!("waiting until the cluster can lose {}", machine.name),
@@ -142,11 +136,13 @@ async fn restart(
     cluster.restart(name).await?;
     let find = || {
         let process = cluster.processes.find(name)?;
-        // In a cluster created with `--topology`, the process is `trireme init` or `join`, which restarts its crashed
-        // children. So watch the server or agent child process instead.
-        let part = match cluster.profile.topology.and(cluster.profile.machine(name)) {
+        // A supervisor restarts its crashed children, so watch the server or the agent instead.
+        let profile = &cluster.profile;
+        let part = match profile
+            .machine(name)
+            .filter(|machine| profile.is_supervised(machine))
+        {
             None => return Some(process),
-            Some(machine) if machine.role == Role::Simulator => return Some(process),
             Some(machine) if machine.role == Role::Node => Part::Agent,
             Some(_) => Part::Server,
         };
@@ -184,7 +180,10 @@ async fn ready(access: &Access, machine: &Machine, address: &str) -> anyhow::Res
         }
         Role::Server => {
             wait(access, &format!("{address}:{API_PORT}")).await?;
-            wait(access, &agent(address)).await
+            if machine.has_runtime() {
+                wait(access, &agent(address)).await?;
+            }
+            Ok(())
         }
         Role::Node => wait(access, &agent(address)).await,
         Role::Simulator => wait(access, &format!("{address}:{FIRST_PORT}")).await,

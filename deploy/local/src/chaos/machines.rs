@@ -34,18 +34,12 @@ const LEASES: [(Duty, &str); 2] = [
 ];
 
 pub fn layout(profile: &Profile) -> Layout {
-    let describe = |name: String| {
-        let machine = profile.machine(&name);
-        let role = machine.map_or(Role::Server, |machine| machine.role);
-        chaos_engine::Machine {
-            region: machine
-                .and_then(|machine| profile.region_of(machine))
-                .map(str::to_owned),
-            store: machine.is_none_or(|machine| profile.has_member(machine)),
-            api: role == Role::Server,
-            node: role == Role::Node,
-            name,
-        }
+    let describe = |machine: &Machine| chaos_engine::Machine {
+        region: profile.region_of(machine).map(str::to_owned),
+        store: profile.has_member(machine),
+        api: machine.role == Role::Server,
+        node: machine.role == Role::Node,
+        name: machine.name.clone(),
     };
     let no_disks = profile.store_disk_mib.is_none().then_some(fault::NO_DISKS);
     let no_throttle = Throttle::find().is_none().then_some(Throttle::MISSING);
@@ -57,7 +51,7 @@ pub fn layout(profile: &Profile) -> Layout {
         (Kind::Delay, no_tap),
     ];
     Layout {
-        machines: fault::names(profile).into_iter().map(describe).collect(),
+        machines: profile.all_machines().map(describe).collect(),
         prefix: format!("{}-", profile.name),
         impossible: impossible
             .into_iter()
@@ -141,7 +135,7 @@ impl<'a> Machines<'a> {
             End::Machine(machine) => vec![self.name(machine)],
             // In a cluster created with `--topology`, `CONTROL_PLANE` names the load balancer, which counts as a
             // client.
-            End::Clients if self.cluster.profile.topology.is_some() => vec![HOST, CONTROL_PLANE],
+            End::Clients if self.cluster.profile.has_balancer() => vec![HOST, CONTROL_PLANE],
             End::Clients => vec![HOST],
         };
         let mut links = Links::default();
@@ -368,8 +362,8 @@ async fn watch_leases(client: kube::Client, (index, names): (usize, Vec<String>)
             let lease = timeout(ANSWER, leases.get(name)).await.ok().and_then(Result::ok);
             let said = lease.and_then(|lease| {
                 let holder = lease.spec?.holder_identity.filter(|holder| !holder.is_empty());
-                // A holder identity is a host name with a suffix. A single-process control plane runs under the host's
-                // name, not a machine's, and is the only candidate. So it matches any holder.
+                // A holder identity is a server's name with a suffix. Earlier releases run `control-plane` under the
+                // host's name. It is the only candidate, so it matches any holder.
                 let leader = holder.and_then(|holder| {
                     let host = holder.rsplit_once('_').map_or(&*holder, |(host, _)| host);
                     names

@@ -16,7 +16,7 @@ pub use links::{Delay, HOST, Link, Links};
 
 use crate::cluster::disk::Disk;
 use crate::cluster::forwarder::{self, FORWARDER};
-use crate::cluster::{CONTROL_PLANE, Cluster, pause};
+use crate::cluster::{Cluster, pause};
 use crate::profile::Profile;
 use anyhow::Context as _;
 use rustix::process::Signal;
@@ -121,9 +121,10 @@ pub fn list(profile: &Profile) -> anyhow::Result<Vec<String>> {
 
 /// Returns the names of all machines that faults can be injected into.
 pub fn names(profile: &Profile) -> Vec<String> {
-    let beside_switch = profile.topology.is_none().then(|| CONTROL_PLANE.to_owned());
-    let machines = profile.machines().map(|machine| machine.name.clone());
-    beside_switch.into_iter().chain(machines).collect()
+    profile
+        .all_machines()
+        .map(|machine| machine.name.clone())
+        .collect()
 }
 
 pub(super) fn inhabitants(profile: &Profile, name: &str) -> Vec<Identity> {

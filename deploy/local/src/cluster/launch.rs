@@ -1,29 +1,31 @@
-//! Local clusters whose machines are set up with `trireme init` and `trireme join`, like real machines.
+//! Starts the machines of a local cluster, and waits until they are ready.
 //!
 //! - Each machine runs its command in the foreground. The same command restarts a machine that was killed or stopped.
 //! - Existing machines are started together, because the store needs a quorum. New ones join afterwards, one role at a
 //!   time.
-//! - The API endpoint is a load balancer in the switch's network namespace. Its address is in every server's
-//!   certificate.
+//! - With a topology, the API endpoint is a load balancer in the switch's network namespace. Its address is in every
+//!   server's certificate.
 
+use super::command_line::{self, Start};
 use super::{Cluster, START_PATIENCE};
 use crate::machine;
 use crate::profile::{Machine, Role};
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt as _;
-use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 use trireme_config::api;
-use trireme_config::configuration::API_PORT;
 use trireme_config::members::{KnownMember, Members};
+use trireme_config::pki::Pki;
 use trireme_config::saved::server_of;
 use trireme_host::files;
 use trireme_host::output::explain;
 use trireme_host::process::Launch;
 use trireme_host::steps::Steps;
 use trireme_machines::cli::NO_TOKENS;
+use trireme_machines::integrity;
 use trireme_machines::setup::{CONTROL_PLANE, PENDING};
 
 /// The name of the load balancer process that listens on the API endpoint.
@@ -31,24 +33,23 @@ pub const BALANCER: &str = "balancer";
 /// How long a machine gets to shut down. It covers the shutdown timeouts of its server and its agent.
 const MACHINE_PATIENCE: Duration = Duration::from_secs(60);
 
-/// The backup from which a new cluster's first server is restored.
-#[derive(Debug, Clone)]
-pub struct Source {
-    pub backup: PathBuf,
-    /// File whose content is the backup's passphrase.
-    pub key_file: PathBuf,
-}
-
 impl Cluster {
-    pub(super) async fn launch_bootstrapped(&self, steps: &Steps) -> anyhow::Result<()> {
+    pub(super) async fn launch_machines(&self, steps: &Steps) -> anyhow::Result<()> {
+        let first = self.first_server()?;
+        if !self.profile.is_supervised(first) {
+            steps
+                .step("creating keys and certificates", async { self.ensure_keys() })
+                .await?;
+        }
         steps.step("creating the network", self.make_machines()).await?;
         let real = self
             .profile
-            .machines()
+            .all_machines()
             .filter(|machine| machine.role != Role::Simulator);
         let (there, new): (Vec<&Machine>, Vec<&Machine>) = real.partition(|machine| self.is_made(machine));
-        let was_down =
-            |machine: &&Machine| machine.role == Role::Server && self.processes.find(&machine.name).is_none();
+        let was_down = |machine: &&Machine| {
+            self.profile.servers.contains(machine) && self.processes.find(&machine.name).is_none()
+        };
         let restarted: Vec<&Machine> = there.iter().copied().filter(was_down).collect();
         for server in &restarted {
             // A damaged server reports that itself, and must not keep the others from starting.
@@ -57,11 +58,6 @@ impl Cluster {
         for machine in &there {
             self.start_machine(machine, None)?;
         }
-        let first = self
-            .profile
-            .servers
-            .first()
-            .context("the cluster has no server")?;
         if there.is_empty() {
             let founding = async {
                 self.start_machine(first, None)?;
@@ -79,7 +75,9 @@ impl Cluster {
                 said.lines().filter(is_remark).for_each(|line| println!("{line}"));
             }
         }
-        self.start_balancer()?;
+        if self.profile.has_balancer() {
+            self.start_balancer()?;
+        }
         steps
             .step("writing the kubeconfig", async { self.write_kubeconfig() })
             .await?;
@@ -130,7 +128,10 @@ impl Cluster {
         self.wait_for_nodes(steps, &client).await?;
         // Wait until the servers have the control-plane taint. Otherwise the user's first pods could be scheduled to
         // them.
-        if !new.is_empty() && self.profile.nodes.iter().any(|node| self.has_network(node)) {
+        if first.has_runtime()
+            && !new.is_empty()
+            && self.profile.nodes.iter().any(|node| self.has_network(node))
+        {
             let tainting = self.wait_for_taints(&client, &new);
             steps
                 .step("reserving the servers for the control plane", tainting)
@@ -139,13 +140,38 @@ impl Cluster {
         Ok(())
     }
 
+    fn first_server(&self) -> anyhow::Result<&Machine> {
+        self.profile
+            .all_of(Role::Server)
+            .next()
+            .context("the cluster has no server")
+    }
+
+    /// Creates or renews the keys of a server that `trireme init` doesn't set up. Replaces nothing that was lost.
+    fn ensure_keys(&self) -> anyhow::Result<()> {
+        let profile = &self.profile;
+        let store = profile.store();
+        // A node gets its token from a running control plane.
+        let has_run = profile.nodes.iter().any(|node| profile.token_file(node).exists());
+        ensure!(
+            !has_run || integrity::holds_store(&store),
+            "{} holds no store, but cluster `{}` has run before. Restore that directory; {}",
+            store.display(),
+            profile.name,
+            profile.ways_out()
+        );
+        integrity::check_before_founding(&profile.pki(), &store)?;
+        let addresses = [profile.control_address().into()];
+        Pki::new(&profile.pki()).ensure(&addresses, &self.env.random, Timestamp::now())
+    }
+
     /// Renews the outdated certificates of a stopped server, so that the kubeconfig gets the new ones.
     fn prepare_server(&self, machine: &Machine) -> anyhow::Result<()> {
         let root = self.profile.directory_of(machine).join("root");
         let mut server = server_of(&files::read(&root.join("etc/trireme/server.yaml"))?)?;
         server.keys.pki = root.join(server.keys.pki.strip_prefix("/")?);
         server.data = root.join(server.data.strip_prefix("/")?);
-        trireme_machines::integrity::prepare(&server)
+        integrity::prepare(&server)
     }
 
     /// Waits for servers that were down. The balancer hides that they are still starting, and so do their Nodes, which
@@ -193,85 +219,47 @@ impl Cluster {
 
     /// Starts a machine's process unless it is already running. A new machine joins with `token`.
     pub(super) fn start_machine(&self, machine: &Machine, token: Option<&str>) -> anyhow::Result<()> {
-        self.give_images(machine)?;
         let profile = &self.profile;
-        let endpoint = profile.control_address().to_string();
-        let founds = token.is_none() && profile.servers.first() == Some(machine);
-        let mut args: Vec<String> = Vec::new();
-        let mut add = |words: &[&str]| args.extend(words.iter().map(|word| (*word).to_owned()));
-        match (&self.source, token) {
-            (Some(source), None) if founds && !self.is_made(machine) => {
-                add(&["restore", &source.backup.to_string_lossy()]);
-                add(&["--key-file", &source.key_file.to_string_lossy()]);
-                add(&["--endpoint", &endpoint]);
-            }
-            _ if founds => {
-                add(&["init", "--endpoint", &endpoint]);
-                // Pass network flags only on the first start: a restored cluster keeps the network settings of its
-                // backup.
-                let flags = profile.network_flags().into_iter().chain(profile.cni_flags());
-                for flag in flags.filter(|_| !self.is_made(machine)) {
-                    add(&[&flag]);
-                }
-            }
-            _ => {
-                add(&["join", &endpoint]);
-                match machine.role {
-                    Role::Server => add(&["--server"]),
-                    Role::Store => add(&["--store"]),
-                    Role::Node | Role::Simulator => {}
-                }
-            }
+        if machine.has_runtime() {
+            self.give_images(machine)?;
         }
-        add(&["--name", &machine.name, "--foreground"]);
-        add(&["--address", &profile.address_of(machine).to_string()]);
-        if let Some(region) = profile.region_of(machine) {
-            // Each region is also a zone, so that the scheduler spreads pods over regions by default.
-            add(&["--region", region, "--zone", region]);
+        // The output goes to a log, so it must not contain tokens.
+        let mut environment = vec![(NO_TOKENS, "true".to_owned())];
+        // A token is never an argument, because any user can read those.
+        match token {
+            Some(token) if profile.is_supervised(machine) => {
+                environment.push(("TRIREME_TOKEN", token.to_owned()))
+            }
+            Some(token) => {
+                files::private_directory(&profile.directory_of(machine))?;
+                files::write(&profile.token_file(machine), token.as_bytes(), files::SECRET)?;
+            }
+            None => {}
         }
-        for mirror in profile
-            .registry_mirrors
-            .iter()
-            .filter(|_| machine.role != Role::Store)
-        {
-            add(&["--registry-mirror", mirror]);
-        }
+        let start = match token {
+            Some(_) => Start::Join,
+            None if machine == self.first_server()? && !self.is_made(machine) => {
+                Start::Bootstrap(self.source.as_ref())
+            }
+            None => Start::Resume,
+        };
         self.processes.start(&Launch {
             name: &machine.name,
             entrance: machine::entrance(profile, machine),
             program: &self.program,
-            // Pass the token in the environment, because any user can read a process's arguments.
-            environment: token
-                .map(|token| ("TRIREME_TOKEN", token.to_owned()))
-                .into_iter()
-                // The output goes to a log, so it must not contain tokens.
-                .chain([(NO_TOKENS, "true".to_owned())])
-                .collect(),
-            args,
+            environment,
+            args: command_line::of_machine(profile, machine, start),
         })?;
         Ok(())
     }
 
     fn start_balancer(&self) -> anyhow::Result<()> {
-        let text = |path: &Path| path.to_string_lossy().into_owned();
-        let keys = self.profile.pki();
-        let mut args = vec!["balancer".to_owned()];
-        for (flag, value) in [
-            ("--listen", self.profile.api_address()),
-            ("--kubeconfig", text(&keys.join("admin.conf"))),
-            ("--keep", text(&self.profile.directory().join("servers"))),
-        ] {
-            args.extend([flag.to_owned(), value]);
-        }
-        for server in &self.profile.servers {
-            args.extend(["--server".to_owned(), self.api_of(server)]);
-        }
         self.processes.start(&Launch {
             name: BALANCER,
             entrance: vec![format!("--net=/run/netns/{}", self.profile.lan_namespace())],
             program: &self.program,
             environment: Vec::new(),
-            args,
+            args: command_line::of_balancer(&self.profile),
         })?;
         Ok(())
     }
@@ -288,20 +276,18 @@ impl Cluster {
         self.processes.stop(name, MACHINE_PATIENCE).await
     }
 
-    pub(super) fn api_of(&self, server: &Machine) -> String {
-        format!("{}:{API_PORT}", self.profile.address_of(server))
-    }
-
     async fn wait_for_api(&self, client: &kube::Client) -> anyhow::Result<()> {
-        let servers = &self.profile.servers;
+        let servers: Vec<&Machine> = self.profile.all_of(Role::Server).collect();
         let ready = || async {
-            let is_running = |server: &Machine| self.processes.find(&server.name).is_some();
-            anyhow::ensure!(servers.iter().any(is_running), "no server is running");
+            let is_running = |server: &&Machine| self.processes.find(&server.name).is_some();
+            ensure!(servers.iter().any(is_running), "no server is running");
             Ok(api::ready(client).await.map_err(|error| explain(&error)))
         };
         api::wait_for(START_PATIENCE, ready).await.with_context(|| {
-            let first = servers.first();
-            first.map_or_else(String::new, |server| self.processes.last_words(&server.name))
+            let log = servers
+                .first()
+                .map(|server| self.processes.last_words(&server.name));
+            format!("failed to wait for the control plane{}", log.unwrap_or_default())
         })
     }
 
@@ -312,7 +298,7 @@ impl Cluster {
             if !self.is_made(server) {
                 return Ok(Err("it is still being set up".to_owned()));
             }
-            let client = self.access()?.client_of(&self.api_of(server))?;
+            let client = self.access()?.client_of(&self.profile.api_of(server))?;
             Ok(api::ready(&client).await.map_err(|error| explain(&error)))
         })
         .await
@@ -347,8 +333,13 @@ impl Cluster {
         })
     }
 
-    /// Whether the machine has been set up. Its configuration file shows this, because it is written last.
+    /// Whether the machine has been set up, so that it starts without a new token.
     fn is_made(&self, machine: &Machine) -> bool {
+        if !self.profile.is_supervised(machine) {
+            // A stopped node always joins again, because its certificate may have expired meanwhile.
+            return machine.role == Role::Server || self.processes.find(&machine.name).is_some();
+        }
+        // The configuration file is written last.
         let file = match machine.role {
             Role::Node | Role::Simulator => "agent.yaml",
             Role::Server | Role::Store => "server.yaml",
@@ -359,14 +350,14 @@ impl Cluster {
 
     /// Creates a join token by running `trireme token create` on the first server, as an administrator would.
     fn join_token(&self, role: Role) -> anyhow::Result<String> {
-        let server = self
-            .profile
-            .servers
-            .first()
-            .context("the cluster has no server")?;
+        let server = self.first_server()?;
         let mut command = Command::new("nsenter");
         command.args(machine::entrance(&self.profile, server)).arg("--");
         command.arg(&self.program).args(["token", "create"]);
+        if server.is_beside_switch() {
+            // This server sees the host's `/etc/trireme`, which may belong to another cluster.
+            command.args(["--profile", &self.profile.name, "--hours", "1"]);
+        }
         match role {
             Role::Server => command.arg("--server"),
             Role::Store => command.arg("--store"),

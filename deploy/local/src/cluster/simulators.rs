@@ -2,7 +2,7 @@
 
 use super::{Cluster, START_PATIENCE, STOP_PATIENCE};
 use crate::machine;
-use crate::profile::Machine;
+use crate::profile::{Machine, Role};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Pod};
@@ -87,13 +87,9 @@ impl Cluster {
         );
         flags.extend(
             profile
-                .servers
-                .iter()
-                .map(|server| ("--server", self.api_of(server))),
+                .all_of(Role::Server)
+                .map(|server| ("--server", profile.api_of(server))),
         );
-        if profile.servers.is_empty() {
-            flags.push(("--server", profile.api_address()));
-        }
         let flags = flags
             .into_iter()
             .flat_map(|(flag, value)| [flag.to_owned(), value]);

@@ -1,0 +1,164 @@
+//! The arguments of each process of a local cluster.
+//!
+//! With a topology, machines run `trireme init` and `trireme join`, which set them up and supervise their server and
+//! agent. Without one, they run `trireme server` and `trireme agent` directly, which saves the supervisors and the
+//! balancer. `trireme upgrade --binary` passes these arguments to other releases too.
+
+use crate::profile::{Machine, Profile, Role};
+use std::fmt::Display;
+use std::path::PathBuf;
+
+/// The backup from which a new cluster's first server is restored.
+#[derive(Debug, Clone)]
+pub struct Source {
+    pub backup: PathBuf,
+    /// File whose content is the backup's passphrase.
+    pub key_file: PathBuf,
+}
+
+/// Why a machine is started.
+#[derive(Debug, Clone, Copy)]
+pub enum Start<'a> {
+    /// It creates the cluster, from a backup if there is one.
+    Bootstrap(Option<&'a Source>),
+    Join,
+    Resume,
+}
+
+#[derive(Default)]
+struct Arguments(Vec<String>);
+
+impl Arguments {
+    fn word(&mut self, word: impl Display) -> &mut Self {
+        self.0.push(word.to_string());
+        self
+    }
+
+    fn flag(&mut self, name: &str, value: impl Display) -> &mut Self {
+        self.word(name).word(value)
+    }
+
+    fn words(&mut self, words: Vec<String>) -> &mut Self {
+        self.0.extend(words);
+        self
+    }
+}
+
+/// Returns the arguments of a server, a store member or a node.
+pub fn of_machine(profile: &Profile, machine: &Machine, start: Start<'_>) -> Vec<String> {
+    let endpoint = profile.control_address();
+    let mut args = Arguments::default();
+    match (machine.role, start) {
+        _ if machine.is_beside_switch() => args
+            .word("server")
+            .flag("--data", profile.store().display())
+            .flag("--pki", profile.pki().display())
+            .words(profile.network_flags()),
+        _ if !profile.is_supervised(machine) => args
+            .word("agent")
+            .flag("--server", profile.api_address())
+            .flag("--ca", profile.pki().join("ca.crt").display())
+            .flag("--token-file", profile.token_file(machine).display())
+            .flag("--data", profile.agent_data(machine).display())
+            .flag("--run", profile.run_directory_of(machine).display())
+            .words(profile.network_flags())
+            .words(profile.cni_flags()),
+        (_, Start::Bootstrap(Some(source))) => args
+            .word("restore")
+            .word(source.backup.display())
+            .flag("--key-file", source.key_file.display())
+            .flag("--endpoint", endpoint),
+        (_, Start::Bootstrap(None)) => args
+            .word("init")
+            .flag("--endpoint", endpoint)
+            .words(profile.network_flags())
+            .words(profile.cni_flags()),
+        // The network flags are left out, because a restored cluster keeps the settings of its backup.
+        (_, Start::Resume) if profile.servers.first() == Some(machine) => {
+            args.word("init").flag("--endpoint", endpoint)
+        }
+        (Role::Server, _) => args.word("join").word(endpoint).word("--server"),
+        (Role::Store, _) => args.word("join").word(endpoint).word("--store"),
+        (Role::Node | Role::Simulator, _) => args.word("join").word(endpoint),
+    };
+    args.flag("--name", &machine.name);
+    if profile.is_supervised(machine) {
+        args.word("--foreground");
+    }
+    args.flag("--address", profile.address_of(machine));
+    if let Some(region) = profile.region_of(machine) {
+        // Each region is also a zone, so that the scheduler spreads pods over regions by default.
+        args.flag("--region", region).flag("--zone", region);
+    }
+    if machine.has_runtime() {
+        for mirror in &profile.registry_mirrors {
+            args.flag("--registry-mirror", mirror);
+        }
+    }
+    args.0
+}
+
+pub fn of_balancer(profile: &Profile) -> Vec<String> {
+    let mut args = Arguments::default();
+    args.word("balancer")
+        .flag("--listen", profile.api_address())
+        .flag("--kubeconfig", profile.pki().join("admin.conf").display())
+        .flag("--keep", profile.directory().join("servers").display());
+    for server in &profile.servers {
+        args.flag("--server", profile.api_of(server));
+    }
+    args.0
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Start, of_machine};
+    use crate::profile::Profile;
+
+    fn lines(fields: &str) -> Vec<String> {
+        let common = r#""name":"b","slot":7,"nodes":[{"name":"b-1","number":1}],"registry_mirrors":["r=m"]"#;
+        let profile = Profile::parse(&format!("{{{common},{fields}}}")).expect("a known format");
+        let line = |machine| of_machine(&profile, machine, Start::Resume).join(" ");
+        profile.all_machines().map(line).collect()
+    }
+
+    #[test]
+    fn a_cluster_without_a_topology_keeps_its_released_directories_and_addresses() {
+        for (fields, range) in [
+            (r#""version":1"#, ""),
+            (
+                r#""version":4,"large_pod_range":true"#,
+                " --pod-cidr 10.160.0.0/11",
+            ),
+        ] {
+            let server = format!(
+                "server --data /var/lib/trireme/b/store --pki /var/lib/trireme/b/pki{range} \
+                 --name control-plane --address 10.200.7.1"
+            );
+            let agent = format!(
+                "agent --server 10.200.7.1:6443 --ca /var/lib/trireme/b/pki/ca.crt \
+                 --token-file /var/lib/trireme/b/nodes/b-1/join-token --data /var/lib/trireme/b/nodes/b-1 \
+                 --run /run/trireme/b/nodes/b-1{range} --name b-1 --address 10.200.7.11 --registry-mirror r=m"
+            );
+            assert_eq!(lines(fields), [server, agent]);
+        }
+    }
+
+    #[test]
+    fn the_machines_of_a_topology_resume_without_network_flags() {
+        let machines = r#""topology":"ha-external","dual_stack":true,
+            "servers":[{"name":"s1","number":1,"role":"server"},{"name":"s2","number":2,"role":"server"}],
+            "stores":[{"name":"t1","number":1,"role":"store"}]"#;
+        for format in [r#""version":2"#, r#""version":3,"store_disk_mib":2048"#] {
+            assert_eq!(
+                lines(&format!("{format},{machines}")),
+                [
+                    "init --endpoint 10.200.7.1 --name s1 --foreground --address 10.200.7.2 --registry-mirror r=m",
+                    "join 10.200.7.1 --server --name s2 --foreground --address 10.200.7.3 --registry-mirror r=m",
+                    "join 10.200.7.1 --store --name t1 --foreground --address 10.200.7.241",
+                    "join 10.200.7.1 --name b-1 --foreground --address 10.200.7.11 --registry-mirror r=m",
+                ]
+            );
+        }
+    }
+}
