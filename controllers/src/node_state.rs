@@ -5,6 +5,8 @@ use crate::runner::Cache;
 use k8s_openapi::api::core::v1::{Node, NodeCondition, Pod, Taint};
 use kubeclient::Index;
 
+pub use kuberules::status::{is_node_ready as is_ready, node_readiness as ready};
+
 /// The pods that are bound to a node, by the node's name.
 pub fn pods_by_node(pods: &Cache<Pod>) -> Index<Pod> {
     pods.index("node", |pod| match pod_state::node(pod) {
@@ -26,12 +28,6 @@ pub fn has_condition(node: &Node, kind: &str, status: &str) -> bool {
     conditions(node)
         .iter()
         .any(|condition| condition.type_ == kind && condition.status == status)
-}
-
-pub fn ready(node: &Node) -> Option<&NodeCondition> {
-    conditions(node)
-        .iter()
-        .find(|condition| condition.type_ == "Ready")
 }
 
 pub fn taints(node: &Node) -> &[Taint] {

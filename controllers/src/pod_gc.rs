@@ -111,7 +111,7 @@ fn surplus(observed: &Observed) -> Vec<Action> {
 }
 
 fn is_out_of_service(node: &Node) -> bool {
-    !node_state::has_condition(node, "Ready", "True") && node_state::is_out_of_service(node)
+    !node_state::is_ready(node) && node_state::is_out_of_service(node)
 }
 
 fn collectable(pod: &Pod) -> Option<&'static str> {

@@ -6,6 +6,10 @@ use k8s_openapi::api::core::v1::{ContainerStatus, Pod, PodCondition, PodStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use std::time::Duration;
 
+pub use kuberules::status::{
+    is_pod_ready as is_ready, is_pod_terminal as is_finished, pod_condition as condition,
+};
+
 pub fn status(pod: &Pod) -> Option<&PodStatus> {
     pod.status.as_ref()
 }
@@ -28,10 +32,6 @@ pub fn conditions(pod: &Pod) -> &[PodCondition] {
     conditions.unwrap_or_default()
 }
 
-pub fn condition<'a>(pod: &'a Pod, kind: &str) -> Option<&'a PodCondition> {
-    conditions(pod).iter().find(|condition| condition.type_ == kind)
-}
-
 /// The pod's conditions with a new `DisruptionTarget` condition, which replaces any earlier one.
 pub fn disrupted(pod: &Pod, reason: &str, message: &str, now: Timestamp) -> Vec<PodCondition> {
     let mut conditions = conditions(pod).to_vec();
@@ -45,15 +45,6 @@ pub fn disrupted(pod: &Pod, reason: &str, message: &str, now: Timestamp) -> Vec<
         ..PodCondition::default()
     });
     conditions
-}
-
-pub fn is_ready(pod: &Pod) -> bool {
-    condition(pod, "Ready").is_some_and(|ready| ready.status == "True")
-}
-
-/// Whether the pod's phase is `Succeeded` or `Failed`.
-pub fn is_finished(pod: &Pod) -> bool {
-    matches!(phase(pod), "Succeeded" | "Failed")
 }
 
 /// Whether the pod counts towards the replicas of a workload: neither finished nor being deleted.

@@ -4,6 +4,7 @@
 //! object's revision. Follows `apiserver/pkg/registry/generic/registry/store.go` (`Delete`,
 //! `deletionFinalizersForGarbageCollection`), `rest/delete.go` and `pod/strategy.go` (1.36).
 
+use kuberules::status::is_terminal_phase;
 use kubeview::core_v1::{Namespace, NamespaceStatus, Pod};
 use kubeview::meta_v1::ObjectMeta;
 use kubeview::{Object, View};
@@ -152,7 +153,7 @@ pub fn rfc3339(time: jiff::Timestamp) -> String {
 
 /// Returns the grace period of the request, or else the pod's own. It is zero for unscheduled and finished pods.
 fn pod_grace(pod: Pod<'_>, options: &DeleteOptions) -> i64 {
-    if pod.spec().node_name().is_empty() || matches!(pod.status().phase(), "Failed" | "Succeeded") {
+    if pod.spec().node_name().is_empty() || is_terminal_phase(pod.status().phase()) {
         return 0;
     }
     let own = pod.spec().termination_grace_period_seconds();

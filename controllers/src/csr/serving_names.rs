@@ -186,8 +186,7 @@ pub fn hosts_of_service(service: &Service) -> Vec<String> {
 /// Whether `other` was unreachable before `node` was created. A new machine often reuses the IP address of a failed
 /// machine, for example after the cluster was restored from a backup.
 fn was_lost_before(other: &Node, node: &Node) -> bool {
-    let mut conditions = node_state::conditions(other).iter();
-    let lost = conditions.find(|condition| condition.type_ == "Ready" && condition.status == "Unknown");
+    let lost = node_state::ready(other).filter(|ready| ready.status == "Unknown");
     let since = lost.and_then(|lost| lost.last_transition_time.as_ref());
     since.is_some_and(|since| since.0 <= node.metadata.created_at())
 }

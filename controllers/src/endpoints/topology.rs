@@ -43,9 +43,7 @@ pub fn capacity(node: &Node) -> Option<(&str, i64)> {
         "node-role.kubernetes.io/control-plane",
         "node-role.kubernetes.io/master",
     ];
-    if roles.iter().any(|role| node.metadata.label(role).is_some())
-        || !node_state::has_condition(node, "Ready", "True")
-    {
+    if roles.iter().any(|role| node.metadata.label(role).is_some()) || !node_state::is_ready(node) {
         return None;
     }
     let cpu = node

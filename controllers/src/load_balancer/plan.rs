@@ -309,7 +309,7 @@ fn nodes_with_endpoints(observed: &Observed) -> BTreeSet<&str> {
 
 /// Whether the node is ready, reports the ports that it uses itself, and isn't excluded from load balancers.
 fn is_eligible(node: &Node) -> bool {
-    node_state::has_condition(node, "Ready", "True")
+    node_state::is_ready(node)
         && !node.metadata.is_terminating()
         && node.metadata.label(EXCLUDED).is_none()
         && node.metadata.annotation(HOST_PORTS).is_some()

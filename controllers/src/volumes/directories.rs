@@ -114,7 +114,7 @@ fn wants_directory(claim: &PersistentVolumeClaim) -> bool {
 }
 
 fn is_usable(node: &Node) -> bool {
-    let ready = node_state::has_condition(node, "Ready", "True");
+    let ready = node_state::is_ready(node);
     let unschedulable = node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true);
     ready && !unschedulable && node.metadata.annotation(VOLUMES_DIRECTORY).is_some()
 }

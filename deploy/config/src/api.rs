@@ -8,6 +8,7 @@ use k8s_openapi::api::core::v1::{Node, NodeCondition, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::api::{Api, DeleteParams, ListParams};
 use kubeclient::{ClientConfig, Credentials};
+use kuberules::status::node_readiness;
 use std::time::Duration;
 use support::Env;
 use tokio::time::Instant;
@@ -117,11 +118,7 @@ pub async fn ready_condition(
     let Some(node) = bounded(nodes.get_opt(name)).await? else {
         return Ok(Err("it has not joined".to_owned()));
     };
-    let conditions = node.status.and_then(|status| status.conditions);
-    let ready = conditions
-        .into_iter()
-        .flatten()
-        .find(|condition| condition.type_ == "Ready");
+    let ready = node_readiness(&node).cloned();
     Ok(ready.ok_or_else(|| "it has not reported yet".to_owned()))
 }
 

@@ -2,6 +2,7 @@
 
 use anyhow::bail;
 use clap::{Args, ValueEnum};
+use kuberules::names::{SUBDOMAIN_MAX, is_dns1123_label};
 use serde::Serialize;
 use std::path::{Path, PathBuf};
 use trireme_host::files;
@@ -125,16 +126,7 @@ pub fn host_name() -> anyhow::Result<String> {
 
 /// Checks that a machine name is a valid node name (RFC 1123).
 pub fn check_name(name: &str) -> anyhow::Result<()> {
-    let good = |label: &str| {
-        !label.is_empty()
-            && label.len() <= 63
-            && !label.starts_with('-')
-            && !label.ends_with('-')
-            && label
-                .bytes()
-                .all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-')
-    };
-    if name.len() > 253 || !name.split('.').all(good) {
+    if name.len() > SUBDOMAIN_MAX || !name.split('.').all(is_dns1123_label) {
         bail!(
             "{name:?} isn't a valid node name: use a-z, 0-9, `-` and `.`, or choose another one with --name"
         );

@@ -1,9 +1,9 @@
 //! The flags of `trireme simulated-nodes`, and how commands tell simulated nodes from real ones.
 
 use crate::flags::Location;
-use crate::flags::location::label_value;
 use clap::Args;
 use kube::api::{ListParams, ObjectMeta};
+use kuberules::names::is_dns1123_label;
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
 
@@ -57,9 +57,7 @@ pub fn real_nodes() -> ListParams {
 }
 
 fn prefix(text: &str) -> Result<String, String> {
-    let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
-    let valid = label_value(text).ok();
-    valid
-        .filter(|text| text.len() <= LONGEST_PREFIX && text.chars().all(is_allowed))
+    (text.len() <= LONGEST_PREFIX && is_dns1123_label(text))
+        .then(|| text.to_owned())
         .ok_or_else(|| format!("expected up to {LONGEST_PREFIX} of a-z, 0-9 and `-`, without `-` at an end"))
 }

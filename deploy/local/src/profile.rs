@@ -17,6 +17,7 @@ pub use layout::CONTROL_PLANE;
 use crate::profile::regions::Regions;
 use anyhow::{Context as _, bail, ensure};
 use clap::ValueEnum;
+use kuberules::names::is_dns1123_label;
 use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
 use std::fs::File;
@@ -595,13 +596,7 @@ fn directory(name: &str) -> PathBuf {
 
 /// Validates a profile name, which becomes part of host names, directory names and namespace names.
 fn check_name(name: &str) -> anyhow::Result<()> {
-    let good = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
-    if name.is_empty()
-        || name.len() > 40
-        || !name.chars().all(good)
-        || name.starts_with('-')
-        || name.ends_with('-')
-    {
+    if name.len() > 40 || !is_dns1123_label(name) {
         bail!("invalid profile `{name}`: use 1 to 40 of a-z, 0-9 and `-`, and don't start or end with `-`");
     }
     Ok(())

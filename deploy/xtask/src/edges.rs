@@ -113,6 +113,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "apiserver-server",
         &[
+            "kuberules",
             "disk",
             "delta",
             "duration",
@@ -150,6 +151,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "nodeagent-server",
         &[
+            "kuberules",
             "disk",
             "log-limit",
             "proto",

@@ -15,6 +15,7 @@ pub mod qos;
 pub mod quota;
 pub mod resources;
 pub mod selector;
+pub mod status;
 pub mod template;
 pub mod toleration;
 

@@ -178,6 +178,29 @@ pub fn qualified_name(text: &str) -> Vec<String> {
     why
 }
 
+/// Whether `name` is a DNS-1123 label.
+pub fn is_dns1123_label(name: &str) -> bool {
+    dns1123_label(name, false).is_empty()
+}
+
+/// Whether `name` is a DNS-1123 subdomain.
+pub fn is_dns1123_subdomain(name: &str) -> bool {
+    dns1123_subdomain(name, false).is_empty()
+}
+
+/// Whether Kubernetes itself defines the resource (`IsNativeResource` in `pkg/apis/core/v1/helper`).
+pub fn is_native_resource(name: &str) -> bool {
+    !name.contains('/') || name.contains("kubernetes.io/")
+}
+
+/// Whether `name` is a valid extended resource name (`IsExtendedResourceName` in `pkg/apis/core/v1/helper`).
+pub fn is_extended_resource(name: &str) -> bool {
+    !is_native_resource(name)
+        && !name.starts_with("requests.")
+        // ResourceQuotas add this prefix, and the result must be valid too.
+        && qualified_name(&format!("requests.{name}")).is_empty()
+}
+
 /// Validates a label value.
 pub fn label_value(text: &str) -> Vec<String> {
     let mut why = Vec::new();

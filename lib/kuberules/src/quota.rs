@@ -10,6 +10,7 @@ mod tests;
 pub use scopes::{has_deadline, is_scoped};
 
 use crate::resources::{self, Amounts, Options, add, is_huge_page, parse, raise};
+use crate::status::is_pod_terminal;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, ResourceQuotaSpec, Service};
 use k8s_openapi::api::resource::v1::ResourceClaim;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -100,9 +101,8 @@ impl Usage {
     pub fn of_pod(pod: &Pod, now: Option<Timestamp>) -> Self {
         let mut usage = Self::of_object(PODS);
         usage.scopes = Scopes::of_pod(pod);
-        let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
         let has_expired = expiry(pod).zip(now).is_some_and(|(expiry, now)| expiry < now);
-        if matches!(phase, Some("Succeeded" | "Failed")) || has_expired {
+        if is_pod_terminal(pod) || has_expired {
             return usage;
         }
         usage.set(PODS, number(1));

@@ -61,31 +61,6 @@ pub fn device_requests(model: &PodModel, is_served: impl Fn(&str) -> bool) -> Ve
     model.containers.iter().flat_map(needs).collect()
 }
 
-/// Whether `name` is a valid extended resource name (`IsExtendedResourceName` in `pkg/apis/core/v1/helper`).
-pub fn is_extended_resource(name: &str) -> bool {
-    let is_alphanumeric = |c: Option<char>| c.is_some_and(|c| c.is_ascii_alphanumeric());
-    let Some((domain, kind)) = name.split_once('/') else {
-        return false;
-    };
-    let is_label = |label: &str| {
-        let mut characters = label.chars();
-        (1..=63).contains(&label.len())
-            && characters.all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-')
-            && !label.starts_with('-')
-            && !label.ends_with('-')
-    };
-    let is_foreign = domain != "kubernetes.io" && !domain.ends_with(".kubernetes.io");
-    is_foreign
-        // ResourceQuotas prefix the name with `requests.`, and the prefixed domain must be valid too.
-        && domain.len() <= 253 - "requests.".len()
-        && !domain.starts_with("requests.")
-        && domain.split('.').all(is_label)
-        && kind.len() <= 63
-        && kind.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
-        && is_alphanumeric(kind.chars().next())
-        && is_alphanumeric(kind.chars().last())
-}
-
 /// The checkpoint of the devices that are allocated to containers.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeviceTable {
@@ -304,11 +279,10 @@ impl DeviceTable {
 
 #[cfg(test)]
 mod tests {
-    use super::{
-        AllocatedDevices, DeviceEdits, DeviceRequest, DeviceTable, device_requests, is_extended_resource,
-    };
+    use super::{AllocatedDevices, DeviceEdits, DeviceRequest, DeviceTable, device_requests};
     use crate::pod_model::PodModel;
     use crate::runtime_spec::{ContainerConfig, Device, Mount};
+    use kuberules::names::is_extended_resource;
     use serde_json::{Value, json};
     use std::collections::BTreeSet;
     use std::sync::Arc;

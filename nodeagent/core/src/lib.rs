@@ -63,7 +63,7 @@ pub use device_claims::{
 };
 pub use device_plugins::{
     AllocatedDevices, DeviceChoice, DeviceChoiceError, DeviceEdits, DeviceRequest, DeviceTable,
-    device_requests, is_extended_resource,
+    device_requests,
 };
 pub use dns::{
     DnsCache, DnsOutcome, DnsZone, Forwarding, ForwardingError, MAX_UDP_MESSAGE, finish_chase, question_name,
@@ -80,6 +80,7 @@ pub use image_cleanup::{DiskUse, ImageHistory, StoredImage};
 pub use kernel_events::{Watched, changed_tables, may_affect_routes, table_request};
 pub use keyring::{CredentialsError, DockerFormat, Keyring, RegistryAuth, registry_of};
 pub use kuberules::folder_volumes;
+pub use kuberules::names::is_extended_resource;
 pub use lifecycle::{Action, Plan, StopCause, plan};
 pub use limits::{Budget, MAX_GRACE_SECONDS, TooLarge};
 pub use name_resolution::{DnsSettings, ResolvConf, hostname, hosts_file, resolv_conf};

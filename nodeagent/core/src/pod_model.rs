@@ -6,6 +6,7 @@ use k8s_openapi::api::core::v1::{
     Container, EphemeralContainer, Pod, PodSecurityContext, ResourceRequirements, Volume,
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use kuberules::status::is_terminal_phase;
 use std::collections::BTreeMap;
 use std::hash::Hasher as _;
 use std::sync::Arc;
@@ -263,7 +264,7 @@ impl PodModel {
     }
 
     pub fn api_phase_is_terminal(&self) -> bool {
-        matches!(self.api_phase(), "Succeeded" | "Failed")
+        is_terminal_phase(self.api_phase())
     }
 }
 

@@ -16,6 +16,7 @@ use crate::pod_state::{PodState, SHUT_DOWN, WHOLE_POD, restart_all_triggers};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{HostIP, PodIP, PodStatus, ResourceRequirements};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kuberules::status::is_terminal_phase;
 
 /// Properties of the node that are part of every status.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -95,7 +96,7 @@ pub(crate) fn pod_status(
     );
     // Others take a terminal phase to mean that the pod's resources are free, so it waits for the last container
     // (`mergePodStatus` in `pkg/kubelet/status/status_manager.go`).
-    let has_ended = matches!(phase, "Succeeded" | "Failed");
+    let has_ended = is_terminal_phase(phase);
     let (phase, cause) = match has_ended && still && !model.api_phase_is_terminal() {
         true => (model.api_phase(), None),
         false => (phase, cause),

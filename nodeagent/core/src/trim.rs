@@ -10,6 +10,7 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kuberules::status::is_terminal_phase;
 use std::collections::BTreeMap;
 
 type Strings = Option<BTreeMap<String, String>>;
@@ -51,7 +52,7 @@ pub fn trim_peer(pod: &Pod) -> Pod {
         ports: Some(ports),
         ..Container::default()
     });
-    let has_ended = |phase: &String| matches!(phase.as_str(), "Succeeded" | "Failed");
+    let has_ended = |phase: &String| is_terminal_phase(phase);
     Pod {
         metadata: ObjectMeta {
             name: pod.metadata.name.clone(),

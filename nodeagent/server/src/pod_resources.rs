@@ -112,8 +112,7 @@ impl PodResourcesLister for Lister {
         _: Request<ListPodResourcesRequest>,
     ) -> Result<Response<ListPodResourcesResponse>, Status> {
         let mut pod_resources = Vec::new();
-        let has_ended = |pod: &PodView| matches!(pod.status.phase.as_deref(), Some("Succeeded" | "Failed"));
-        for pod in self.pods.views().iter().filter(|pod| !has_ended(pod)) {
+        for pod in self.pods.views().iter().filter(|pod| !pod.has_ended()) {
             pod_resources.push(self.resources(pod).await);
         }
         Ok(Response::new(ListPodResourcesResponse { pod_resources }))

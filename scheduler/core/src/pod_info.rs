@@ -14,6 +14,7 @@ use crate::taints::Tolerations;
 use k8s_openapi::api::core::v1::{Pod, PodCondition, PodSpec, PodStatus};
 use kuberules::node_affinity::{NodeTerm, NodeTerms};
 use kuberules::selector::{Labels, Selector};
+use kuberules::status::is_terminal_phase;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -130,7 +131,7 @@ impl PodInfo {
                 .unwrap_or(0),
             generation: meta.generation.unwrap_or(0),
             terminating: meta.deletion_timestamp.is_some(),
-            finished: matches!(phase, "Succeeded" | "Failed"),
+            finished: is_terminal_phase(phase),
             created_second: meta
                 .creation_timestamp
                 .as_ref()

@@ -4,6 +4,7 @@ use super::age::{age, human_duration};
 use super::cell::{NONE, cells, containers, images, labels, name, or};
 use super::{AGE, NAME, Printer, column, wide};
 use jiff::Timestamp;
+use kuberules::status::is_terminal_phase;
 use kubeview::View;
 use kubeview::core_v1::{ContainerStateTerminated, ContainerStatus, Pod, PodTemplate};
 use serde_json::Value;
@@ -93,7 +94,7 @@ fn summarize(pod: Pod<'_>) -> Summary {
     if pod.metadata().deletion_timestamp().is_some() {
         if status.reason() == "NodeLost" {
             summary.reason = "Unknown".to_owned();
-        } else if !matches!(status.phase(), "Succeeded" | "Failed") {
+        } else if !is_terminal_phase(status.phase()) {
             summary.reason = "Terminating".to_owned();
         }
     }

@@ -60,7 +60,7 @@ pub(super) fn class(object: &Value) -> ErrorList {
     ));
     if let Some(name) = spec
         .extended_resource_name()
-        .filter(|name| !is_extended_resource(name))
+        .filter(|name| !names::is_extended_resource(name))
     {
         let path = FieldPath::new("spec.extendedResourceName");
         errors.push(FieldError::invalid(
@@ -70,14 +70,6 @@ pub(super) fn class(object: &Value) -> ErrorList {
         ));
     }
     errors
-}
-
-/// Whether a pod can request the resource, and a quota can limit it (`IsExtendedResourceName`).
-fn is_extended_resource(name: &str) -> bool {
-    name.contains('/')
-        && !name.contains("kubernetes.io/")
-        && !name.starts_with("requests.")
-        && names::qualified_name(&format!("requests.{name}")).is_empty()
 }
 
 pub(super) fn claim(object: &Value) -> ErrorList {

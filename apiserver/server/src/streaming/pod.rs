@@ -7,6 +7,7 @@ use crate::objects::fetch_core;
 use crate::state::State;
 use apiserver_core::request_info::{query_pairs, query_value, truthy};
 use apiserver_core::{ApiError, FieldError, FieldPath, RequestInfo, tree};
+use kuberules::status::is_terminal_phase;
 use kubestream::remote_command::Streams;
 use kubeview::core_v1::{Node, Pod, PodSpec};
 use kubeview::{List, View};
@@ -54,7 +55,7 @@ fn port_forward(info: &RequestInfo, query: &str) -> String {
 fn remote_command(pod: &Value, info: &RequestInfo, query: &str) -> Result<(String, Translation), ApiError> {
     let (namespace, name) = (encode(&info.namespace), encode(&info.name));
     let phase = Pod::new(pod).status().phase();
-    if matches!(phase, "Succeeded" | "Failed") {
+    if is_terminal_phase(phase) {
         let doing = if info.subresource == "exec" {
             "exec into"
         } else {

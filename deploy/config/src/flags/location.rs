@@ -2,13 +2,12 @@
 
 use apiserver_server::store_health::Machine;
 use clap::Args;
+use kuberules::names::{self, LABEL_MAX};
 use serde::Serialize;
 use std::collections::BTreeMap;
 
 const REGION_LABEL: &str = "topology.kubernetes.io/region";
 const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
-/// Maximum length of a label value.
-const LONGEST: usize = 63;
 
 /// Where a machine is. It is never copied from another machine.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Args, Serialize)]
@@ -62,17 +61,11 @@ impl Location {
 
 /// Validates a non-empty label value. Source: `IsValidLabelValue` (1.36).
 pub fn label_value(text: &str) -> Result<String, String> {
-    let is_end = |c: char| c.is_ascii_alphanumeric();
-    let is_inner = |c: char| is_end(c) || matches!(c, '-' | '_' | '.');
-    if text.len() <= LONGEST
-        && text.starts_with(is_end)
-        && text.ends_with(is_end)
-        && text.chars().all(is_inner)
-    {
+    if !text.is_empty() && names::label_value(text).is_empty() {
         return Ok(text.to_owned());
     }
     Err(format!(
-        "expected up to {LONGEST} letters, digits, `-`, `_` and `.`, with a letter or digit at both ends"
+        "expected up to {LABEL_MAX} letters, digits, `-`, `_` and `.`, with a letter or digit at both ends"
     ))
 }
 

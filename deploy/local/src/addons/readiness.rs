@@ -6,6 +6,7 @@ use super::manifest::{WORKLOAD_LABEL, images_of};
 use k8s_openapi::api::apps::v1::{DaemonSet, Deployment};
 use k8s_openapi::api::core::v1::{ContainerStatus, Event, Node, PersistentVolumeClaim, Pod, Service};
 use kube::{Resource, ResourceExt as _};
+use kuberules::status::{is_node_ready, is_pod_ready, pod_condition};
 
 const PULL_FAILURES: [&str; 3] = ["ErrImagePull", "ImagePullBackOff", "InvalidImageName"];
 
@@ -111,11 +112,7 @@ impl Observed {
     }
 
     fn nodes_down(&self) -> Vec<String> {
-        let is_down = |node: &&Node| {
-            let statuses = node.status.iter();
-            let mut conditions = statuses.flat_map(|status| status.conditions.iter().flatten());
-            !conditions.any(|condition| condition.type_ == "Ready" && condition.status == "True")
-        };
+        let is_down = |node: &&Node| !is_node_ready(node);
         self.nodes.iter().filter(is_down).map(Node::name_any).collect()
     }
 
@@ -130,16 +127,14 @@ impl Observed {
 
     fn pod_obstacle(&self, pod: &Pod) -> Option<Obstacle> {
         let (name, status) = (pod.name_any(), pod.status.as_ref()?);
-        let condition = |kind: &str| {
-            let mut conditions = status.conditions.iter().flatten();
-            conditions.find(|condition| condition.type_ == kind)
-        };
-        if condition("Ready").is_some_and(|ready| ready.status == "True") {
+        if is_pod_ready(pod) {
             return None;
         }
         if pod.spec.as_ref().is_none_or(|spec| spec.node_name.is_none()) {
             let mut text = format!("pod `{name}` has no node");
-            if let Some(why) = condition("PodScheduled").and_then(|scheduled| scheduled.message.as_ref()) {
+            if let Some(why) =
+                pod_condition(pod, "PodScheduled").and_then(|scheduled| scheduled.message.as_ref())
+            {
                 text = format!("{text} ({why})");
             }
             return Some(match self.claims.iter().find(|claim| is_pending(claim)) {

@@ -8,6 +8,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::ResourceExt as _;
 use kube::api::{Api, DeleteParams, ListParams, Preconditions};
+use kuberules::status::node_readiness;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -196,11 +197,7 @@ fn simulated() -> ListParams {
 /// Checks that each wanted node is ready. A report from before the start of the node's process doesn't count.
 fn all_ready(listed: Vec<Node>, wanted: &Wanted, now: Timestamp) -> Result<(), String> {
     let condition = |node: Node| {
-        let ready = node
-            .status?
-            .conditions?
-            .into_iter()
-            .find(|condition| condition.type_ == "Ready");
+        let ready = node_readiness(&node).cloned();
         Some((node.metadata.name?, ready?))
     };
     let mut conditions: BTreeMap<_, _> = listed.into_iter().filter_map(condition).collect();

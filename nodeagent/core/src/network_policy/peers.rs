@@ -10,6 +10,7 @@ use k8s_openapi::api::core::v1::{Namespace, Pod};
 use k8s_openapi::api::networking::v1::{IPBlock, NetworkPolicyPeer};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use kuberules::selector::selects;
+use kuberules::status::is_terminal;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -115,7 +116,7 @@ pub(super) fn member(local: &LocalPod, family: Family) -> Option<Member<'_>> {
 /// Returns the pod's IP from its status. Terminated and host-network pods have none of their own.
 fn reported_address(pod: &Pod, family: Family) -> Option<IpAddr> {
     let status = pod.status.as_ref()?;
-    let has_ended = matches!(status.phase.as_deref(), Some("Succeeded" | "Failed"));
+    let has_ended = is_terminal(status);
     if has_ended || pod.spec.as_ref()?.host_network == Some(true) {
         return None;
     }

@@ -4,10 +4,9 @@
 
 use super::{Problem, SettingError, each, pair};
 use k8s_openapi::api::core::v1::Taint;
+use kuberules::names::{is_dns1123_subdomain, label_value};
 use std::collections::BTreeMap;
 
-const MAX_NAME: usize = 63;
-const MAX_PREFIX: usize = 253;
 const EFFECTS: [&str; 3] = ["NoSchedule", "PreferNoSchedule", "NoExecute"];
 /// Restricted label domains. In these, a node may set only the labels that `OWN_DOMAINS` and `OWN_LABELS` allow.
 const RESTRICTED: [&str; 2] = ["kubernetes.io", "k8s.io"];
@@ -82,7 +81,7 @@ pub fn node_taints<T: AsRef<str>>(entries: &[T]) -> Result<Vec<Taint>, SettingEr
 
 fn check(key: &str, value: &str) -> Result<(), Problem> {
     let name = match key.split_once('/') {
-        Some((prefix, name)) if prefix.len() <= MAX_PREFIX && prefix.split('.').all(is_dns_word) => name,
+        Some((prefix, name)) if is_dns1123_subdomain(prefix) => name,
         Some(_) => {
             return Err(Problem::Rule(
                 "the prefix of the key must be a DNS name in lower case",
@@ -90,23 +89,11 @@ fn check(key: &str, value: &str) -> Result<(), Problem> {
         }
         None => key,
     };
-    if !is_name(name) {
+    if name.is_empty() || !label_value(name).is_empty() {
         return Err(Problem::Name("the name in the key"));
     }
-    if !value.is_empty() && !is_name(value) {
+    if !label_value(value).is_empty() {
         return Err(Problem::Name("the value"));
     }
     Ok(())
-}
-
-fn is_name(text: &str) -> bool {
-    text.len() <= MAX_NAME && is_word(text, |c| c.is_ascii_alphanumeric(), "-_.")
-}
-
-fn is_dns_word(text: &str) -> bool {
-    is_word(text, |c| c.is_ascii_lowercase() || c.is_ascii_digit(), "-")
-}
-
-fn is_word(text: &str, is_end: fn(char) -> bool, inner: &str) -> bool {
-    text.starts_with(is_end) && text.ends_with(is_end) && text.chars().all(|c| is_end(c) || inner.contains(c))
 }

@@ -1,5 +1,6 @@
 //! Additional runtime handlers of the agent's containerd, which RuntimeClasses refer to.
 
+use kuberules::names::is_dns1123_label;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
@@ -7,7 +8,6 @@ use std::str::FromStr;
 /// The handler of pods without a RuntimeClass.
 pub(crate) const DEFAULT: &str = "runc";
 const SHIM: &str = "containerd-shim-";
-const MAX_NAME: usize = 63;
 
 /// A runtime handler, parsed from `NAME=PROGRAM`, or from `NAME` if the program has the same name.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -34,11 +34,7 @@ impl FromStr for RuntimeHandler {
 
     fn from_str(text: &str) -> Result<Self, HandlerError> {
         let (name, program) = text.split_once('=').unwrap_or((text, text));
-        let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
-        if !(1..=MAX_NAME).contains(&name.len())
-            || !name.chars().all(is_allowed)
-            || name.trim_matches('-') != name
-        {
+        if !is_dns1123_label(name) {
             return Err(HandlerError::Name);
         }
         if program.is_empty() || (program.contains('/') && !program.starts_with('/')) {

@@ -16,6 +16,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::api::{Api, PostParams};
 use kubeclient::{EventKind, Store};
+use kuberules::status::reports_ready;
 use nodeagent_core::Signal;
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -68,7 +69,7 @@ pub(crate) async fn report_status(context: Arc<Context>, nodes: Store<Node>) {
         let changed = last.as_ref().is_none_or(|(old, _)| differs(old, &status))
             || stored
                 .is_some_and(|node| is_contradicted(&node, &status) || has_new_resources(&node, &status));
-        let now_ready = is_ready(&status);
+        let now_ready = reports_ready(&status);
         if now_ready && !(due || changed) {
             wait = context.config.status_interval;
         }
@@ -119,11 +120,6 @@ fn note_zone(context: &Context, node: Option<&Node>) {
         *known = zone.cloned();
         is_new
     });
-}
-
-fn is_ready(status: &NodeStatus) -> bool {
-    let mut conditions = status.conditions.iter().flatten();
-    conditions.any(|c| c.type_ == "Ready" && c.status == "True")
 }
 
 /// Writes the node's status, and retries on conflicts. Conditions and resources that others have set are kept.

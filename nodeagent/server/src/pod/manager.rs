@@ -12,6 +12,7 @@ use crate::runtime::PodSummary;
 use k8s_openapi::api::core::v1::{Pod, PodSpec, Service};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kubeclient::{Change, Informer, Store, object_key};
+use kuberules::status::is_terminal_phase;
 use nodeagent_core::{
     ClassShares, PodModel, ResizePending, class_shares, has_same_requests, os_mismatch, rejection,
     resize_pending,
@@ -268,7 +269,7 @@ impl PodManager {
             let view = handle.view.borrow();
             let ended = view.as_ref().and_then(|v| v.status.phase.clone());
             let ended = ended.or_else(|| phase(&handle.pod));
-            !matches!(ended.as_deref(), Some("Succeeded" | "Failed"))
+            !ended.as_deref().is_some_and(is_terminal_phase)
         });
         active.map(|handle| Arc::clone(&handle.pod)).collect()
     }
@@ -276,7 +277,7 @@ impl PodManager {
     /// Runs the node's admission checks. Returns the reason and message if the pod is rejected.
     fn admission_failure(&self, pod: &Pod) -> Option<(String, String)> {
         match phase(pod).as_deref() {
-            Some("Succeeded" | "Failed") => return None,
+            Some(phase) if is_terminal_phase(phase) => return None,
             None | Some("Pending") if pod.metadata.deletion_timestamp.is_none() => {}
             // A running or terminating pod skips admission. Only its OS is checked, because a false `spec.os` could
             // have let it bypass Pod Security.

@@ -16,6 +16,7 @@ use crate::metrics::METRICS;
 use crate::objects::Pins;
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
+use kuberules::status::is_terminal;
 use nodeagent_core::{
     Action, ContainerKind, ContainerState, ObservedContainer, Plan, PodModel, PodObservation, PodState,
     ProbeKind, ResizePending, TerminationCause, WHOLE_POD, plan,
@@ -82,7 +83,7 @@ pub(crate) struct PodView {
 
 impl PodView {
     pub fn has_ended(&self) -> bool {
-        matches!(self.status.phase.as_deref(), Some("Succeeded" | "Failed"))
+        is_terminal(&self.status)
     }
 }
 
@@ -370,7 +371,7 @@ impl Worker {
         );
         self.spawn(async move {
             // A terminal phase lets the pod's devices be allocated to others, so their drivers must release them first.
-            let has_ended = matches!(status.phase.as_deref(), Some("Succeeded" | "Failed"));
+            let has_ended = is_terminal(&status);
             let result = if has_ended && !steps::release_devices(&context, &model).await {
                 StatusWrite::Failed
             } else {

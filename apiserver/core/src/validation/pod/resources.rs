@@ -263,7 +263,7 @@ pub(in super::super) fn container_name(name: &str, path: &FieldPath) -> ErrorLis
     if !name.contains('/') && !of_containers {
         let why = "must be a standard resource for containers";
         errors.push(FieldError::invalid(path, name, why));
-    } else if !is_native(name) && !is_extended(name) {
+    } else if !names::is_native_resource(name) && !names::is_extended_resource(name) {
         let why = "doesn't follow extended resource name standard";
         errors.push(FieldError::invalid(path, name, why));
     }
@@ -279,19 +279,9 @@ fn pod_level_name(name: &str, path: &FieldPath) -> ErrorList {
     errors
 }
 
-fn is_native(name: &str) -> bool {
-    !name.contains('/') || name.contains("kubernetes.io/")
-}
-
-fn is_extended(name: &str) -> bool {
-    !is_native(name)
-        && !name.starts_with("requests.")
-        && names::qualified_name(&format!("requests.{name}")).is_empty()
-}
-
 /// Whether the resource can be overcommitted, so that its request may be below its limit.
 pub(in super::super) fn allows_overcommit(name: &str) -> bool {
-    is_native(name) && !is_huge_page(name)
+    names::is_native_resource(name) && !is_huge_page(name)
 }
 
 /// Whether the resource is counted in whole units.
@@ -307,7 +297,7 @@ fn is_counted(name: &str) -> bool {
             | "persistentvolumeclaims"
             | "services.nodeports"
             | "services.loadbalancers"
-    ) || is_extended(name)
+    ) || names::is_extended_resource(name)
 }
 
 fn is_whole_pages(name: &str, quantity: Quantity) -> bool {

@@ -118,10 +118,7 @@ async fn check_unused(context: &Context, pods: &PodManager, name: &str) -> Resul
 
 /// Whether `name` is a valid PersistentVolume name. Such a name is a single path component, and never `..`.
 fn is_name(name: &str) -> bool {
-    let allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-.".contains(&byte);
-    let edge = |byte: Option<&u8>| byte.is_some_and(u8::is_ascii_alphanumeric);
-    let bytes = name.as_bytes();
-    name.len() <= 253 && edge(bytes.first()) && edge(bytes.last()) && bytes.iter().copied().all(allowed)
+    kuberules::names::is_dns1123_subdomain(name)
 }
 
 #[cfg(test)]
