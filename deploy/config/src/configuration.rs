@@ -4,8 +4,8 @@ mod local_server;
 mod server;
 
 use crate::flags::{
-    Agent, ApiServer, ClusterNetwork, Cni, Controllers, NodeMonitoring, Scheduler, Scheduling, Server,
-    StoreState, Tolerations,
+    Agent, ApiClient, ApiServer, ClusterNetwork, Cni, Controllers, NodeMonitoring, Scheduler, Scheduling,
+    Server, StoreState, Tolerations,
 };
 use crate::machine::{self, Part};
 use crate::members;
@@ -215,7 +215,7 @@ pub fn scheduler(options: &Scheduler, env: &Env) -> anyhow::Result<(SchedulerCon
     let config = SchedulerConfig {
         profiles: configuration.profiles,
         lease: configuration.lease,
-        ..SchedulerConfig::new(kubeclient::client(env, &client)?, &candidate())
+        ..SchedulerConfig::new(kubeclient::client(env, &client)?, &candidate(options))
     };
     Ok((config, client))
 }
@@ -226,7 +226,7 @@ pub fn controllers(options: &Controllers) -> anyhow::Result<controllers::Config>
     let pki = Pki::new(&options.keys.pki);
     let ca_pem = pki.ca()?;
     let client = client(&pki, &options.servers, Holder::ControllerManager)?;
-    let mut config = controllers::Config::new(client, &candidate());
+    let mut config = controllers::Config::new(client, &candidate(options));
     options.network.check()?;
     config.cluster_cidr = Some(options.network.pod_cidr.to_string());
     config.node = node;
@@ -327,8 +327,12 @@ pub fn client(pki: &Pki, servers: &[String], holder: Holder) -> anyhow::Result<C
     })
 }
 
-/// Returns the host name as this process's name in leader elections. The election code adds a unique suffix.
-fn candidate() -> String {
+/// Returns this process's name in leader elections: that of its server, or else the host name. The election code adds a
+/// unique suffix.
+fn candidate(options: &ApiClient) -> String {
+    if let Some(name) = &options.server_name {
+        return name.clone();
+    }
     let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     name.trim().to_owned()
 }

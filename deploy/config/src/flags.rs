@@ -25,6 +25,9 @@ use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+/// The name of a server that was given none.
+pub(crate) const UNNAMED: &str = "member-1";
+
 /// The part of the command line that runs roles. Saved configurations are parsed with it.
 #[derive(Debug, Parser)]
 #[command(name = "trireme", version, propagate_version = true, max_term_width = 100)]
@@ -131,7 +134,7 @@ pub struct Server {
     #[arg(long, value_name = "DIRECTORY", default_value = "/var/lib/trireme-server")]
     pub data: PathBuf,
     /// Name of this server's store member, one of `--member`
-    #[arg(long, default_value = "member-1")]
+    #[arg(long, default_value = UNNAMED)]
     pub name: String,
     /// Name and address of every server, including this one; needed if there are several; repeatable
     #[arg(long = "member", value_name = "NAME=ADDRESS")]
@@ -401,6 +404,9 @@ pub struct ApiClient {
     pub servers: Vec<String>,
     #[command(flatten)]
     pub network: ClusterNetwork,
+    /// The name of the server that runs the component, if it has one.
+    #[arg(skip)]
+    pub server_name: Option<String>,
 }
 
 /// How pods are scheduled; the same for every scheduler.

@@ -168,7 +168,31 @@ fn start(version: &str, resources: &str) -> World {
     assert!(wait(|| get(&url).is_ok_and(|answer| answer.contains("Hello"))));
     world.kubectl(&["create", "configmap", "later", "--from-literal=key=value"]);
     certificates_are_reissued(&world);
+    the_control_plane_has_one_name(&world);
     world
+}
+
+/// The releases have stored `member-1` and the host's name.
+fn the_control_plane_has_one_name(world: &World) {
+    let names = || {
+        let output = world.trireme_command(&["status", "-o", "json"]).output();
+        let status: serde_json::Value =
+            serde_json::from_slice(&output.expect("trireme").stdout).expect("json");
+        [
+            "/components/0/name",
+            "/cluster/store/0/name",
+            "/cluster/servers/0/machine",
+            "/cluster/leaders/0/holder",
+            "/cluster/leaders/1/holder",
+        ]
+        .map(|path| Some(status.pointer(path)?.as_str()?.split('_').next()?.to_owned()))
+    };
+    let agree = || {
+        names()
+            .iter()
+            .all(|name| name.as_deref() == Some("control-plane"))
+    };
+    assert!(wait(agree), "{:?}", names());
 }
 
 /// Strict verifiers refuse the certificates of all three releases, and the fabric8 client refuses their keys.

@@ -18,6 +18,7 @@ fn everything_is_as_it_was_after_all_processes_were_killed_at_once() {
     world.kubectl(&["create", "configmap", "kept", "--from-literal=key=value"]);
     let url = world.url("hw");
     the_user_of_sudo_needs_no_root_afterwards(&world, &url);
+    an_upgrade_replaces_the_server_and_the_agent_but_no_container(&world, &url);
     let uid = |what: &[&str]| world.kubectl(&[&["get", "-o", "jsonpath={.metadata.uid}"], what].concat());
     let before = [
         uid(&["configmap", "kept"]),
@@ -64,6 +65,30 @@ fn everything_is_as_it_was_after_all_processes_were_killed_at_once() {
         ],
         before
     );
+}
+
+fn an_upgrade_replaces_the_server_and_the_agent_but_no_container(world: &World, url: &str) {
+    let pids = || {
+        let output = world.trireme_command(&["status", "-o", "json"]).output();
+        let status: serde_json::Value =
+            serde_json::from_slice(&output.expect("trireme").stdout).expect("json");
+        [0, 1].map(|index| status["components"][index]["pid"].as_u64().expect("it runs"))
+    };
+    let container = || {
+        world.kubectl(&[
+            "get",
+            "pods",
+            "-l=app=hw",
+            "-o=jsonpath={.items[0].status.containerStatuses[0].containerID}",
+        ])
+    };
+    let old_pids = pids();
+    let old_container = container();
+    assert!(!old_container.is_empty());
+    world.trireme(&["upgrade"]);
+    assert!(pids().iter().all(|pid| !old_pids.contains(pid)));
+    assert!(wait(|| get(url).is_ok_and(|answer| answer.contains("Hello"))));
+    assert_eq!(container(), old_container);
 }
 
 /// SIGKILL to every process in the cluster's network namespaces and to all their descendants.

@@ -2,8 +2,9 @@
 
 use super::API_PORT;
 use crate::flags::{
-    ApiClient, ApiServer, ConfigFile, Controllers, ExternalStore, Scheduler, Server, StoreState,
+    ApiClient, ApiServer, ConfigFile, Controllers, ExternalStore, Scheduler, Server, StoreState, UNNAMED,
 };
+use crate::machine::check_name;
 use crate::members::{self, CLIENT_PORT, KnownMember, PEER_PORT};
 use crate::pki::{Holder, Names, OF_SERVERS, OF_STORES};
 use anyhow::{Context as _, bail};
@@ -117,6 +118,7 @@ impl Server {
             file: ConfigFile::default(),
             keys: self.keys.clone(),
             servers: vec![self.api_address()],
+            server_name: Some(self.name.clone()).filter(|name| name != UNNAMED && check_name(name).is_ok()),
             network: self.network.clone(),
         }
     }
