@@ -2,7 +2,6 @@
 //! Follows `plugin/pkg/admission/{podnodeselector,extendedresourcetoleration,antiaffinity}`.
 
 use super::{Context, Request};
-use crate::names::is_native_resource;
 use crate::status::ApiError;
 use crate::{names, tree};
 use kubeview::View;
@@ -88,7 +87,7 @@ pub(super) fn tolerate_extended_resources(
         .spec()
         .all_containers()
         .flat_map(|container| container.resources().requests().keys())
-        .filter(|name| !is_native_resource(name))
+        .filter(|name| !names::is_native_resource(name))
         .map(str::to_owned)
         .collect();
     let tolerated: BTreeSet<String> = Pod::new(pod)
