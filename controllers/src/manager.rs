@@ -80,7 +80,10 @@ impl ControllerManager {
         let informers = Arc::new(Informers::new(self.client.clone(), &self.env));
         let controllers = crate::registry::controllers(&self.config, &self.env, &self.client, &informers);
         let events = EventRecorder::new(self.client.clone(), &self.env, "kube-controller-manager", None);
-        let brake = Arc::new(informers.existing().as_ref().map(Brake::new).unwrap_or_default());
+        let brake = informers
+            .existing()
+            .map(|pods| Brake::new(&pods, self.config.unscheduled_pod_threshold));
+        let brake = Arc::new(brake.unwrap_or_default());
         let executor =
             Executor::new(self.client.clone(), events, self.env.injected_bug).braked_by(Arc::clone(&brake));
         let executor = Arc::new(executor.reporting_to(self.invalid_writes.clone()));
@@ -97,7 +100,7 @@ impl ControllerManager {
             })
             .collect();
         let _dispatchers = informers.start();
-        let _turns = AbortOnDropHandle::new(tokio::spawn(async move {
+        let _turns = AbortOnDropHandle::new(support::spawn(async move {
             supervise("controller", || brake.run()).await
         }));
         let Some(election) = self.config.leader_election.clone() else {
@@ -149,7 +152,7 @@ impl ControllerManager {
 async fn work(runners: &[Arc<Runner>], fence: Fence) {
     let tasks = runners.iter().map(|runner| {
         let (runner, fence) = (Arc::clone(runner), fence.clone());
-        AbortOnDropHandle::new(tokio::spawn(async move {
+        AbortOnDropHandle::new(support::spawn(async move {
             supervise("controller", || runner.run(fence.clone())).await
         }))
     });

@@ -21,6 +21,7 @@ mod intake;
 mod lookup;
 mod metrics;
 mod outcomes;
+mod planning_time;
 #[cfg(test)]
 mod tests;
 mod urgency;
@@ -82,6 +83,8 @@ pub enum SyncError {
     UnknownOwnerKind { api_version: String, kind: String },
     #[error("the garbage collector's caches haven't synced yet")]
     NotSynced,
+    #[error("the object could be read only in part")]
+    Unreadable,
     #[error("failed to sign the certificate")]
     Signing(#[from] TlsError),
 }

@@ -9,8 +9,10 @@
 mod any_authority;
 mod backoff;
 mod clock;
+mod cpu_share;
 mod env;
 mod grpc;
+mod handshakes;
 mod injected_bug;
 mod net;
 pub mod panics;
@@ -19,6 +21,7 @@ mod random;
 #[cfg(feature = "simulation")]
 pub mod sim;
 mod stopping;
+mod tasks;
 pub mod telemetry;
 pub mod tls;
 pub mod traces;
@@ -26,12 +29,15 @@ pub mod traces;
 pub use any_authority::AnyAuthority;
 pub use backoff::Backoff;
 pub use clock::{SystemClock, WallClock};
+pub use cpu_share::CpuShare;
 pub use env::Env;
 pub use grpc::{
-    ConnectInfo, Incoming, Security, connect, grpc_channel, incoming, incoming_with, upload_channel,
+    ConnectInfo, Incoming, Security, connect, grpc_channel, incoming, incoming_with, incoming_within,
+    upload_channel,
 };
 pub use injected_bug::{Bug, InjectedBug};
 pub use net::{BlackholeNetwork, BoxedIo, Io, Listener, Network, TokioNetwork};
 pub use private_directory::private_directory;
 pub use random::Random;
 pub use stopping::shutdown_signal;
+pub use tasks::{TaskSet, spawn};
