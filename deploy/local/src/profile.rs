@@ -7,13 +7,17 @@
 //! - Only one command at a time changes a profile, and holds the [`Guard`] while it does.
 //! - `profile.json` has a format version. A file with a newer version is rejected, and never rewritten.
 
+mod layout;
 pub mod regions;
 mod simulators;
 mod state;
 
+pub use layout::CONTROL_PLANE;
+
 use crate::profile::regions::Regions;
 use anyhow::{Context as _, bail, ensure};
 use clap::ValueEnum;
+use kuberules::names::is_dns1123_label;
 use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
 use std::fs::File;
@@ -289,7 +293,7 @@ impl Profile {
         }
     }
 
-    /// Iterates over all machines: servers, then store machines, nodes and simulators.
+    /// Iterates over the machines with namespaces of their own: servers, then store machines, nodes and simulators.
     pub fn machines(&self) -> impl Iterator<Item = &Machine> {
         [&self.servers, &self.stores, &self.nodes, &self.simulators]
             .into_iter()
@@ -317,9 +321,7 @@ impl Profile {
 
     /// Finds a node or a server by name. The profile's prefix may be omitted, as in `2`.
     pub fn node(&self, name: &str) -> anyhow::Result<&Machine> {
-        let found = self
-            .machine(name)
-            .filter(|machine| matches!(machine.role, Role::Node | Role::Server));
+        let found = self.machine(name).filter(|machine| machine.has_runtime());
         found.with_context(|| {
             let known: Vec<&str> = self.with_runtime().map(|node| node.name.as_str()).collect();
             format!("the cluster has no node `{name}`; nodes: {}", known.join(", "))
@@ -420,7 +422,7 @@ impl Profile {
     /// Iterates over the machines that have a container runtime: the servers, which are nodes too, and the worker
     /// nodes.
     pub fn with_runtime(&self) -> impl Iterator<Item = &Machine> {
-        self.servers.iter().chain(&self.nodes)
+        self.machines().filter(|machine| machine.has_runtime())
     }
 
     /// The IP address of the API endpoint: the single-process control plane, or the load balancer in front of the
@@ -485,6 +487,9 @@ impl Profile {
     }
 
     pub fn namespace_of(&self, node: &Machine) -> String {
+        if node.is_beside_switch() {
+            return self.lan_namespace();
+        }
         format!("trireme-{}", node.name)
     }
 
@@ -591,13 +596,7 @@ fn directory(name: &str) -> PathBuf {
 
 /// Validates a profile name, which becomes part of host names, directory names and namespace names.
 fn check_name(name: &str) -> anyhow::Result<()> {
-    let good = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
-    if name.is_empty()
-        || name.len() > 40
-        || !name.chars().all(good)
-        || name.starts_with('-')
-        || name.ends_with('-')
-    {
+    if name.len() > 40 || !is_dns1123_label(name) {
         bail!("invalid profile `{name}`: use 1 to 40 of a-z, 0-9 and `-`, and don't start or end with `-`");
     }
     Ok(())

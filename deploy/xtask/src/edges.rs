@@ -119,6 +119,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "apiserver-server",
         &[
+            "kuberules",
             "disk",
             "delta",
             "duration",
@@ -156,6 +157,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "nodeagent-server",
         &[
+            "kuberules",
             "disk",
             "log-limit",
             "proto",

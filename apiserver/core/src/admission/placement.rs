@@ -87,7 +87,7 @@ pub(super) fn tolerate_extended_resources(
         .spec()
         .all_containers()
         .flat_map(|container| container.resources().requests().keys())
-        .filter(|name| name.contains('/') && !name.contains("kubernetes.io/"))
+        .filter(|name| !names::is_native_resource(name))
         .map(str::to_owned)
         .collect();
     let tolerated: BTreeSet<String> = Pod::new(pod)

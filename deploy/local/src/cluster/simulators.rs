@@ -2,12 +2,13 @@
 
 use super::{Cluster, START_PATIENCE, STOP_PATIENCE};
 use crate::machine;
-use crate::profile::Machine;
+use crate::profile::{Machine, Role};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::ResourceExt as _;
 use kube::api::{Api, DeleteParams, ListParams, Preconditions};
+use kuberules::status::node_readiness;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -87,13 +88,9 @@ impl Cluster {
         );
         flags.extend(
             profile
-                .servers
-                .iter()
-                .map(|server| ("--server", self.api_of(server))),
+                .all_of(Role::Server)
+                .map(|server| ("--server", profile.api_of(server))),
         );
-        if profile.servers.is_empty() {
-            flags.push(("--server", profile.api_address()));
-        }
         let flags = flags
             .into_iter()
             .flat_map(|(flag, value)| [flag.to_owned(), value]);
@@ -200,11 +197,7 @@ fn simulated() -> ListParams {
 /// Checks that each wanted node is ready. A report from before the start of the node's process doesn't count.
 fn all_ready(listed: Vec<Node>, wanted: &Wanted, now: Timestamp) -> Result<(), String> {
     let condition = |node: Node| {
-        let ready = node
-            .status?
-            .conditions?
-            .into_iter()
-            .find(|condition| condition.type_ == "Ready");
+        let ready = node_readiness(&node).cloned();
         Some((node.metadata.name?, ready?))
     };
     let mut conditions: BTreeMap<_, _> = listed.into_iter().filter_map(condition).collect();
