@@ -62,8 +62,11 @@ pub trait LogFiles: Send + Sync + 'static {
     fn note_end(&self, _number: u64, _offset: u64) {}
 
     /// The file and offset that [`LogFiles::note_end`] noted, if that note has survived.
-    fn noted_end(&self) -> Option<(u64, u64)> {
-        None
+    ///
+    /// # Errors
+    /// When the disk fails, or the note has damage that no power failure causes.
+    fn noted_end(&self) -> io::Result<Option<(u64, u64)>> {
+        Ok(None)
     }
 
     /// What messages call the file.
@@ -257,11 +260,24 @@ impl LogFiles for LogDir {
         }
     }
 
-    fn noted_end(&self) -> Option<(u64, u64)> {
-        let note = std::fs::read_to_string(self.store.join(LOG_END)).ok()?;
-        let mut numbers = note.split(' ').map(|word| u64::from_str_radix(word, 16).ok());
-        let (number, offset) = (numbers.next()??, numbers.next()??);
-        (note == end_note(number, offset)).then_some((number, offset))
+    fn noted_end(&self) -> io::Result<Option<(u64, u64)>> {
+        let path = self.store.join(LOG_END);
+        let refusal = |kind, what: &str| {
+            let remedy = "remove it to start without a check of the log's end";
+            io::Error::new(kind, format!("{}: {what} ({remedy})", path.display()))
+        };
+        let Some(note) = disk::read(&path).map_err(|error| refusal(error.kind(), &error.to_string()))? else {
+            return Ok(None);
+        };
+        // The first note is synced, and the others overwrite it. So a torn write can change any byte, but not the length.
+        if note.len() != end_note(0, 0).len() {
+            return Err(refusal(io::ErrorKind::InvalidData, "its length is wrong"));
+        }
+        let position = position_in(&note);
+        if position.is_none() {
+            tracing::warn!(path = %path.display(), "failed to check the end of the Raft log: its note is torn or damaged");
+        }
+        Ok(position)
     }
 
     fn name(&self, number: u64) -> String {
@@ -273,6 +289,15 @@ impl LogFiles for LogDir {
 fn end_note(number: u64, offset: u64) -> String {
     let position = format!("{number:016x} {offset:016x}");
     format!("{position} {:08x}\n", crc32c::crc32c(position.as_bytes()))
+}
+
+/// The inverse of [`end_note`].
+fn position_in(note: &[u8]) -> Option<(u64, u64)> {
+    let note = str::from_utf8(note).ok()?;
+    let mut numbers = note.split(' ').map(|word| u64::from_str_radix(word, 16).ok());
+    let number = numbers.next()??;
+    let offset = numbers.next()??;
+    (note == end_note(number, offset)).then_some((number, offset))
 }
 
 /// The numbers and sizes of the files of the log in `dir`, in the order of their numbers.

@@ -84,3 +84,23 @@ fn an_oldest_file_that_is_missing_is_noticed() {
     std::fs::remove_file(&write(root.path())[0]).unwrap();
     assert_lost(root.path());
 }
+
+#[test]
+fn a_torn_note_of_the_end_is_skipped_and_a_short_or_unreadable_one_is_refused() {
+    let root = tempfile::tempdir().unwrap();
+    let root = root.path();
+    write(root);
+    let path = root.join("store/RAFT-END");
+    let mut note = std::fs::read(&path).unwrap();
+    let is_refused = || open(root).is_err_and(|error| error.to_string().contains("RAFT-END"));
+    std::fs::write(&path, &note[..20]).unwrap();
+    assert!(is_refused());
+    std::fs::remove_file(&path).unwrap();
+    std::fs::create_dir(&path).unwrap();
+    assert!(is_refused());
+    std::fs::remove_dir(&path).unwrap();
+    assert_whole(root);
+    note[20..].fill(0xff);
+    std::fs::write(&path, note).unwrap();
+    assert_whole(root);
+}

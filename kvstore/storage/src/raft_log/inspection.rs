@@ -39,7 +39,9 @@ fn check_ends(files: &dyn LogFiles, index: &Index) -> Result<(), StorageError> {
     if let Some(short) = index.files().iter().find(|file| file.size < files.file_size()) {
         return Err(lost(files, short.number, "is cut short"));
     }
-    if let Some((file, offset)) = files.noted_end()
+    if let Some((file, offset)) = files
+        .noted_end()
+        .map_err(failed("read the end of the Raft log"))?
         && index.end() < (FileOffset { file, offset })
     {
         return Err(lost(
