@@ -35,14 +35,16 @@ pub const LOG_FRAMES: Target = Target {
         }
         file.extend_from_slice(input);
         let engine: Arc<dyn Engine> = Arc::new(engine());
+        // The first opening converts the disk from format 1, which removes all files.
+        drop(RaftLog::open(&engine).expect("an empty log"));
         let files = engine.log_files();
+        for (number, _) in files.list().expect("memory works") {
+            files.remove(number).expect("memory works");
+        }
         files.create(1, file.len() as u64, None).ok()?;
         files.write(1, 0, &file).ok()?;
-        RaftLog::open(&engine)
-            .ok()?
-            .read(0, u64::MAX, 1 << 20)
-            .ok()
-            .map(drop)
+        let entries = RaftLog::open(&engine).ok()?.read(0, u64::MAX, 1 << 20).ok()?;
+        (!entries.is_empty()).then_some(())
     },
     seeds: || {
         let id = |index| Some(LogId { term: 1, index });
