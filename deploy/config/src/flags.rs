@@ -557,6 +557,11 @@ pub enum ServerAction {
         #[command(flatten)]
         directories: Directories,
     },
+    /// Set this machine's damaged store aside, and get the data from the other members
+    Rejoin {
+        #[command(flatten)]
+        directories: Directories,
+    },
     /// Continue with only this machine's data after most servers were lost for good
     ResetQuorum {
         #[command(flatten)]

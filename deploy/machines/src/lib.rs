@@ -29,6 +29,7 @@ pub mod permissions;
 pub mod processes;
 mod quorum;
 mod records;
+mod rejoin;
 mod reset_quorum;
 mod restart;
 pub mod restore;

@@ -1,4 +1,4 @@
-//! Finds and stops the processes that `init`, `join` or `restore` have started on this machine.
+//! Finds and stops the processes that `init`, `join`, `restore` or `server rejoin` have started on this machine.
 //!
 //! In a local cluster, machines are namespaces, so other machines' processes are visible too. Only processes in our own
 //! network and mount namespaces count.
@@ -6,13 +6,13 @@
 use crate::cli::operations::Command as Operation;
 use crate::cli::{AnyCommand, Cli, Command as Bootstrap};
 use crate::systemd::{self, LAST_LINES};
-use clap::{CommandFactory as _, Parser as _};
+use clap::{Args as _, CommandFactory as _, Parser as _};
 use std::ffi::OsString;
 use std::io::{Read as _, Seek as _, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use trireme_config::config_file;
-use trireme_config::machine::{Part, config};
+use trireme_config::machine::{Directories, Part, config};
 use trireme_host::process::{self, Identity};
 
 /// Time for the server and the agent to shut down gracefully.
@@ -90,10 +90,29 @@ impl Running {
         }
     }
 
-    /// Returns the process's PKI directory if it is an `init`, `join` or `restore` command.
+    fn is_rejoining(&self) -> bool {
+        matches!(&self.words[..], [_, role, action, ..] if role == "server" && action == "rejoin")
+    }
+
+    fn is_supervising(&self) -> bool {
+        self.is_rejoining()
+            || self
+                .words
+                .get(1)
+                .is_some_and(|word| SUPERVISING.contains(&word.as_str()))
+    }
+
+    /// Returns the process's PKI directory if it is a command that may supervise a machine.
     fn supervised(&self) -> Option<PathBuf> {
-        if !SUPERVISING.contains(&self.words.get(1)?.as_str()) {
+        if !self.is_supervising() || !self.program()?.file_name()?.to_str()?.starts_with("trireme") {
             return None;
+        }
+        if self.is_rejoining() {
+            let flags = Directories::augment_args(clap::Command::new("rejoin"));
+            return flags
+                .try_get_matches_from(&self.words[2..])
+                .ok()?
+                .remove_one("pki");
         }
         let words: Vec<OsString> = self.words.iter().map(OsString::from).collect();
         // Fall back to the plain arguments, because the command's `--config` file may be gone.
@@ -104,11 +123,7 @@ impl Running {
             AnyCommand::Operations(Operation::Restore(restore)) => restore.machine,
             _ => return None,
         };
-        self.program()?
-            .file_name()?
-            .to_str()?
-            .starts_with("trireme")
-            .then_some(machine.directories.pki)
+        Some(machine.directories.pki)
     }
 }
 
@@ -139,14 +154,8 @@ pub fn below(supervisor: Identity, part: Part) -> Option<Running> {
 pub fn supervisor(pki: &Path) -> Option<Running> {
     let parts = [Part::Server, Part::Agent].into_iter();
     let mut parents = parts.filter_map(|part| Running::of(of_part(pki, part)?.parent()?));
-    let is_supervising = |process: &Running| {
-        process
-            .words
-            .get(1)
-            .is_some_and(|word| SUPERVISING.contains(&word.as_str()))
-    };
     parents
-        .find(is_supervising)
+        .find(Running::is_supervising)
         .or_else(|| all().find(|process| process.supervised().as_deref() == Some(pki) && process.is_here()))
 }
 

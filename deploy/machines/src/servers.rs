@@ -1,9 +1,10 @@
-//! `trireme server list | remove | reset-quorum`: manages the store members.
+//! `trireme server list | remove | rejoin | reset-quorum`: manages the store members.
 
 use crate::access::{Access, client_of};
 use crate::cli::Output;
 use crate::overview::{self, Overview};
 use crate::records;
+use crate::rejoin::rejoin;
 use crate::reset_quorum::reset_quorum;
 use anyhow::{Context as _, bail, ensure};
 use apiserver_server::store_health::{Quorum, host};
@@ -28,6 +29,7 @@ pub async fn run(action: &ServerAction) -> anyhow::Result<()> {
     match action {
         ServerAction::List { directories } => list(directories, Output::Text).await,
         ServerAction::Remove { name, directories } => remove(name, directories).await,
+        ServerAction::Rejoin { directories } => rejoin(directories).await,
         ServerAction::ResetQuorum { directories } => reset_quorum(directories).await,
     }
 }

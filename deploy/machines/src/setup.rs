@@ -49,7 +49,16 @@ pub async fn run(
     ready: impl Future<Output = anyhow::Result<()>>,
     cancel: CancellationToken,
 ) -> anyhow::Result<()> {
-    let children = start(machine)?;
+    attend(start(machine)?, what, ready, cancel).await
+}
+
+/// The part of [`run`] that follows the start.
+pub(crate) async fn attend(
+    children: Option<Children>,
+    what: &str,
+    ready: impl Future<Output = anyhow::Result<()>>,
+    cancel: CancellationToken,
+) -> anyhow::Result<()> {
     let result = tokio::select! {
         biased;
         () = cancel.cancelled() => Err(anyhow::anyhow!("stopped before the {what} was ready")),

@@ -96,6 +96,7 @@ fn status_knows_regions_and_counts_what_is_dead() {
     for machine in &mut machines[1..] {
         machine.says("ready", 1);
     }
+    rejoins_after_damage(&mut machines[2]);
     let place = "topology.kubernetes.io/region=west,topology.kubernetes.io/zone=west-2";
     assert!(
         machines[0]
@@ -125,6 +126,8 @@ fn status_knows_regions_and_counts_what_is_dead() {
         "API servers: 2 of 3 ready",
         "region east (east-1): the cluster DOESN'T survive its loss",
     ];
+    let refusal = machines[1].refuses("server rejoin");
+    assert!(refusal.contains("no quorum without this one"), "{refusal}");
     status_says(&machines[0], &[], 4, &one_is_dead);
 
     machines[1].kill();
@@ -136,6 +139,29 @@ fn status_knows_regions_and_counts_what_is_dead() {
     ];
     let said = status_says(&machines[0], &[], 4, &stopped);
     assert!(!said.contains("[+]"), "{said}");
+}
+
+fn rejoins_after_damage(server: &mut Machine) {
+    server.kubectl("create configmap before-damage");
+    wait("the list of members", || {
+        let list = server.run("cat", &["/etc/trireme/store-members.json"]);
+        (list.matches(":2379").count() == 3).then_some(()).ok_or(list)
+    });
+    server.kill();
+    let data = server.path("/var/lib/trireme-server");
+    std::fs::write(data.join("CURRENT"), "damaged").expect("written");
+    let refusal = server.refuses("server --config /etc/trireme/server.yaml");
+    assert!(refusal.contains("`trireme server rejoin`"), "{refusal}");
+    // The second time, it replaces a running member, as after a CORRUPT alarm.
+    for aside in ["damaged-1", "damaged-2"] {
+        server.start_until_ready("server rejoin");
+        server.kubectl("get configmap before-damage");
+        assert!(data.join(aside).join("raft").is_dir());
+    }
+    assert_eq!(
+        std::fs::read(data.join("damaged-1/CURRENT")).expect("kept"),
+        b"damaged"
+    );
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 /// What an operator does about a damaged store.
 const REMEDY: &str = "put the intact file back; or, if the other members have a quorum, run `trireme kvstore rejoin` with \
-                      this member's flags (on a server: `trireme leave --keep-volumes`, then `trireme join`); \
+                      this member's flags (on a machine from `init` or `join`: `trireme server rejoin`); \
                       or restore a backup";
 
 /// The disk failed or contains invalid data. Retrying doesn't help: the member must stop.
