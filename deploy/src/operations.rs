@@ -10,10 +10,15 @@ use trireme_local::{access, upgrade};
 use trireme_machines::cli::DEFAULT_PROFILE;
 use trireme_machines::cli::operations::{Backup, Command};
 use trireme_machines::migration::{export, import};
-use trireme_machines::{backup, keys, restore, servers};
+use trireme_machines::{backup, keys, restore, server_data, servers};
 
 /// Runs a maintenance command: `keys`, `backup`, `restore`, `import`, `export` or `upgrade`.
-pub fn run(command: Command) -> anyhow::Result<()> {
+pub fn run(mut command: Command) -> anyhow::Result<()> {
+    match &mut command {
+        Command::Restore(options) => server_data::resolve_flag(&mut options.machine)?,
+        Command::Import(options) => server_data::resolve(&mut options.directories)?,
+        _ => {}
+    }
     match command {
         Command::Keys(options) => keys::run(&options, |profile, pki| {
             Ok(local_cluster(profile, pki)?.map(|cluster| cluster.profile.pki()))

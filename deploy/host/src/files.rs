@@ -129,16 +129,20 @@ pub fn private_directory(path: &Path) -> anyhow::Result<()> {
     attempt().with_context(|| format!("failed to create {}", path.display()))
 }
 
-/// Like [`private_directory`], for a directory that a flag names. One that has files and isn't named after Trireme
-/// keeps its mode, because other users may need it.
+/// Like [`private_directory`], for a directory that a flag names. A shared one keeps its mode.
 pub fn chosen_directory(path: &Path) -> anyhow::Result<()> {
-    let is_ours = path
-        .file_name()
-        .is_some_and(|name| name.as_encoded_bytes().starts_with(b"trireme"));
-    if is_ours || entries(path)?.iter().all(|entry| entry.ends_with("lost+found")) {
+    if !is_shared(path)? {
         private_directory(path)?;
     }
     Ok(())
+}
+
+/// Whether other users may need this directory: it has files, and isn't named after Trireme.
+pub fn is_shared(path: &Path) -> anyhow::Result<bool> {
+    let is_ours = path
+        .file_name()
+        .is_some_and(|name| name.as_encoded_bytes().starts_with(b"trireme"));
+    Ok(!is_ours && entries(path)?.iter().any(|entry| !entry.ends_with("lost+found")))
 }
 
 /// Like [`disk::remove_tree`], with the path in the error.

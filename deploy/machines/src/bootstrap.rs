@@ -9,7 +9,7 @@ use crate::access::client_of;
 use crate::cli::{Cluster, Command, CreateToken, Output, Target, TokenCommand};
 use crate::token::{Token, authority_hash};
 use crate::tokens::{self, Source, TokenRole};
-use crate::{leave, permissions, rotation};
+use crate::{leave, permissions, rotation, server_data};
 use anyhow::{Context as _, bail};
 use serde_json::json;
 use support::Env;
@@ -23,7 +23,13 @@ use trireme_host::runtime::multi_threaded;
 pub type LocalClient = fn(&str) -> anyhow::Result<kube::Client>;
 
 /// Runs the subcommand. `output` is the format of `token list`.
-pub fn run(command: Command, output: Output, local: LocalClient) -> anyhow::Result<()> {
+pub fn run(mut command: Command, output: Output, local: LocalClient) -> anyhow::Result<()> {
+    match &mut command {
+        Command::Init(options) => server_data::resolve_flag(&mut options.machine)?,
+        Command::Join(options) => server_data::resolve_flag(&mut options.machine)?,
+        Command::Leave(options) => server_data::resolve(&mut options.directories)?,
+        Command::Token(_) => {}
+    }
     multi_threaded()?.block_on(async {
         match command {
             Command::Init(options) => init::init(&options, support::shutdown_signal()?).await,

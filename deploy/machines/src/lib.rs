@@ -34,6 +34,7 @@ mod reset_quorum;
 mod restart;
 pub mod restore;
 mod rotation;
+pub mod server_data;
 pub mod servers;
 pub mod setup;
 pub mod systemd;

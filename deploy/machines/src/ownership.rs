@@ -10,7 +10,6 @@ use disk::Checkpoint;
 use kvstore_server::{holds_store, is_store_entry};
 use nodeagent_server::CertificatePurpose;
 use serde::{Deserialize, Serialize};
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use trireme_config::machine::{Directories, Part};
 use trireme_config::pki::Pki;
@@ -73,7 +72,6 @@ impl Ownership {
             && (directories.server_data.join("raft").is_dir()
                 || directories.pki.join("store-ca.key").exists());
         if is_new(Part::Server) && !has_our_store {
-            warn_if_shared(&directories.server_data)?;
             ownership.claim(Place::Server)?;
         }
         if is_new(Part::Agent) && !CertificatePurpose::Client.file(&directories.agent_data).exists() {
@@ -174,18 +172,6 @@ impl Ownership {
 
 fn is_of_store(path: &Path) -> bool {
     path.file_name().is_some_and(is_store_entry)
-}
-
-/// The store makes its directory private, because RocksDB's files aren't.
-fn warn_if_shared(directory: &Path) -> anyhow::Result<()> {
-    let is_of_other_user = |path: &PathBuf| path.symlink_metadata().is_ok_and(|found| found.uid() != 0);
-    if files::entries(directory)?.iter().any(is_of_other_user) {
-        println!(
-            "warning: {} has files of other users, and becomes private (mode 0700); name a subdirectory to avoid that",
-            directory.display()
-        );
-    }
-    Ok(())
 }
 
 /// The agent deletes what belongs to no pod from `pods`, and overwrites `servers`.

@@ -58,16 +58,14 @@ fn a_provided_ca_and_the_neighbours_of_the_store_survive_leave() {
     machine.trireme("keys --pki /var/backups/theirs --address 10.77.0.1");
     shell(
         &machine,
-        "cp theirs/ca.* /etc/trireme; mkdir -p ssd/postgres; echo rows > ssd/postgres/data",
+        "cp theirs/ca.* /etc/trireme; mkdir -p ssd/postgres; echo rows > ssd/postgres/data; chmod 755 ssd",
     );
-    let list = "find ssd /etc/trireme | sort; cat ssd/postgres/data /etc/trireme/*";
+    let list = "find ssd /etc/trireme | sort; stat -c %a ssd; cat ssd/postgres/data /etc/trireme/*";
     let before = shell(&machine, list);
     machine.start_until_ready("init --no-node --server-data /var/backups/ssd");
-    let said = machine.trireme("leave --delete-cluster");
-    assert!(
-        said.contains("kept /var/backups/ssd/postgres") && said.contains("kept /etc/trireme/ca.key"),
-        "{said}"
-    );
+    assert_eq!(shell(&machine, "stat -c %a ssd ssd/trireme-store"), "755\n700\n");
+    let said = machine.trireme("leave --delete-cluster --server-data /var/backups/ssd");
+    assert!(said.contains("kept /etc/trireme/ca.key"), "{said}");
     machine.trireme("leave --force");
     assert_eq!(shell(&machine, list), before);
 }
