@@ -94,6 +94,10 @@ pub async fn leave(options: &Leave) -> anyhow::Result<()> {
             )?;
         }
         tells = departure.tells_cluster;
+        // Otherwise other servers have the keys, and a machine that has left must not keep them.
+        if options.delete_cluster {
+            ownership.copy_unproven_keys(machine.env.clock.now())?;
+        }
         if directories.parts().is_empty() {
             ownership.save()?;
         }
@@ -111,7 +115,7 @@ pub async fn leave(options: &Leave) -> anyhow::Result<()> {
     }
     if machine.agent.is_some() || machine.server.as_ref().is_some_and(|server| !server.store_only) {
         let node = machine.agent.as_ref().map(|agent| agent.name.as_str());
-        let removing = async { Ok(nodeagent_server::remove_network(node).await?) };
+        let removing = async { Ok(nodeagent_server::remove_network(node, &directories.agent_run).await?) };
         steps.step("removing the pod network", removing).await?;
     }
     let removing = async { machine.remove_files(&ownership, options.keep_volumes) };

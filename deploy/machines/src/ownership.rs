@@ -5,8 +5,9 @@
 
 pub mod names;
 
-use anyhow::bail;
+use anyhow::{Context as _, bail};
 use disk::Checkpoint;
+use jiff::Timestamp;
 use kvstore_server::{holds_store, is_store_entry};
 use nodeagent_server::CertificatePurpose;
 use serde::{Deserialize, Serialize};
@@ -129,6 +130,31 @@ impl Ownership {
             |path: &PathBuf| is_of_store(path) && self.directories.server_data.join(path).is_file();
         self.claim_of(Place::Server)
             .is_none_or(|claim| !claim.foreign.iter().any(is_foreign))
+    }
+
+    /// Copies the CAs and the signing key to a new directory, unless a claim shows whose they are. Keys that a user has made
+    /// with `trireme keys` look like those of `init`.
+    pub fn copy_unproven_keys(&self, now: Timestamp) -> anyhow::Result<()> {
+        if self.claim_of(Place::Keys).is_some() {
+            return Ok(());
+        }
+        let pki = &self.directories.pki;
+        let own = self.own(Place::Keys)?;
+        let aside = pki.join(now.strftime("replaced-%Y%m%dT%H%M%S%.3fZ").to_string());
+        for pair in [
+            ["ca.key", "ca.crt"],
+            ["store-ca.key", "store-ca.crt"],
+            ["sa.key", "sa.pub"],
+        ] {
+            for name in pair.into_iter().take_while(|name| own.contains(&pki.join(name))) {
+                files::private_directory(&aside)?;
+                let path = pki.join(name);
+                let content =
+                    std::fs::read(&path).with_context(|| format!("failed to read {}", path.display()))?;
+                files::write(&aside.join(name), &content, files::SECRET)?;
+            }
+        }
+        Ok(())
     }
 
     /// Writes a file to the PKI directory. A foreign file with other content is set aside first.

@@ -53,8 +53,13 @@ impl Pki {
         Ok(keyless)
     }
 
-    /// Returns the files of CAs and signing keys that Trireme can't have generated, judging by their form.
+    /// Returns the files of CAs and signing keys that this cluster hasn't generated, judging by their form and age.
     pub fn of_other_tools(&self) -> Vec<PathBuf> {
+        let birth = |name: &str| {
+            let chain = certificates(&files::read(&self.path(name))?)?;
+            let time = parse(&chain[0])?.validity().not_before;
+            anyhow::Ok(time)
+        };
         let is_generated = |key: &str, public: &str, subject: &str| {
             let text = files::read(&self.path(key))?;
             let key = private_key(&text)?;
@@ -65,6 +70,10 @@ impl Pki {
             if public.ends_with(".crt") && self.path(public).exists() {
                 let chain = certificates(&files::read(&self.path(public))?)?;
                 ensure!(parse(&chain[0])?.subject().to_string().starts_with(subject));
+                // A cluster's two CAs are generated together, so an older one was provided.
+                for other in ["ca.crt", "store-ca.crt"].into_iter().flat_map(birth) {
+                    ensure!(birth(public)? >= other);
+                }
             }
             Ok(())
         };

@@ -111,6 +111,7 @@ mod tests {
     use crate::ownership::{Ownership, Place};
     use std::path::Path;
     use trireme_config::machine::{Directories, Part};
+    use trireme_config::pki::Pki;
     use trireme_host::command::run;
 
     const POD: &str = "pods/1a46f004-2852-4c39-9db7-3a0ce851f84f";
@@ -172,6 +173,33 @@ mod tests {
             &format!("{POD}/etc-hosts volumes/pvc-1/rows containerd.toml"),
         );
         assert_eq!(leave(top.path()), theirs);
+    }
+
+    #[test]
+    fn without_claims_an_older_ca_stays_and_the_other_keys_can_be_copied() {
+        let top = tempfile::tempdir().unwrap();
+        let top = top.path();
+        let time = |seconds: i64| jiff::Timestamp::from_second(1_800_000_000 + seconds).unwrap();
+        let generate = |now| {
+            Pki::new(top)
+                .ensure(&[], &support::Random::from_os(), now)
+                .unwrap()
+        };
+        create(top, "notes");
+        generate(time(0));
+        assert_eq!(leave(top), "notes");
+
+        generate(time(0));
+        shell(top, "find . -type f ! -name 'ca.*' -delete");
+        generate(time(60));
+        Ownership::load(&shared(top))
+            .unwrap()
+            .copy_unproven_keys(time(0))
+            .unwrap();
+        assert_eq!(
+            leave(top).replace("replaced-20270115T080000.000Z", "copy"),
+            "ca.crt ca.key copy/sa.key copy/sa.pub copy/store-ca.crt copy/store-ca.key"
+        );
     }
 
     #[test]

@@ -143,7 +143,7 @@ async fn the_first_command_of_a_pod_is_isolated_also_after_a_restart_of_the_agen
     world.cancel.cancel();
     agent.await.expect("a task").expect("a clean end");
 
-    nodeagent_server::remove_network(Some(&world.config.node_name))
+    nodeagent_server::remove_network(Some(&world.config.node_name), &world.config.run_dir)
         .await
         .expect("a removal");
     let left = shell("nft list ruleset; iptables-legacy -S; ip address; ip route show table all");

@@ -26,10 +26,10 @@ pub(super) async fn entries_of_network(network: &str) -> io::Result<Vec<(PathBuf
     entries(|name| is_of_network(name, network)).await
 }
 
-pub(super) async fn forget_network(network: &str) -> io::Result<()> {
+pub(super) async fn forget_network(network: &str, run_dir: &Path) -> io::Result<()> {
     let own = files(|name| is_of_network(name, network)).await?;
     for (file, entry) in entries(|name| name.starts_with("cni-loopback-")).await? {
-        if is_unused_loopback(&entry, &own) {
+        if is_own_loopback(&entry, &own, run_dir) {
             tokio::fs::remove_file(file).await?;
         }
     }
@@ -39,10 +39,9 @@ pub(super) async fn forget_network(network: &str) -> io::Result<()> {
     Ok(())
 }
 
-/// Whether the cached CNI result for a sandbox's loopback device is no longer needed. All users of containerd share the
-/// loopback network, so a result counts as unused only if its sandbox has a cache file in `own`, or if its network
-/// namespace is gone, as after a reboot.
-fn is_unused_loopback(entry: &[u8], own: &[PathBuf]) -> bool {
+/// Whether the cached CNI result for a sandbox's loopback device is this node's. All users of containerd share the loopback
+/// network. A result is ours if its sandbox has a cache file in `own`, or if our private containerd had its namespace.
+fn is_own_loopback(entry: &[u8], own: &[PathBuf], run_dir: &Path) -> bool {
     let entry: serde_json::Value = serde_json::from_slice(entry).unwrap_or_default();
     let is_own = |id: &str| {
         own.iter()
@@ -50,7 +49,7 @@ fn is_unused_loopback(entry: &[u8], own: &[PathBuf]) -> bool {
     };
     let namespace = entry["result"]["interfaces"][0]["sandbox"].as_str();
     entry["containerId"].as_str().is_some_and(is_own)
-        || namespace.is_some_and(|path| Path::new(path).try_exists().is_ok_and(|exists| !exists))
+        || namespace.is_some_and(|path| Path::new(path).starts_with(run_dir.join("containerd")))
 }
 
 /// Whether a cache file belongs to `network`. A prefix check isn't enough, because one network's name can begin with
@@ -93,4 +92,31 @@ async fn files(is_wanted: impl Fn(&str) -> bool) -> io::Result<Vec<PathBuf>> {
         }
     }
     Ok(files)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_own_loopback;
+
+    #[test]
+    fn a_stale_loopback_result_of_another_runtime_is_not_ours() {
+        for (id, namespace, expected) in [
+            ("a", "/var/run/netns/gone", true),
+            (
+                "b",
+                "/run/n/containerd/io.containerd.grpc.v1.cri/netns/gone",
+                true,
+            ),
+            ("b", "/var/run/netns/gone", false),
+        ] {
+            let entry =
+                serde_json::json!({"containerId": id, "result": {"interfaces": [{"sandbox": namespace}]}});
+            let own = ["trireme-n-a-eth0".into()];
+            assert_eq!(
+                is_own_loopback(entry.to_string().as_bytes(), &own, "/run/n".as_ref()),
+                expected,
+                "{entry}"
+            );
+        }
+    }
 }

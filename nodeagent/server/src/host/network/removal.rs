@@ -8,12 +8,13 @@ use nodeagent_core::{
 };
 use std::io;
 use std::net::Ipv4Addr;
+use std::path::Path;
 
 /// Removes the tables, firewall rules, devices, addresses and routes of the agent and of an API server. Both must
 /// have stopped, and the pods of the node must have ended. This function is idempotent.
 ///
 /// Forwarding stays on, because other programs may rely on it by now.
-pub async fn remove_network(node_name: Option<&str>) -> io::Result<()> {
+pub async fn remove_network(node_name: Option<&str>, run_dir: &Path) -> io::Result<()> {
     if let Some(network) = node_name.map(cni::network_name) {
         remove_host_ports(&network).await?;
         // Delete the pods' bridge ports explicitly, because the kernel removes a namespace's devices only after a
@@ -21,7 +22,7 @@ pub async fn remove_network(node_name: Option<&str>) -> io::Result<()> {
         for port in cni_cache::ports_of_network(&network).await? {
             run(&format!("ip link del {port}"), "").await?;
         }
-        cni_cache::forget_network(&network).await?;
+        cni_cache::forget_network(&network, run_dir).await?;
     }
     match remove_rules().await {
         // A machine without nft has no rules to remove.
