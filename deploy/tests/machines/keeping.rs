@@ -50,7 +50,8 @@ fn later_machines_get_loaded_images_and_use_backups() {
         "backup schedule --every 1s --folder /var/log/backups --keep 1 --key-file /etc/trireme/passphrase";
     server.trireme(schedule);
     let (first, began) = (backup(&server, None), Instant::now());
-    // The next one replaces it.
+    // The next one replaces it, even without the record, which earlier releases didn't write.
+    server.run("rm", &["/etc/trireme/scheduled-backups.json"]);
     let second = backup(&server, Some(&first));
     tell("the next scheduled backup came after", began);
     // It is removed only after the new one is durable.

@@ -142,9 +142,7 @@ impl Contents {
     /// # Errors
     /// Fails if the backup is corrupt, comes from a newer release, or was encrypted with another passphrase.
     pub fn unpack(file: &Path, passphrase: &[u8], mut snapshot: &File) -> anyhow::Result<Self> {
-        let opening = || Opener::new(BufReader::new(File::open(file)?), passphrase);
-        let opener = opening().with_context(|| format!("failed to open {}", file.display()))?;
-        let mut archive = tar::Archive::new(GzDecoder::new(opener));
+        let mut archive = open(file, passphrase)?;
         let (mut contents, mut has_store) = (Self::default(), false);
         for entry in archive.entries()? {
             let mut entry = entry?;
@@ -159,6 +157,34 @@ impl Contents {
         ensure!(contents.about.format > 0, "the backup has no manifest");
         ensure!(has_store, "the backup holds no store snapshot");
         Ok(contents)
+    }
+
+    /// Like [`Contents::unpack`], but stops at the store snapshot, which is the last entry.
+    pub fn peek(file: &Path, passphrase: &[u8]) -> anyhow::Result<Self> {
+        let mut archive = open(file, passphrase)?;
+        let mut contents = Self::default();
+        for entry in archive.entries()? {
+            let entry = entry?;
+            let name = entry.path()?.to_string_lossy().into_owned();
+            if name == STORE {
+                break;
+            }
+            contents.take(&name, std::io::read_to_string(entry)?)?;
+        }
+        Ok(contents)
+    }
+
+    /// Whether one server of one cluster has saved both. A restored copy of a server has another address.
+    pub fn has_origin_of(&self, other: &Self) -> bool {
+        let origin = |contents: &Self| {
+            let server = server_of(contents.server.as_ref()?).ok()?;
+            Some((
+                contents.keys.get("store-ca.key")?.clone(),
+                server.name,
+                server.address,
+            ))
+        };
+        origin(self).is_some_and(|own| Some(own) == origin(other))
     }
 
     fn take(&mut self, name: &str, text: String) -> anyhow::Result<()> {
@@ -182,6 +208,12 @@ impl Contents {
         }
         Ok(())
     }
+}
+
+fn open(file: &Path, passphrase: &[u8]) -> anyhow::Result<tar::Archive<impl Read + use<>>> {
+    let opening = || Opener::new(BufReader::new(File::open(file)?), passphrase);
+    let opener = opening().with_context(|| format!("failed to open {}", file.display()))?;
+    Ok(tar::Archive::new(GzDecoder::new(opener)))
 }
 
 /// Returns the path at which this process sees a machine's `file`. See [`root_of`] for `keys` and `own`.

@@ -2,10 +2,12 @@
 //!
 //! The newest file determines the time of the last backup, so a restart neither skips nor repeats one. Without a
 //! quorum, nothing is saved or deleted. A file dated in the future comes from a wrong clock, so it is ignored and kept.
-//! A server deletes only the backups that it has recorded as its own, because clusters may share a folder.
+//! A server deletes only its own backups, because clusters may share a folder. It records those that it writes, and knows
+//! those of earlier releases by their contents.
 
 use super::super::access::Access;
-use super::{Staleness, remember, write};
+use super::archive::Contents;
+use super::{Staleness, Written, remember, write};
 use crate::cli::operations::Schedule;
 use crate::passphrase::Passphrase;
 use anyhow::{Context as _, bail};
@@ -13,6 +15,7 @@ use disk::Checkpoint;
 use jiff::Timestamp;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::sleep;
@@ -122,8 +125,9 @@ pub fn set(options: &Schedule) -> anyhow::Result<()> {
 
 /// Saves backups according to the schedule, until dropped.
 pub async fn follow(keys: &Path) {
+    let mut examined = BTreeSet::new();
     loop {
-        if let Err(error) = look(keys).await {
+        if let Err(error) = look(keys, &mut examined).await {
             tracing::warn!(
                 error = format!("{error:#}"),
                 "failed to save the scheduled backup; trying again"
@@ -157,14 +161,15 @@ fn publish(plan: Option<&Plan>, last: Option<Timestamp>) {
     });
 }
 
-async fn look(keys: &Path) -> anyhow::Result<()> {
+/// Saves a backup if one is due. The files in `examined` aren't opened again, because deriving a key is slow.
+async fn look(keys: &Path, examined: &mut BTreeSet<PathBuf>) -> anyhow::Result<()> {
     let Some(plan) = Plan::read(keys)? else {
         publish(None, None);
         return Ok(());
     };
     let now = Timestamp::now();
     let record = record(keys);
-    // Backups go on without the record. The earlier ones are then kept.
+    // Backups go on without the record, which is then rebuilt.
     let mut own = record
         .load()
         .unwrap_or_else(|error| {
@@ -172,12 +177,16 @@ async fn look(keys: &Path) -> anyhow::Result<()> {
             None
         })
         .unwrap_or_default();
-    let saved = saved(&plan.directory, &own, now);
-    let newest = saved.as_ref().ok().and_then(|saved| saved.last());
-    publish(Some(&plan), newest.map(|(time, _)| *time));
-    let mut saved = saved?;
+    let found = dated(&plan.directory, now);
+    let newest = found
+        .iter()
+        .flatten()
+        .rfind(|(_, path)| own.contains(path))
+        .map(|(time, _)| *time);
+    publish(Some(&plan), newest);
+    let mut earlier: Vec<PathBuf> = found?.into_iter().map(|(_, path)| path).collect();
     let every = i64::try_from(plan.every_seconds).unwrap_or(i64::MAX);
-    if let Some((last, _)) = saved.last()
+    if let Some(last) = newest
         && now.as_second() - last.as_second() < every
     {
         return Ok(());
@@ -192,27 +201,43 @@ async fn look(keys: &Path) -> anyhow::Result<()> {
     own.retain(|path| !matches!(path.try_exists(), Ok(false)));
     own.push(path.clone());
     record.save(&own)?;
-    let bytes = write(&access, &path, &passphrase, Staleness::Refused)
-        .await?
-        .bytes;
+    let Written { bytes, contents } = write(&access, &path, &passphrase, Staleness::Refused).await?;
     publish(Some(&plan), Some(now));
     tracing::info!(file = %path.display(), bytes, "saved a backup of the cluster");
-    saved.push((now, path.clone()));
-    for (_, old) in saved.iter().rev().skip(plan.keep.max(1)) {
+    let mut unknown = earlier.clone();
+    unknown.retain(|path| !own.contains(path) && !examined.contains(path));
+    let recognized = tokio::task::spawn_blocking(move || recognize(unknown, &passphrase, &contents)).await?;
+    if !recognized.is_empty() {
+        own.extend(recognized);
+        record.save(&own)?;
+    }
+    *examined = earlier
+        .iter()
+        .filter(|path| !own.contains(path))
+        .cloned()
+        .collect();
+    earlier.retain(|path| own.contains(path));
+    for old in earlier.iter().rev().skip(plan.keep.saturating_sub(1)) {
         std::fs::remove_file(old).with_context(|| format!("failed to remove {}", old.display()))?;
     }
     remember(&access.client, &path).await
 }
 
+/// Returns those of `files` that the server has saved whose backup has the contents `own`.
+fn recognize(mut files: Vec<PathBuf>, passphrase: &[u8], own: &Contents) -> Vec<PathBuf> {
+    files.retain(|file| Contents::peek(file, passphrase).is_ok_and(|found| found.has_origin_of(own)));
+    files
+}
+
 fn record(keys: &Path) -> Checkpoint<Vec<PathBuf>> {
     Checkpoint::new(
         keys.join("scheduled-backups.json"),
-        "delete the earlier backups yourself when they aren't needed",
+        "the server rebuilds it at the next backup",
     )
 }
 
-/// Lists those of the `own` backups that are in `directory` and dated up to `now`, oldest first.
-fn saved(directory: &Path, own: &[PathBuf], now: Timestamp) -> anyhow::Result<Vec<(Timestamp, PathBuf)>> {
+/// Lists the files in `directory` that are named like a scheduled backup from up to `now`, oldest first.
+fn dated(directory: &Path, now: Timestamp) -> anyhow::Result<Vec<(Timestamp, PathBuf)>> {
     let mut found = Vec::new();
     for entry in
         std::fs::read_dir(directory).with_context(|| format!("failed to read {}", directory.display()))?
@@ -220,7 +245,7 @@ fn saved(directory: &Path, own: &[PathBuf], now: Timestamp) -> anyhow::Result<Ve
         let entry = entry?;
         if let Ok(time) = time_of(&entry.file_name().to_string_lossy())
             && time <= now
-            && own.contains(&entry.path())
+            && entry.file_type()?.is_file()
         {
             found.push((time, entry.path()));
         }
@@ -236,26 +261,47 @@ fn time_of(name: &str) -> anyhow::Result<Timestamp> {
 
 #[cfg(test)]
 mod tests {
-    use super::{NAME, saved, time_of};
+    use super::{Contents, NAME, dated, recognize, time_of};
     use jiff::Timestamp;
 
     #[test]
-    fn only_its_own_backups_of_the_past_are_counted() {
+    fn an_unrecorded_backup_is_ours_only_with_our_key_and_address() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let contents = |key: &str, address: &str| {
+            let mut contents = Contents::of(directory.path()).expect("no files");
+            contents.keys.insert("store-ca.key".to_owned(), key.to_owned());
+            contents.server = Some(format!("{{name: m1, address: {address}, pki: /p, data: /d}}"));
+            contents
+        };
+        let files = [("a", "10.0.0.1"), ("a", "10.0.0.2"), ("b", "10.0.0.1")].map(|(key, address)| {
+            let path = directory.path().join(format!("{key}-{address}"));
+            let out = std::fs::File::create(&path).expect("a file");
+            let snapshot = tempfile::tempfile().expect("a file");
+            let packed = contents(key, address).pack(&snapshot, out, b"phrase", &support::Random::from_os());
+            packed.expect("a backup");
+            path
+        });
+        assert_eq!(
+            recognize(files.to_vec(), b"phrase", &contents("a", "10.0.0.1")),
+            files[..1]
+        );
+    }
+
+    #[test]
+    fn only_backups_of_the_past_are_counted() {
         let time = Timestamp::from_second(1_800_000_000).expect("a time");
         let name = time.strftime(NAME).to_string();
         assert_eq!(time_of(&name).expect("a name"), time);
         let directory = tempfile::tempdir().expect("a directory");
         for other in [
             "mine.backup",
-            "trireme-20200101T000000Z.backup",
             "trireme-20990101T000000Z.backup",
             &format!("{name}.new.part"),
             &name,
         ] {
             std::fs::write(directory.path().join(other), "").expect("a file");
         }
-        let own = [&name, "trireme-20990101T000000Z.backup"].map(|name| directory.path().join(name));
-        let found = saved(directory.path(), &own, time).expect("read");
+        let found = dated(directory.path(), time).expect("read");
         assert_eq!(found, [(time, directory.path().join(&name))]);
     }
 }
