@@ -37,8 +37,6 @@ const LEASE_RENEWALS: u32 = 4;
 /// The default duration of a node's lease. It grows in a large cluster even if it is set explicitly, because earlier
 /// releases saved it in every `agent.yaml`.
 const DEFAULT_LEASE_SECONDS: u32 = 12;
-/// File in which an agent saves the API servers that it has discovered, one per line.
-const LEARNED: &str = "servers";
 /// Memory that a server's node reserves for the control plane if `--kube-reserved` isn't set.
 const SERVER_MEMORY_BYTES: i64 = 256 << 20;
 /// The node agent's port, which is the same as the kubelet's.
@@ -303,12 +301,7 @@ pub fn agent(options: &Agent) -> anyhow::Result<NodeAgentConfig> {
 
 /// Returns the API servers that the agent saved in an earlier run, then those in its flags.
 pub fn api_servers(options: &Agent) -> Vec<String> {
-    let learned = std::fs::read_to_string(options.directories.data.join(LEARNED)).unwrap_or_default();
-    let mut servers: Vec<String> = learned
-        .lines()
-        .filter(|line| !line.is_empty())
-        .map(str::to_owned)
-        .collect();
+    let mut servers = nodeagent_server::known_servers::load(&options.directories.data);
     for server in &options.servers {
         if !servers.contains(server) {
             servers.push(server.clone());

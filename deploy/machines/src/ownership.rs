@@ -200,14 +200,11 @@ fn is_of_store(path: &Path) -> bool {
     path.file_name().is_some_and(is_store_entry)
 }
 
-/// The agent deletes what belongs to no pod from `pods`, and overwrites `servers`.
+/// The agent deletes what belongs to no pod from `pods`.
 fn refuse_collisions(data: &Path) -> anyhow::Result<()> {
     let of_pods = names::matching(data, r"pods/UID|lost\+found")?;
     let mut foreign = files::entries(&data.join("pods"))?;
     foreign.retain(|path| !of_pods.contains(path));
-    if of_pods.is_empty() && !data.join("containerd-opt").exists() {
-        foreign.extend(names::matching(data, "servers")?);
-    }
     if let Some(path) = foreign.first() {
         bail!(
             "{} isn't Trireme's, and the agent would replace it; choose another directory with --agent-data",

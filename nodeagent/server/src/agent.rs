@@ -365,10 +365,10 @@ impl NodeAgent {
 async fn watch_api_servers(context: Arc<Context>, slices: Arc<Informer<EndpointSlice>>) {
     let (learned, mut list) = watch::channel(Vec::new());
     let keep = async {
-        let path = context.config.data_dir.join("servers");
+        let file = crate::known_servers::file(&context.config.data_dir);
         while list.changed().await.is_ok() {
-            let text = list.borrow_and_update().join("\n");
-            if let Err(error) = context.host.replace_file(&path, text.as_bytes()).await {
+            let servers: Vec<String> = list.borrow_and_update().clone();
+            if let Err(error) = context.host.save_state(&file, &servers).await {
                 tracing::warn!(%error, "failed to save the list of API servers");
             }
         }

@@ -27,6 +27,7 @@ pub const DATA_ENTRIES: &[&str] = &[
     "pods",
     "volumes",
     "servers",
+    "api-servers.json",
     "device-claims.json",
     "device-plugins.json",
     "image-access.json",

@@ -24,6 +24,7 @@ mod grpc_client;
 mod grpc_health;
 mod host;
 mod image_records;
+pub mod known_servers;
 mod linux_node;
 mod locks;
 mod metrics;

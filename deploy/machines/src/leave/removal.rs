@@ -219,14 +219,12 @@ mod tests {
 
     #[test]
     fn a_directory_in_which_the_agent_would_destroy_files_is_refused() {
-        for name in ["pods/episode.mp3", "servers"] {
-            let top = tempfile::tempdir().unwrap();
-            create(top.path(), name);
-            let error = Ownership::survey(&shared(top.path()), &[Part::Agent])
-                .err()
-                .unwrap();
-            assert!(error.to_string().contains(name), "{error}");
-        }
+        let top = tempfile::tempdir().unwrap();
+        create(top.path(), "pods/episode.mp3");
+        let error = Ownership::survey(&shared(top.path()), &[Part::Agent])
+            .err()
+            .unwrap();
+        assert!(error.to_string().contains("pods/episode.mp3"), "{error}");
     }
 
     /// The mounts are shared, as under systemd.

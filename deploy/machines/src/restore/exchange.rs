@@ -28,8 +28,6 @@ const INCOMPLETE: &str = ".restoring";
 /// Files in the PKI directory, other than keys, that belong to the former cluster. Earlier releases left
 /// `store.snapshot` behind.
 const OF_CLUSTER: [&str; 4] = ["admin.conf", MEMBERS, "next", "store.snapshot"];
-/// The agent's list of API servers. Like the node's certificates, it belongs to the former cluster.
-const SERVER_LIST: &str = "servers";
 
 /// Whether the directory may contain a store, even a damaged one. What an interrupted restore has left doesn't count.
 pub fn has_store(data: &Path) -> bool {
@@ -117,7 +115,8 @@ impl Exchange {
         }
         // Without a node's certificate, the directory may be somebody else's.
         if CertificatePurpose::Client.file(agent_data).exists() {
-            files::remove(&agent_data.join(SERVER_LIST))?;
+            nodeagent_server::known_servers::forget(agent_data)
+                .context("failed to remove the agent's list of servers")?;
         }
         for purpose in CertificatePurpose::ALL {
             files::remove(&purpose.file(agent_data))?;

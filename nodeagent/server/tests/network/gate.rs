@@ -243,7 +243,7 @@ async fn a_rewritten_list_of_servers_neither_removes_nor_exposes_the_configured_
         "ports": [{"port": stranger.local_addr().expect("an address").port()}]});
     tokio::spawn(async move { while stranger.accept().await.is_ok() {} });
     world.api.put("endpointslices", "default", "kubernetes", slice);
-    let saved = world.config.data_dir.join("servers");
+    let saved = world.config.data_dir.join("api-servers.json");
     eventually("the new list", || {
         let read = futures::FutureExt::now_or_never(world.host.read_file(&saved));
         read.expect("in memory").is_ok()
