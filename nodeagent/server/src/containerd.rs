@@ -9,12 +9,13 @@ mod builtin;
 mod configuration;
 mod images;
 mod importer;
+mod predecessor;
 
 pub(crate) use images::{Preload, import_archive, preload, sync_images};
 pub(crate) use importer::Importer;
 
-use crate::NodeAgentConfig;
 use crate::runtime::{CriRuntime, Runtime as _};
+use crate::{NodeAgentConfig, foreign_files};
 use nodeagent_core::Registries;
 use std::fs;
 use std::io;
@@ -40,6 +41,7 @@ const STANDARD_PLUGINS: [&str; 5] = ["loopback", "bridge", "host-local", "portma
 pub(crate) struct Containerd {
     program: PathBuf,
     config_file: PathBuf,
+    /// Only an earlier release reads it, after a rollback.
     pid_file: PathBuf,
     hosts_dir: PathBuf,
     registries: watch::Receiver<Registries>,
@@ -61,14 +63,16 @@ impl Containerd {
             copy_standard_plugins(&config.containerd.cni_bin_dir, &plugin.bin_dir)?;
         }
         // Earlier releases had a log file, which grew without limit on an in-memory file system.
-        if disk::read(&config_file)?.is_some_and(|old| old.starts_with(b"version = 2\nroot = ")) {
+        if disk::read(&config_file)?.is_some_and(|old| configuration::is_of_earlier_release(&old)) {
             disk::remove_file(&config.run_dir.join("containerd.log"))?;
         }
         configuration::write(&config_file, &configuration::text(config, may_lower_scores))?;
+        let pid_file = config.run_dir.join("containerd.pid");
+        foreign_files::keep(&pid_file, |old| old.iter().all(u8::is_ascii_digit))?;
         Ok(Self {
             program: config.containerd.program.clone(),
             config_file,
-            pid_file: config.run_dir.join("containerd.pid"),
+            pid_file,
             hosts_dir: configuration::hosts_dir(config),
             registries,
             socket: config.runtime_socket(),
@@ -81,7 +85,7 @@ impl Containerd {
     /// # Errors
     /// When it cannot be started at all.
     pub async fn supervise(&self, cancel: CancellationToken, ready: impl FnOnce()) -> io::Result<()> {
-        self.stop_predecessor().await;
+        predecessor::stop(&self.program, &self.config_file, &self.socket).await?;
         let mut registries = self.registries.clone();
         let mut settings = registries.borrow_and_update().clone();
         configuration::write_hosts(&self.hosts_dir, &settings)?;
@@ -164,46 +168,6 @@ impl Containerd {
             }
             sleep(POLL).await;
         }
-    }
-
-    /// Stops a containerd that was left running when an earlier agent was killed.
-    async fn stop_predecessor(&self) {
-        let found = self.listener().await.or_else(|| self.recorded());
-        let Some(pid) = found.filter(|pid| self.is_ours(*pid)) else {
-            return;
-        };
-        tracing::info!(pid, "stopping the containerd of an earlier agent");
-        signal(pid, rustix::process::Signal::TERM);
-        let deadline = Instant::now() + STOP_TIMEOUT;
-        while self.is_ours(pid) {
-            if Instant::now() > deadline {
-                signal(pid, rustix::process::Signal::KILL);
-            }
-            sleep(POLL).await;
-        }
-    }
-
-    /// Asks the kernel which process listens on the socket.
-    async fn listener(&self) -> Option<u32> {
-        let stream = tokio::net::UnixStream::connect(&self.socket).await.ok()?;
-        stream.peer_cred().ok()?.pid()?.try_into().ok()
-    }
-
-    /// Returns the PID in the file, for a containerd that doesn't listen yet. A damaged file may name that of another
-    /// node on this machine, which has another network namespace.
-    fn recorded(&self) -> Option<u32> {
-        let pid = fs::read_to_string(&self.pid_file).ok()?.trim().parse().ok()?;
-        let network = fs::read_link(format!("/proc/{pid}/ns/net")).ok()?;
-        (network == fs::read_link("/proc/thread-self/ns/net").ok()?).then_some(pid)
-    }
-
-    /// Whether the process runs with our configuration file. The PID alone may have been reused.
-    fn is_ours(&self, pid: u32) -> bool {
-        let Ok(words) = fs::read(format!("/proc/{pid}/cmdline")) else {
-            return false;
-        };
-        let config = self.config_file.as_os_str().as_encoded_bytes();
-        words.split(|b| *b == 0).any(|word| word == config)
     }
 }
 

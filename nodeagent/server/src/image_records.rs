@@ -12,6 +12,10 @@ use tokio::sync::{Mutex, MutexGuard};
 const FILE: &str = "image-access.json";
 const REMEDY: &str = "the agent rebuilds it by asking the registries again who may use their images";
 
+pub(crate) fn file(data_dir: &Path) -> Checkpoint<ImageAccess> {
+    Checkpoint::new(data_dir.join(FILE), REMEDY)
+}
+
 /// Credentials from a pod's pull secret.
 pub(crate) struct PullCredentials {
     pub id: CredentialId,
@@ -40,7 +44,7 @@ impl ImageRecords {
         Self {
             runtime,
             host,
-            file: Checkpoint::new(data_dir.join(FILE), REMEDY),
+            file: file(data_dir),
             state: Mutex::default(),
         }
     }

@@ -20,6 +20,7 @@ mod device_claims;
 mod device_plugins;
 mod dns_server;
 mod endpoints;
+mod foreign_files;
 mod grpc_client;
 mod grpc_health;
 mod host;

@@ -4,10 +4,14 @@ use crate::containerd::{self, Containerd, Importer, Preload};
 use crate::host::{LinuxHost, protect_directories};
 use crate::runtime::{CriRuntime, external};
 use crate::tasks;
-use crate::{NodeAgent, NodeAgentConfig, registries};
+use crate::{
+    NodeAgent, NodeAgentConfig, foreign_files, image_records, known_servers, network_policy, registries,
+};
 use anyhow::Context as _;
 use futures::future::BoxFuture;
 use nodeagent_core::Registries;
+use std::io;
+use std::path::Path;
 use std::sync::Arc;
 use support::Env;
 use tokio::sync::{Notify, watch};
@@ -35,6 +39,7 @@ async fn live(config: NodeAgentConfig, env: Env, cancel: CancellationToken) -> a
     let is_external = config.external_runtime.is_some();
     let (current, settings) = watch::channel(config.registries.load(is_external)?);
     protect_directories(&config).context("failed to set the modes of the agent's directories")?;
+    keep_foreign_state(&config.data_dir)?;
     std::fs::create_dir_all(&config.run_dir).context("failed to create the agent's run directory")?;
     let protected = std::fs::write("/proc/self/oom_score_adj", OOM_SCORE_ADJUSTMENT);
     if let Err(error) = &protected {
@@ -82,6 +87,13 @@ async fn live(config: NodeAgentConfig, env: Env, cancel: CancellationToken) -> a
         .context("the task that supervises containerd failed")?
         .context("failed to stop containerd")?;
     result
+}
+
+/// The agent rebuilds these files if it can't use them.
+fn keep_foreign_state(data_dir: &Path) -> io::Result<()> {
+    foreign_files::keep_state(&image_records::file(data_dir))?;
+    foreign_files::keep_state(&known_servers::file(data_dir))?;
+    foreign_files::keep_state(&network_policy::scopes::file(data_dir))
 }
 
 async fn on_external_runtime(

@@ -10,7 +10,7 @@
 
 mod peers;
 mod sandboxes;
-mod scopes;
+pub(crate) mod scopes;
 mod watches;
 
 use crate::context::Context;

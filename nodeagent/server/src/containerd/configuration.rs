@@ -1,7 +1,7 @@
 //! containerd's configuration files (version 2, for containerd 1.6).
 
-use crate::NodeAgentConfig;
 use crate::config::handlers::{DEFAULT, RuntimeHandler};
+use crate::{NodeAgentConfig, foreign_files};
 use nodeagent_core::{CgroupDriver, Registries, toml_string};
 use std::fs;
 use std::io;
@@ -113,7 +113,16 @@ pub(super) fn hosts_dir(config: &NodeAgentConfig) -> PathBuf {
     config.run_dir.join("certs.d")
 }
 
+/// Whether an earlier release, which wrote no header, has generated this `containerd.toml`.
+pub(super) fn is_of_earlier_release(content: &[u8]) -> bool {
+    content.starts_with(b"version = 2\nroot = ")
+        && String::from_utf8_lossy(content).contains("/containerd-opt\"")
+}
+
 pub(super) fn write(path: &Path, text: &str) -> io::Result<()> {
+    foreign_files::keep(path, |old| {
+        is_of_earlier_release(old) || is_generated(&String::from_utf8_lossy(old))
+    })?;
     disk::write(path, format!("{HEADER}{text}").as_bytes(), 0o644)
 }
 

@@ -6,10 +6,15 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use kubeclient::Store;
 use nodeagent_core::PolicyScope;
+use std::path::Path;
 
 const FILE: &str = "policy-scopes.json";
 const REMEDY: &str =
     "the agent rebuilds it when an API server responds; remove it to start static pods before that";
+
+pub(crate) fn file(data_dir: &Path) -> Checkpoint<Vec<PolicyScope>> {
+    Checkpoint::new(data_dir.join(FILE), REMEDY)
+}
 
 #[derive(Default)]
 pub(super) struct Scopes {
@@ -30,7 +35,7 @@ impl Scopes {
         if context.config.static_pods.is_none() {
             return;
         }
-        let file = Checkpoint::<Vec<PolicyScope>>::new(context.config.data_dir.join(FILE), REMEDY);
+        let file = file(&context.config.data_dir);
         if !policies.is_synced() {
             if self.known.is_none() {
                 match context.host.load_state(&file).await {

@@ -242,6 +242,7 @@ impl Certificates {
 
     fn keep(&self, identity: &Identity) -> anyhow::Result<()> {
         self.path.parent().map_or(Ok(()), support::private_directory)?;
+        crate::foreign_files::keep(&self.path, |_| self.read().is_ok())?;
         let text = format!("{}{}", identity.cert_pem, identity.key_pem);
         Ok(disk::write(&self.path, text.as_bytes(), 0o600)?)
     }

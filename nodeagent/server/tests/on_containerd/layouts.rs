@@ -137,6 +137,7 @@ async fn check(layout: Layout) {
     let foreign = [
         "notes",
         "containerd.log",
+        "servers",
         "pods/notes",
         "pods/2024/containers/file",
         "volumes/photos/file",
@@ -158,6 +159,14 @@ async fn check(layout: Layout) {
     markers.extend([shares.join("unmounted/file"), export.join("file")]);
     markers.iter().for_each(|file| mark(file));
     mark(&orphan.join("etc-hosts"));
+    let in_the_way = ["api-servers.json", "image-access.json", "policy-scopes.json"]
+        .map(|name| config.data_dir.join(name))
+        .into_iter()
+        .chain(["containerd.toml", "containerd.pid"].map(|name| config.run_dir.join(name)));
+    for file in in_the_way {
+        mark(&file);
+        markers.push(format!("{}.replaced-1", file.display()).into());
+    }
     let modes = || {
         dirs.clone()
             .map(|dir| dir.metadata().expect("a directory").mode())

@@ -196,5 +196,17 @@ async fn a_damaged_certificate_is_refused_with_its_file_and_remedy_and_stays() {
             "{error}"
         );
         assert_eq!(std::fs::read_to_string(&file).expect("a file"), text);
+
+        // A serving certificate is replaced instead.
+        let serving = Certificates::new(&config, &env, Purpose::Serving);
+        std::fs::write(&serving.path, &text).expect("a file");
+        assert!(serving.read().is_err());
+        for _renewal in 0..2 {
+            serving.keep(&identity).expect("replaced");
+        }
+        assert!(serving.read().is_ok());
+        let kept = serving.path.with_extension("pem.replaced-1");
+        assert_eq!(std::fs::read_to_string(&kept).unwrap_or_default(), text);
+        disk::remove_file(&kept).expect("removed");
     }
 }

@@ -1,0 +1,112 @@
+//! Stops a containerd that was left running when an earlier agent was killed. The kernel tells which process that is, so
+//! no file has to be intact.
+
+use super::{POLL, STOP_TIMEOUT, signal};
+use rustix::process::Signal;
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+use tokio::time::{Instant, sleep};
+
+/// Stops every containerd of this node that runs with the file `config`.
+///
+/// # Errors
+/// When another program listens on `socket`, which a new containerd would replace.
+pub(super) async fn stop(program: &Path, config: &Path, socket: &Path) -> io::Result<()> {
+    let mut found = started_here(program, config)?;
+    if let Some(pid) = listener(socket).await {
+        // A process that is ending has no arguments.
+        if !uses(pid, config) && !arguments(pid).is_empty() {
+            return Err(io::Error::other(format!(
+                "process {pid} listens on {}, and isn't this agent's containerd; stop it, or choose another run directory",
+                socket.display()
+            )));
+        }
+        found.push(pid);
+    }
+    for pid in found {
+        if uses(pid, config) {
+            tracing::info!(pid, "stopping the containerd of an earlier agent");
+            signal(pid, Signal::TERM);
+        }
+        let deadline = Instant::now() + STOP_TIMEOUT;
+        while uses(pid, config) {
+            if Instant::now() > deadline {
+                signal(pid, Signal::KILL);
+            }
+            sleep(POLL).await;
+        }
+    }
+    Ok(())
+}
+
+async fn listener(socket: &Path) -> Option<u32> {
+    let stream = tokio::net::UnixStream::connect(socket).await.ok()?;
+    stream.peer_cred().ok()?.pid()?.try_into().ok()
+}
+
+/// Also finds a containerd that doesn't listen. That of another node on this machine may have the same arguments, but has
+/// another network namespace.
+fn started_here(program: &Path, config: &Path) -> io::Result<Vec<u32>> {
+    let network = fs::read_link("/proc/thread-self/ns/net")?;
+    let mut found = Vec::new();
+    for entry in fs::read_dir("/proc")? {
+        if let Ok(pid) = entry?.file_name().to_string_lossy().parse::<u32>()
+            && fs::read_link(format!("/proc/{pid}/ns/net")).is_ok_and(|other| other == network)
+            && let [name, _flag, file] = &arguments(pid)[..]
+            && (name == program || name.ends_with("containerd"))
+            && file == config
+        {
+            found.push(pid);
+        }
+    }
+    Ok(found)
+}
+
+/// Whether the process runs with this configuration file. The PID alone may have been reused.
+fn uses(pid: u32, config: &Path) -> bool {
+    arguments(pid).iter().any(|word| word == config)
+}
+
+fn arguments(pid: u32) -> Vec<PathBuf> {
+    let line = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+    let words = line.split(|byte| *byte == 0).filter(|word| !word.is_empty());
+    words.map(|word| OsStr::from_bytes(word).into()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::stop;
+    use std::os::unix::process::ExitStatusExt as _;
+    use std::process::Stdio;
+    use tokio::io::AsyncReadExt as _;
+
+    #[tokio::test]
+    async fn a_silent_predecessor_is_stopped_and_other_programs_are_left_alone() {
+        let dir = tempfile::tempdir().unwrap();
+        let config = dir.path().join("containerd.toml");
+        let socket = dir.path().join("containerd.sock");
+        std::fs::write(&config, "echo; read line").unwrap();
+        let mut children = Vec::new();
+        for (name, signal) in [("containerd", Some(15)), ("editor", None)] {
+            let mut command = tokio::process::Command::new("sh");
+            command
+                .arg0(name)
+                .arg("-e")
+                .arg(&config)
+                .stdin(Stdio::piped())
+                .stdout(Stdio::piped());
+            let mut child = command.spawn().unwrap();
+            child.stdout.take().unwrap().read_u8().await.unwrap();
+            children.push((child, signal));
+        }
+        stop("containerd".as_ref(), &config, &socket).await.unwrap();
+        for (mut child, signal) in children {
+            // Waiting closes the input, which ends a script that still runs.
+            assert_eq!(child.wait().await.unwrap().signal(), signal);
+        }
+        let _foreign = std::os::unix::net::UnixListener::bind(&socket).unwrap();
+        stop("containerd".as_ref(), &config, &socket).await.unwrap_err();
+    }
+}
