@@ -32,6 +32,40 @@ fn the_flags_of_envtest_give_a_server_whose_certificate_is_created_once() {
 }
 
 #[test]
+fn as_root_a_cert_dir_of_any_layout_keeps_its_mode_and_its_other_files() {
+    for layout in [
+        "mkdir certs",
+        "ln -s real certs",
+        "mkdir certs; mount --bind real certs",
+        "mkdir certs; mount -t tmpfs none certs",
+    ] {
+        let top = tempfile::tempdir().expect("a directory");
+        let path = top.path().to_string_lossy();
+        let shell = |script: &str| {
+            trireme_host::command::run("sh", &["-ec", &format!("cd \"$0\"; {script}"), &path]).expect(script)
+        };
+        Pki::new(top.path())
+            .ensure(&[], &Random::from_os(), Timestamp::now())
+            .expect("made");
+        let options = read(&ENVTEST.replace('@', &path)).expect("accepted");
+        shell(&format!(
+            "mkdir real; {layout}; chmod 755 certs; echo theirs > certs/apiserver.key"
+        ));
+        // As in kube-apiserver, half of a pair is an error.
+        let half = options.server(Env::production()).is_ok();
+        shell("mv certs/apiserver.key certs/apiserver.key.new");
+        let whole = options.server(Env::production()).is_ok();
+        let left = shell("cd certs; echo $(stat -c %a . apiserver.key; cat apiserver.key.new)");
+        disk::mounts::unmount_below(top.path()).expect("unmounted");
+        assert_eq!(
+            (half, whole, left.trim()),
+            (false, true, "755 600 theirs"),
+            "{layout}"
+        );
+    }
+}
+
+#[test]
 fn the_defaults_are_those_of_kube_apiserver() {
     let options = read(REQUIRED).expect("accepted");
     let reviewers = &options.protection.reviewers;

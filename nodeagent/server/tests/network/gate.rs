@@ -1,5 +1,6 @@
 //! The order of rules and containers, with a kernel in memory.
 
+use super::faults::{Damage, sample};
 use super::{World, eventually};
 use nodeagent_server::{FakeRuntime, NodeHost as _, RulesetSink};
 use serde_json::{Value, json};
@@ -213,6 +214,41 @@ async fn without_an_api_server_only_static_pods_that_no_policy_selected_start() 
     assert_eq!(kernel.containers_at_first("insert rule"), Some(0));
     assert_eq!(kernel.containers_at_first("flush table"), None);
     assert_eq!(kernel.containers_at_first("delete table"), None);
+}
+
+#[tokio::test]
+async fn damaged_policy_scopes_and_servers_are_rebuilt() {
+    let mut world = World::new().await;
+    world.config.static_pods = Some("/manifests".into());
+    world.api.put(
+        "networkpolicies",
+        "default",
+        "np",
+        policy(json!({"podSelector": {}})),
+    );
+    let api: std::net::SocketAddr = world.server.address.parse().expect("an address");
+    let slice = json!({"addressType": "IPv4", "endpoints": [{"addresses": [api.ip()]}], "ports": [{"port": api.port()}]});
+    world.api.put("endpointslices", "default", "kubernetes", slice);
+    let kernel = Kernel::with_agent(&world).await;
+    let host = Arc::clone(&world.host);
+    for name in ["policy-scopes.json", "api-servers.json"] {
+        let path = world.config.data_dir.join(name);
+        let read = || futures::FutureExt::now_or_never(host.read_file(&path))?.ok();
+        eventually(name, || read().is_some()).await;
+        let whole = read().expect("a file");
+        for damage in sample(&Damage::ALL, 2) {
+            std::mem::take(&mut world.cancel).cancel();
+            match damage.apply(&whole, Some(&b"[]".to_vec())) {
+                Some(bytes) => host.write_file(&path, &bytes, 0o600).await.expect("written"),
+                None => host.remove_tree(&path).await.expect("removed"),
+            }
+            kernel.start_agent(&world);
+            eventually(&format!("{name} after {damage:?}"), || {
+                read().as_ref() == Some(&whole)
+            })
+            .await;
+        }
+    }
 }
 
 #[tokio::test]
