@@ -26,6 +26,7 @@ use trireme_host::files;
 
 pub use certificate::{is_issued_by, is_key_of, names_in};
 pub use holder::{Holder, Names, OF_SERVERS, OF_STORES};
+pub use integrity::read_trusted;
 
 /// Default validity of certificates.
 pub const VALIDITY: Duration = Duration::from_secs(365 * 24 * 3600);

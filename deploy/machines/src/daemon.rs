@@ -17,7 +17,7 @@ use support::{Env, telemetry};
 use tokio_util::sync::CancellationToken;
 use trireme_config::flags::{Agent, Command, Server, ServerRole};
 use trireme_config::kube_apiserver::KubeApiserver;
-use trireme_config::{configuration, machine, members};
+use trireme_config::{configuration, machine, members, pki};
 use trireme_host::output::explain;
 use trireme_host::runtime;
 use trireme_roles::components;
@@ -229,6 +229,7 @@ async fn kvstore(member: Member, alone: bool, cancel: CancellationToken) -> anyh
 /// Fails if the agent can't start, or its container runtime fails permanently.
 pub async fn agent(options: Agent, cancel: CancellationToken) -> anyhow::Result<()> {
     readiness::refresh_unit(machine::Part::Agent, &options.file);
+    pki::read_trusted(&options.ca)?;
     if address::is_lost(&options) {
         let found = cancel.run_until_cancelled(address::follow(&options)).await;
         return found.map_or(Ok(()), |anew| Err(anew.into()));

@@ -13,8 +13,7 @@ use trireme_config::machine::{Directories, Part};
 use trireme_config::members::{self, KnownMember};
 use trireme_config::pki::Pki;
 use trireme_config::{api, configuration};
-use trireme_host::output::explain;
-use trireme_host::steps::Steps;
+use trireme_host::steps::{Steps, until};
 use trireme_host::sudo;
 
 /// How long the others may take to elect a leader.
@@ -40,11 +39,7 @@ pub async fn rejoin(directories: &Directories) -> anyhow::Result<()> {
     integrity::prepare(&server)?;
     let config = configuration::member(&server)?;
     let steps = Steps::begin("replacing this member's data:");
-    let asking = api::wait_for(ELECTION, || async {
-        Ok(is_dispensable(&env, &server)
-            .await
-            .map_err(|error| explain(&error)))
-    });
+    let asking = until(ELECTION, async || is_dispensable(&env, &server).await);
     steps
         .step("asking the other members", asking)
         .await
@@ -69,9 +64,7 @@ pub async fn rejoin(directories: &Directories) -> anyhow::Result<()> {
         Some(Children::start(directories, &directories.parts())?)
     };
     let ready = async {
-        let waiting = api::wait_for(TRANSFER, || async {
-            Ok(serves(&env, &server).await.map_err(|error| explain(&error)))
-        });
+        let waiting = until(TRANSFER, async || serves(&env, &server).await);
         steps.step("receiving the data", waiting).await?;
         println!(
             "  you can delete the former files in {}",

@@ -14,13 +14,12 @@ use serde_json::json;
 use std::path::Path;
 use std::time::Duration;
 use support::Env;
-use support::tls::Identity;
 use tokio_util::sync::CancellationToken;
 use trireme_config::configuration::api_servers;
 use trireme_config::flags::{Agent, Server};
 use trireme_config::machine::{Part, admin_conf};
 use trireme_config::members::{self, CLIENT_PORT, Members};
-use trireme_config::pki::{Holder, Pki};
+use trireme_config::pki::{Holder, Pki, read_trusted};
 use trireme_config::{api, kubeconfig};
 use trireme_host::files;
 use trireme_host::output::explain;
@@ -227,8 +226,13 @@ pub async fn node_is_ready(env: &Env, agent: &Agent, since: Timestamp) -> anyhow
 /// wrote it.
 pub async fn node_reports(env: &Env, agent: &Agent, since: Timestamp) -> anyhow::Result<()> {
     let client = api::wait_for(PATIENCE, || async {
-        let client = as_node(env, agent)?;
-        Ok(client.ok_or_else(|| NOT_ADMITTED.to_owned()))
+        match as_node(env, agent) {
+            // With a token, the agent replaces a damaged certificate.
+            Err(error) if agent.token_file.as_ref().is_some_and(|file| file.exists()) => {
+                Ok(Err(explain(&error)))
+            }
+            client => Ok(client?.ok_or_else(|| NOT_ADMITTED.to_owned())),
+        }
     });
     let client = client.await?;
     api::wait_for(PATIENCE, || async {
@@ -253,20 +257,17 @@ pub async fn node_reports(env: &Env, agent: &Agent, since: Timestamp) -> anyhow:
 
 /// Returns a client with this node's credentials, or `None` while the node has no certificate.
 pub fn as_node(env: &Env, agent: &Agent) -> anyhow::Result<Option<kube::Client>> {
-    let file = CertificatePurpose::Client.file(&agent.directories.data);
-    if !file.exists() {
+    let ca_pem = read_trusted(&agent.ca)?;
+    let Some(identity) = CertificatePurpose::Client.stored(&agent.directories.data, &ca_pem)? else {
         return Ok(None);
-    }
-    let text = files::read(&file)?;
-    let at = text
-        .find("-----BEGIN PRIVATE KEY")
-        .context("the node's certificate has no key")?;
-    let (cert_pem, key_pem) = text.split_at(at);
-    let credentials = Credentials::Certificate(Identity {
-        cert_pem: cert_pem.to_owned(),
-        key_pem: key_pem.to_owned(),
-    });
-    api::client(env, &api_servers(agent), &files::read(&agent.ca)?, credentials).map(Some)
+    };
+    api::client(
+        env,
+        &api_servers(agent),
+        &ca_pem,
+        Credentials::Certificate(identity),
+    )
+    .map(Some)
 }
 
 /// Adds the control plane label, which agents aren't allowed to set. Does nothing if the node already has the label, so

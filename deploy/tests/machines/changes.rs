@@ -64,7 +64,17 @@ fn machines_change_their_addresses_and_leave_without_a_trace() {
     );
     server.kubectl("--tls-server-name api.example.com get pod hello");
     worker.stop();
-    worker.start_until_ready("join 10.77.0.11");
+    // A damaged CA is named, and the node's damaged certificate is replaced.
+    let ca = "/etc/trireme/ca.crt";
+    worker.run(
+        "truncate",
+        &["-s100", ca, "/var/lib/trireme-agent/pki/kubelet-client.pem"],
+    );
+    for line in ["join 10.77.0.11", "agent --config /etc/trireme/agent.yaml"] {
+        assert!(worker.refuses(line).contains("ca.crt is damaged"), "{line}");
+    }
+    std::fs::copy(server.path(ca), worker.path(ca)).expect("copied");
+    worker.start_until_ready(&format!("join 10.77.0.11 --token {}", tokens.node));
 
     // The worker still has its pod.
     worker.trireme("leave --keep-volumes");

@@ -4,7 +4,7 @@ use super::{ENCRYPTION_KEY, Holder, MEMBERS, Pki, SHARED, parse_encryption_keys}
 use anyhow::{Context as _, anyhow, ensure};
 use apiserver_server::private_key;
 use pem::Pem;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use trireme_host::files;
 use x509_parser::prelude::{FromDer as _, SubjectPublicKeyInfo, X509Certificate, X509Error};
 
@@ -157,13 +157,25 @@ impl Pki {
         remedy: &str,
         parse: impl FnOnce(&str) -> anyhow::Result<T>,
     ) -> anyhow::Result<T> {
-        let path = self.path(name);
-        let bytes = disk::read(&path).with_context(|| format!("failed to read {}", path.display()))?;
-        let bytes = bytes.with_context(|| format!("{} is missing; {remedy}", path.display()))?;
-        let text = yaml::decode(&bytes).map_err(anyhow::Error::from);
-        text.and_then(|text| parse(&text))
-            .map_err(|error| anyhow!("{} is damaged ({error}); {remedy}", path.display()))
+        inspect(&self.path(name), remedy, parse)
     }
+}
+
+/// Reads the certificates that a node trusts.
+///
+/// # Errors
+/// Names a missing or damaged file, and the remedy.
+pub fn read_trusted(file: &Path) -> anyhow::Result<String> {
+    let checked = |text: &str| certificates(text).map(|_| text.to_owned());
+    inspect(file, "copy ca.crt from a server", checked)
+}
+
+fn inspect<T>(path: &Path, remedy: &str, parse: impl FnOnce(&str) -> anyhow::Result<T>) -> anyhow::Result<T> {
+    let bytes = disk::read(path).with_context(|| format!("failed to read {}", path.display()))?;
+    let bytes = bytes.with_context(|| format!("{} is missing; {remedy}", path.display()))?;
+    let text = yaml::decode(&bytes).map_err(anyhow::Error::from);
+    text.and_then(|text| parse(&text))
+        .map_err(|error| anyhow!("{} is damaged ({error}); {remedy}", path.display()))
 }
 
 /// Parses PEM. The parser itself would skip a block that is cut short.

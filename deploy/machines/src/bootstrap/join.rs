@@ -25,7 +25,7 @@ use trireme_config::configuration::{api_servers, check_agent};
 use trireme_config::flags::{Agent, ConfigFile, ExternalStore, Keys, Server, StoreState};
 use trireme_config::machine::Part;
 use trireme_config::members::{self, DEDICATED, KnownMember, Members};
-use trireme_config::pki::{OF_STORES, Pki, mode_of};
+use trireme_config::pki::{OF_STORES, Pki, mode_of, read_trusted};
 use trireme_config::{api, saved};
 use trireme_host::output::explain;
 use trireme_host::steps::Steps;
@@ -89,7 +89,7 @@ async fn repeat(env: &Env, options: &Join) -> anyhow::Result<()> {
         );
         integrity::prepare(server)?;
     }
-    let ca_pem = files::read(&directories.pki.join("ca.crt"))?;
+    let ca_pem = read_trusted(&directories.pki.join("ca.crt"))?;
     let is_ours = |token: &Token| {
         let authorities = pem::parse_many(&ca_pem).unwrap_or_default();
         authorities
@@ -107,7 +107,7 @@ async fn repeat(env: &Env, options: &Join) -> anyhow::Result<()> {
         match UnverifiedServer::at(&first).await {
             Ok(stranger) => {
                 let address = stranger.verify(&ca_pem).with_context(|| {
-                    format!("{first} isn't a server of this machine's cluster; run `trireme leave` to join another one")
+                    format!("{first} isn't a server of this machine's cluster, or ca.crt is outdated; run `trireme leave` to join another one")
                 })?;
                 if worker
                     .as_ref()

@@ -58,6 +58,38 @@ impl Purpose {
         })
     }
 
+    /// Returns the certificate below an agent's data directory, if there is one.
+    ///
+    /// # Errors
+    /// Names a damaged file, and the remedy.
+    pub fn stored(self, data: &Path, ca_pem: &str) -> Result<Option<Identity>, CheckpointError> {
+        Ok(self.read(&self.file(data), ca_pem)?.map(|(identity, _)| identity))
+    }
+
+    fn read(self, file: &Path, ca_pem: &str) -> Result<Option<(Identity, Validity)>, CheckpointError> {
+        let path = || file.to_owned();
+        let read = disk::read(file).map_err(|error| CheckpointError::Read { path: path(), error });
+        let Some(bytes) = read? else {
+            return Ok(None);
+        };
+        let damaged = |reason: &str| CheckpointError::Damaged {
+            path: path(),
+            reason: reason.to_owned(),
+            remedy: self.remedy().to_owned(),
+        };
+        let (cert_pem, key_pem) =
+            split(&String::from_utf8_lossy(&bytes)).ok_or_else(|| damaged("it has no key"))?;
+        let valid = validity(&cert_pem).ok_or_else(|| damaged("it has no certificate"))?;
+        let identity = Identity { cert_pem, key_pem };
+        if !has_matching_key(&identity) {
+            return Err(damaged("its key doesn't match its certificate"));
+        }
+        if has_wrong_signature(&identity.cert_pem, ca_pem) {
+            return Err(damaged("its signature isn't that of the cluster's CA"));
+        }
+        Ok(Some((identity, valid)))
+    }
+
     fn remedy(self) -> &'static str {
         match self {
             Self::Client => {
@@ -133,27 +165,7 @@ impl Certificates {
     }
 
     fn read(&self) -> Result<Option<(Identity, Validity)>, CheckpointError> {
-        let path = || self.path.clone();
-        let read = disk::read(&self.path).map_err(|error| CheckpointError::Read { path: path(), error });
-        let Some(bytes) = read? else {
-            return Ok(None);
-        };
-        let damaged = |reason: &str| CheckpointError::Damaged {
-            path: path(),
-            reason: reason.to_owned(),
-            remedy: self.purpose.remedy().to_owned(),
-        };
-        let (cert_pem, key_pem) =
-            split(&String::from_utf8_lossy(&bytes)).ok_or_else(|| damaged("it has no key"))?;
-        let valid = validity(&cert_pem).ok_or_else(|| damaged("it has no certificate"))?;
-        let identity = Identity { cert_pem, key_pem };
-        if !has_matching_key(&identity) {
-            return Err(damaged("its key doesn't match its certificate"));
-        }
-        if has_wrong_signature(&identity.cert_pem, &self.ca_pem) {
-            return Err(damaged("its signature isn't that of the cluster's CA"));
-        }
-        Ok(Some((identity, valid)))
+        self.purpose.read(&self.path, &self.ca_pem)
     }
 
     /// Returns when the stored certificate expires.
