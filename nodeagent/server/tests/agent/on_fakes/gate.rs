@@ -1,7 +1,7 @@
 //! The order of rules and containers, with a kernel in memory.
 
-use super::faults::{Damage, sample};
 use super::{World, eventually};
+use crate::node::faults::{Damage, sample};
 use nodeagent_server::{FakeRuntime, NodeHost as _, RulesetSink};
 use serde_json::{Value, json};
 use std::net::IpAddr;
