@@ -41,6 +41,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("proto", &[]),
     ("support", &["proto"]),
     ("kubeschema", &["duration"]),
+    ("kubekinds", &[]),
     ("kubeview", &["kubeschema"]),
     ("quantity", &[]),
     ("kuberules", &["quantity"]),
@@ -48,6 +49,8 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("disk", &[]),
     ("duration", &[]),
     ("log-limit", &[]),
+    ("generators", &[]),
+    ("chaos-compat", &["chaos-bench", "results"]),
     ("cron", &["duration"]),
     ("yaml", &[]),
     ("kubeconfig", &["yaml"]),
@@ -56,7 +59,10 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("test-ports", &[]),
     ("test-machines", &[]),
     ("test-api", &["support", "kubeclient", "kuberules"]),
-    ("kubeclient", &["delta", "support", "proto", "kubeschema"]),
+    (
+        "kubeclient",
+        &["delta", "support", "proto", "kubekinds", "kubeschema"],
+    ),
     ("kvstore-core", &["proto"]),
     ("kvstore-storage", &["disk", "proto", "kvstore-core"]),
     ("kvstore-backup", &["proto", "kvstore-core"]),
@@ -164,11 +170,13 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ),
     ("chaos-engine", &["duration", "support", "yaml"]),
     ("tap", &[]),
-    ("xtask", &["disk"]),
+    ("results", &[]),
+    ("xtask", &["disk", "results"]),
 ];
 /// The test programs, which may use anything.
 const ROOTS: &[&str] = &[
     "chaos-tests",
+    "chaos-bench",
     "chaos-store",
     "chaos-processes",
     "chaos-floods",

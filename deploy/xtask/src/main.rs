@@ -1,6 +1,6 @@
 //! Project automation, run as `cargo xtask <task>`.
 //!
-//! `verify` changes nothing; `fix` applies automatic fixes. Nothing here depends on RocksDB, so that the task that builds it
+//! `verify` changes no source file; `fix` applies automatic fixes. Nothing here depends on RocksDB, so that the task that builds it
 //! runs on a fresh clone.
 
 mod addons;
@@ -11,17 +11,16 @@ mod bill_of_materials;
 mod console;
 mod edges;
 mod fuzz;
-mod gen_kubeschema;
-mod gen_openapi;
-mod gen_proto;
 mod package;
 mod paths;
 mod platform;
+mod python;
 mod rocksdb;
 mod scale;
 mod setup;
 mod shell;
 mod sweep;
+mod tables;
 mod test;
 mod tools;
 mod up;
@@ -36,23 +35,28 @@ tasks:
   up [ARGS]        install missing packages, build and install the release binary, and run `trireme up ARGS`
   setup            install the Debian packages that building, running and testing need
   rocksdb          build the RocksDB library once, outside the target folder
-  verify [STEP]    check format, crate edges, console, lints, tests, docs and dependencies; changes nothing
+  verify [STEP...] install missing packages, then check format, crate edges, console, lints, tests, docs and
+                   dependencies; the tests need root, and start clusters on this machine
   test [--quick]   run the tests; the quick ones need no root
   prove            inject every known bug into the simulations, which must find it
   sweep [--seed N] send boundary values for every field and parameter to the release binary; needs root
   scale --binary FILE  measure a cluster with simulated nodes under churn and faults; needs root;
                    [--nodes 1000] [--pods 30000] [--rate 20] [--seconds 300] [--patience 1800]
-  floods --binary FILE [--seconds 600] [KIND...]  flood a small server from one namespace; needs root
+  floods --binary FILE [--seconds 600] [--jobs N] [KIND...]  flood a small server from one namespace; needs root
   fuzz [--seconds N] [TARGET...]  fuzz the parsers, for 600 seconds each by default
   vm [SCENARIO...] test the package on Debian machines under QEMU; [--binary FILE] [--previous FILE] [--containers]; needs root
   addons [--binary FILE]  run the four add-ons from images of their real programs; needs root and micromamba
+  apidiff --binary FILE  compare the API's responses with kube-apiserver's; --help lists the options; needs root
+  e2e conformance|beyond-conformance|slow-and-storage --binary FILE  run upstream's end-to-end tests;
+                   --help lists the options; needs root
   fix              format the code and apply the suggestions of lints
   bench            measure the time, memory and CPU that a cluster takes; [--release]; needs root
+  bench store|api|scheduler|cluster|footprint --binary FILE  compare a build with etcd, Kubernetes or another build;
+                   --help lists the options; needs root
+  tables           generate the tables of the README and the manual from docs/results
   package          build a Debian package, an archive with an installer and a bill of materials;
                    [--debug] [--target TARGET]
-  gen-proto FACTS  write proto/ from tables of published facts
-  gen-openapi DOCUMENTS  write the required fields, defaults and enums of the OpenAPI documents
-  gen-kubeschema FACTS  write lib/kubeschema/data from tables of published facts";
+  gen-proto, gen-kubeschema, gen-openapi  write the generated files from upstream's source and server; see --help";
 
 fn main() -> anyhow::Result<()> {
     let args: Vec<String> = std::env::args().skip(1).collect();
@@ -66,30 +70,35 @@ fn main() -> anyhow::Result<()> {
         ["up", rest @ ..] => up::run(root, rest),
         ["setup"] => setup::run(true),
         ["rocksdb"] => rocksdb::ensure(root),
+        ["verify", "--step", name] => verify::step(root, name),
         ["verify", rest @ ..] => verify::run(root, rest),
-        ["test"] => test::run(root),
+        ["test"] => verify::run(root, &["packages", "rocksdb", "test"]),
         ["test", "--quick"] => test::quick(root),
         ["prove"] => test::prove(root),
         ["sweep"] => sweep::run(root, "1"),
         ["sweep", "--seed", seed] => sweep::run(root, seed),
         ["scale", rest @ ..] => scale::run(rest),
-        ["floods", rest @ ..] => shell::run(
-            shell::cargo(root)
-                .args(["run", "--locked", "-p", "chaos-floods", "--"])
-                .args(rest),
-        ),
+        ["floods", rest @ ..] => run_crate(root, "chaos-floods", rest),
         ["fuzz", rest @ ..] => fuzz::run(root, rest),
         ["vm", rest @ ..] => vm::run(root, rest),
         ["addons"] => addons::run(root, None),
         ["addons", "--binary", file] => addons::run(root, Some(Path::new(file))),
-        ["bench"] => bench::run(root, false),
-        ["bench", "--release"] => bench::run(root, true),
+        ["bench", rest @ ..] => bench::run(root, rest),
+        ["tables"] => tables::run(root),
         ["package", options @ ..] => package::run(root, options),
         ["fix"] => verify::fix(root),
-        ["gen-kubeschema", facts] => gen_kubeschema::run(Path::new(facts), root),
-        ["gen-openapi", documents] => gen_openapi::run(Path::new(documents), root),
-        ["gen-proto", facts] => gen_proto::run(Path::new(facts), root),
+        all @ ["gen-proto" | "gen-kubeschema" | "gen-openapi", ..] => run_crate(root, "generators", all),
+        all @ ["apidiff" | "e2e", ..] => run_crate(root, "chaos-compat", all),
         [] => bail!("no task given\n{TASKS}"),
         other => bail!("unknown task {other:?}\n{TASKS}"),
     }
+}
+
+/// Runs a task that is a crate of its own, so that xtask stays quick to build.
+fn run_crate(root: &Path, name: &str, args: &[&str]) -> anyhow::Result<()> {
+    shell::run(
+        shell::cargo(root)
+            .args(["run", "--locked", "-p", name, "--"])
+            .args(args),
+    )
 }

@@ -85,13 +85,23 @@ pub fn pack(root: &Path, binary: PathBuf, platform: Platform) -> anyhow::Result<
 /// # Errors
 /// When the build fails.
 pub fn build(root: &Path, is_release: bool, platform: Platform) -> anyhow::Result<PathBuf> {
+    build_program(root, "trireme", is_release, platform)
+}
+
+/// Builds the program of a crate with the flags and features of the binary, so that both share their dependencies.
+pub fn build_program(
+    root: &Path,
+    name: &str,
+    is_release: bool,
+    platform: Platform,
+) -> anyhow::Result<PathBuf> {
     let library = rocksdb::library(root, platform.cross_compiler())?;
     let target = shell::target_dir(root)?;
     // Use a separate target directory: the flags differ from other builds', so each would invalidate the other's
     // artifacts.
     let built = target.join("package-build");
     let mut build = shell::cargo(root);
-    build.args(["build", "--locked", "-p", "trireme"]);
+    build.args(["build", "--locked", "-p", "trireme", "-p", name, "--bin", name]);
     build.env("CARGO_TARGET_DIR", &built);
     build.env("CARGO_BUILD_BUILD_DIR", &built);
     build.env("ROCKSDB_LIB_DIR", library);
@@ -103,7 +113,7 @@ pub fn build(root: &Path, is_release: bool, platform: Platform) -> anyhow::Resul
         build.arg("--release");
     }
     Paths::of(root, &built)?.remove_from(&mut build);
-    shell::step("build", || shell::run(&mut build))?;
+    shell::run(&mut build)?;
     // With `--target`, cargo puts its output into a subdirectory named after the target.
     let of_target = if platform.is_native() {
         built
@@ -112,7 +122,16 @@ pub fn build(root: &Path, is_release: bool, platform: Platform) -> anyhow::Resul
     };
     Ok(of_target
         .join(if is_release { "release" } else { "debug" })
-        .join("trireme"))
+        .join(name))
+}
+
+/// Writes the binary as it is shipped: without symbols. A panic still names its file and line.
+///
+/// # Errors
+/// When `strip` fails.
+pub fn strip(built: &Path, shipped: &Path, platform: Platform) -> anyhow::Result<()> {
+    let mut strip = Command::new(platform.tool("strip"));
+    shell::run(strip.arg("--strip-unneeded").arg(built).arg("-o").arg(shipped))
 }
 
 /// Parses the options. Returns whether to make a release build (the default, unless `--debug` is given), and the
@@ -153,9 +172,7 @@ impl Release {
     fn stage(&self, root: &Path, bill: &str, prefix: &Path, installed: &str) -> anyhow::Result<()> {
         let program = prefix.join("bin/trireme");
         fs::create_dir_all(prefix.join("bin"))?;
-        fs::copy(&self.binary, &program).with_context(|| format!("copying {}", self.binary.display()))?;
-        let strip = self.platform.tool("strip");
-        shell::run(Command::new(strip).arg("--strip-unneeded").arg(&program))?;
+        strip(&self.binary, &program, self.platform)?;
         let ask = |arguments: &[&str]| shell::output(self.platform.run(&program).args(arguments));
         for (shell, file) in [
             ("bash", "share/bash-completion/completions/trireme"),
