@@ -2,6 +2,7 @@
 //!
 //! The store checks its own files when it opens.
 
+use crate::ownership::CLAIMS;
 use crate::{maintenance, rotation};
 use anyhow::{bail, ensure};
 use disk::Checkpoint;
@@ -11,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use std::path::Path;
 use trireme_config::flags::{Server, StoreState};
+use trireme_config::machine::Directories;
 use trireme_config::members;
 use trireme_config::pki::{ENCRYPTION_KEY, Holder, MEMBERS, Pki};
 use trireme_host::files;
@@ -112,6 +114,16 @@ pub fn check_before_founding(pki: &Path, data: &Path) -> anyhow::Result<()> {
         );
     }
     Ok(())
+}
+
+/// Whether a server has run here with settings that `init` must not choose again. A single server that has run from flags
+/// doesn't count, because `init` may take it over.
+pub(crate) fn has_been_set_up(directories: &Directories) -> anyhow::Result<bool> {
+    Ok(match members::known(&directories.pki)?.len() {
+        0 => false,
+        1 => directories.pki.join(CLAIMS).exists() || !directories.parts().is_empty(),
+        _ => true,
+    })
 }
 
 /// Records the keys of a server whose store has opened. A failure is only logged, because the disk may be full.

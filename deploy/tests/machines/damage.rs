@@ -106,6 +106,11 @@ fn nothing_lost_is_created_again(server: &Machine) {
     }
     assert_eq!(contents(server), before);
     server.run("mv", &["/var/backups/encryption.key", lost[1]]);
+    assert!(
+        server
+            .refuses("init --no-node")
+            .contains("server.yaml is missing")
+    );
     for line in [
         "init --no-node --server-data",
         "server --pki /etc/trireme --address 10.77.0.1 --data",

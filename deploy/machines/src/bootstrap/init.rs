@@ -160,6 +160,14 @@ async fn found(env: &Env, steps: &Steps, options: &Init, server: &Server) -> any
     let pki = Pki::new(&directories.pki).with_validity(server.certificate_validity);
     if server.external.urls.is_empty() {
         integrity::check_before_founding(&directories.pki, &server.data)?;
+        let given = &options.machine.given;
+        ensure!(
+            given.contains("pod-cidr") && given.contains("service-cidr")
+                || !integrity::has_been_set_up(directories)?,
+            "{} is missing, but this server has run before, and would get other settings. Put the file back, or repeat all \
+             original flags with the cluster's --pod-cidr and --service-cidr. They are in every agent.yaml and server.yaml",
+            directories.config(Part::Server).display()
+        );
     }
     let parts: &[Part] = if options.machine.no_node {
         &[Part::Server]
