@@ -7,7 +7,7 @@ pub use theirs::write_theirs;
 use anyhow::Context as _;
 use std::fs::{File, OpenOptions};
 use std::io::ErrorKind::{NotADirectory, NotFound, PermissionDenied, ReadOnlyFilesystem};
-use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 /// Mode of files that everyone may read.
@@ -145,6 +145,23 @@ pub fn is_shared(path: &Path) -> anyhow::Result<bool> {
     Ok(!is_ours && entries(path)?.iter().any(|entry| !entry.ends_with("lost+found")))
 }
 
+/// Fails if `path` is a file with content that isn't `what`, which has `magic` at `offset`.
+pub fn ensure_replaceable(path: &Path, what: &str, offset: u64, magic: &[u8]) -> anyhow::Result<()> {
+    if path
+        .metadata()
+        .is_ok_and(|found| found.is_file() && found.len() > 0)
+    {
+        let mut found = vec![0; magic.len()];
+        let file = File::open(path).with_context(|| format!("failed to read {}", path.display()))?;
+        anyhow::ensure!(
+            file.read_exact_at(&mut found, offset).is_ok() && found == magic,
+            "{} exists and isn't {what}; remove it, or choose another name",
+            path.display()
+        );
+    }
+    Ok(())
+}
+
 /// Like [`disk::remove_tree`], with the path in the error.
 pub fn remove_tree(path: &Path) -> anyhow::Result<()> {
     disk::remove_tree(path).with_context(|| format!("failed to remove {}", path.display()))
@@ -159,6 +176,24 @@ mod tests {
 
     fn mode(path: &Path) -> u32 {
         path.metadata().expect("it exists").permissions().mode() & 0o7777
+    }
+
+    #[test]
+    fn only_an_empty_file_or_one_of_the_same_kind_may_be_replaced() {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        for (content, expected) in [
+            ("", true),
+            ("-magic-", true),
+            ("-m", false),
+            ("passphrase", false),
+        ] {
+            std::fs::write(&file, content).expect("written");
+            assert_eq!(
+                super::ensure_replaceable(file.path(), "ours", 1, b"magic").is_ok(),
+                expected,
+                "{content}"
+            );
+        }
     }
 
     #[test]

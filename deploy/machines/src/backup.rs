@@ -65,6 +65,7 @@ pub struct Record {
 /// Fails if the store has no quorum, keys are missing, or the file can't be written. An existing file is then left
 /// unchanged.
 pub async fn save(options: &Save, open: fn(&Target) -> anyhow::Result<Access>) -> anyhow::Result<()> {
+    files::ensure_replaceable(&options.file, "a backup", 0, sealed::MAGIC)?;
     let passphrase = options.passphrase.read(true)?;
     let access = open(&options.target)?;
     let steps = Steps::begin("saving the cluster:");

@@ -48,6 +48,8 @@ fn later_machines_get_loaded_images_and_use_backups() {
     .expect("written");
     let schedule =
         "backup schedule --every 1s --folder /var/log/backups --keep 1 --key-file /etc/trireme/passphrase";
+    let refusal = server.refuses("backup save /etc/trireme/passphrase --key-file /etc/trireme/passphrase");
+    assert!(refusal.contains("isn't a backup"), "{refusal}");
     server.trireme(schedule);
     let (first, began) = (backup(&server, None), Instant::now());
     // The next one replaces it, even without the record, which earlier releases didn't write.

@@ -15,7 +15,7 @@ use argon2::{Algorithm, Argon2, Params, Version};
 use std::io::{self, Read, Write};
 use support::Random;
 
-const MAGIC: &[u8] = b"trireme-backup\n";
+pub const MAGIC: &[u8] = b"trireme-backup\n";
 const VERSION: u8 = 1;
 const SALT: usize = 16;
 const PREFIX: usize = 7;

@@ -21,6 +21,8 @@ use trireme_host::steps::Steps;
 /// Fails if the store has no quorum, a stored value is unreadable, or the file can't be written. An existing file is
 /// then left unchanged.
 pub async fn export(options: &Export, open: fn(&Target) -> anyhow::Result<Access>) -> anyhow::Result<()> {
+    // The magic number of bbolt follows the header of the first page.
+    files::ensure_replaceable(&options.file, "a snapshot", 16, &0xED0C_DAED_u32.to_le_bytes())?;
     let access = open(&options.target)?;
     let keys = access.keys.as_deref();
     let keys = keys.context(
