@@ -161,7 +161,12 @@ fn others(server: &Server, former: &PreviousConfig, contents: &Contents) -> anyh
     let is_own = |member: &KnownMember| member.peer_urls.contains(&own);
     let mut known = contents.about.members.clone();
     if former.server.is_some() {
-        known.extend(members::known(&server.keys.pki)?);
+        match members::known(&server.keys.pki) {
+            Ok(saved) => known.extend(saved),
+            Err(_) => eprintln!(
+                "WARNING: failed to read the list of members; stop the servers that joined after the backup"
+            ),
+        }
     } else if !known.iter().any(is_own) && settings::saved_by(contents)? != Some(server.address) {
         return Ok(Vec::new());
     }

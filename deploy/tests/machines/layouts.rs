@@ -101,6 +101,7 @@ fn operate(machine: &mut Machine) {
 
     let backup = shell(machine, scheduled);
     machine.stop();
+    shell(machine, ": > pki/store-members.json");
     machine.start_until_ready(&format!("restore {} --replace {key} {FLAGS}", backup.trim()));
     is_intact(machine);
 
