@@ -5,12 +5,12 @@
 
 pub mod names;
 
-use anyhow::bail;
+use anyhow::{Context as _, bail};
 use disk::Checkpoint;
+use jiff::Timestamp;
 use kvstore_server::{holds_store, is_store_entry};
 use nodeagent_server::CertificatePurpose;
 use serde::{Deserialize, Serialize};
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use trireme_config::machine::{Directories, Part};
 use trireme_config::pki::Pki;
@@ -73,7 +73,6 @@ impl Ownership {
             && (directories.server_data.join("raft").is_dir()
                 || directories.pki.join("store-ca.key").exists());
         if is_new(Part::Server) && !has_our_store {
-            warn_if_shared(&directories.server_data)?;
             ownership.claim(Place::Server)?;
         }
         if is_new(Part::Agent) && !CertificatePurpose::Client.file(&directories.agent_data).exists() {
@@ -133,6 +132,31 @@ impl Ownership {
             .is_none_or(|claim| !claim.foreign.iter().any(is_foreign))
     }
 
+    /// Copies the CAs and the signing key to a new directory, unless a claim shows whose they are. Keys that a user has made
+    /// with `trireme keys` look like those of `init`.
+    pub fn copy_unproven_keys(&self, now: Timestamp) -> anyhow::Result<()> {
+        if self.claim_of(Place::Keys).is_some() {
+            return Ok(());
+        }
+        let pki = &self.directories.pki;
+        let own = self.own(Place::Keys)?;
+        let aside = pki.join(now.strftime("replaced-%Y%m%dT%H%M%S%.3fZ").to_string());
+        for pair in [
+            ["ca.key", "ca.crt"],
+            ["store-ca.key", "store-ca.crt"],
+            ["sa.key", "sa.pub"],
+        ] {
+            for name in pair.into_iter().take_while(|name| own.contains(&pki.join(name))) {
+                files::private_directory(&aside)?;
+                let path = pki.join(name);
+                let content =
+                    std::fs::read(&path).with_context(|| format!("failed to read {}", path.display()))?;
+                files::write(&aside.join(name), &content, files::SECRET)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Writes a file to the PKI directory. A foreign file with other content is set aside first.
     pub fn put_key(&mut self, name: &str, text: &str, mode: u32) -> anyhow::Result<()> {
         let path = self.directories.pki.join(name);
@@ -176,26 +200,11 @@ fn is_of_store(path: &Path) -> bool {
     path.file_name().is_some_and(is_store_entry)
 }
 
-/// The store makes its directory private, because RocksDB's files aren't.
-fn warn_if_shared(directory: &Path) -> anyhow::Result<()> {
-    let is_of_other_user = |path: &PathBuf| path.symlink_metadata().is_ok_and(|found| found.uid() != 0);
-    if files::entries(directory)?.iter().any(is_of_other_user) {
-        println!(
-            "warning: {} has files of other users, and becomes private (mode 0700); name a subdirectory to avoid that",
-            directory.display()
-        );
-    }
-    Ok(())
-}
-
-/// The agent deletes what belongs to no pod from `pods`, and overwrites `servers`.
+/// The agent deletes what belongs to no pod from `pods`.
 fn refuse_collisions(data: &Path) -> anyhow::Result<()> {
     let of_pods = names::matching(data, r"pods/UID|lost\+found")?;
     let mut foreign = files::entries(&data.join("pods"))?;
     foreign.retain(|path| !of_pods.contains(path));
-    if of_pods.is_empty() && !data.join("containerd-opt").exists() {
-        foreign.extend(names::matching(data, "servers")?);
-    }
     if let Some(path) = foreign.first() {
         bail!(
             "{} isn't Trireme's, and the agent would replace it; choose another directory with --agent-data",

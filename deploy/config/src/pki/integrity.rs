@@ -4,7 +4,7 @@ use super::{ENCRYPTION_KEY, Holder, MEMBERS, Pki, SHARED, parse_encryption_keys}
 use anyhow::{Context as _, anyhow, ensure};
 use apiserver_server::private_key;
 use pem::Pem;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use trireme_host::files;
 use x509_parser::prelude::{FromDer as _, SubjectPublicKeyInfo, X509Certificate, X509Error};
 
@@ -53,8 +53,13 @@ impl Pki {
         Ok(keyless)
     }
 
-    /// Returns the files of CAs and signing keys that Trireme can't have generated, judging by their form.
+    /// Returns the files of CAs and signing keys that this cluster hasn't generated, judging by their form and age.
     pub fn of_other_tools(&self) -> Vec<PathBuf> {
+        let birth = |name: &str| {
+            let chain = certificates(&files::read(&self.path(name))?)?;
+            let time = parse(&chain[0])?.validity().not_before;
+            anyhow::Ok(time)
+        };
         let is_generated = |key: &str, public: &str, subject: &str| {
             let text = files::read(&self.path(key))?;
             let key = private_key(&text)?;
@@ -65,6 +70,10 @@ impl Pki {
             if public.ends_with(".crt") && self.path(public).exists() {
                 let chain = certificates(&files::read(&self.path(public))?)?;
                 ensure!(parse(&chain[0])?.subject().to_string().starts_with(subject));
+                // A cluster's two CAs are generated together, so an older one was provided.
+                for other in ["ca.crt", "store-ca.crt"].into_iter().flat_map(birth) {
+                    ensure!(birth(public)? >= other);
+                }
             }
             Ok(())
         };
@@ -148,13 +157,25 @@ impl Pki {
         remedy: &str,
         parse: impl FnOnce(&str) -> anyhow::Result<T>,
     ) -> anyhow::Result<T> {
-        let path = self.path(name);
-        let bytes = disk::read(&path).with_context(|| format!("failed to read {}", path.display()))?;
-        let bytes = bytes.with_context(|| format!("{} is missing; {remedy}", path.display()))?;
-        let text = yaml::decode(&bytes).map_err(anyhow::Error::from);
-        text.and_then(|text| parse(&text))
-            .map_err(|error| anyhow!("{} is damaged ({error}); {remedy}", path.display()))
+        inspect(&self.path(name), remedy, parse)
     }
+}
+
+/// Reads the certificates that a node trusts.
+///
+/// # Errors
+/// Names a missing or damaged file, and the remedy.
+pub fn read_trusted(file: &Path) -> anyhow::Result<String> {
+    let checked = |text: &str| certificates(text).map(|_| text.to_owned());
+    inspect(file, "copy ca.crt from a server", checked)
+}
+
+fn inspect<T>(path: &Path, remedy: &str, parse: impl FnOnce(&str) -> anyhow::Result<T>) -> anyhow::Result<T> {
+    let bytes = disk::read(path).with_context(|| format!("failed to read {}", path.display()))?;
+    let bytes = bytes.with_context(|| format!("{} is missing; {remedy}", path.display()))?;
+    let text = yaml::decode(&bytes).map_err(anyhow::Error::from);
+    text.and_then(|text| parse(&text))
+        .map_err(|error| anyhow!("{} is damaged ({error}); {remedy}", path.display()))
 }
 
 /// Parses PEM. The parser itself would skip a block that is cut short.

@@ -111,6 +111,7 @@ mod tests {
     use crate::ownership::{Ownership, Place};
     use std::path::Path;
     use trireme_config::machine::{Directories, Part};
+    use trireme_config::pki::Pki;
     use trireme_host::command::run;
 
     const POD: &str = "pods/1a46f004-2852-4c39-9db7-3a0ce851f84f";
@@ -175,6 +176,33 @@ mod tests {
     }
 
     #[test]
+    fn without_claims_an_older_ca_stays_and_the_other_keys_can_be_copied() {
+        let top = tempfile::tempdir().unwrap();
+        let top = top.path();
+        let time = |seconds: i64| jiff::Timestamp::from_second(1_800_000_000 + seconds).unwrap();
+        let generate = |now| {
+            Pki::new(top)
+                .ensure(&[], &support::Random::from_os(), now)
+                .unwrap()
+        };
+        create(top, "notes");
+        generate(time(0));
+        assert_eq!(leave(top), "notes");
+
+        generate(time(0));
+        shell(top, "find . -type f ! -name 'ca.*' -delete");
+        generate(time(60));
+        Ownership::load(&shared(top))
+            .unwrap()
+            .copy_unproven_keys(time(0))
+            .unwrap();
+        assert_eq!(
+            leave(top).replace("replaced-20270115T080000.000Z", "copy"),
+            "ca.crt ca.key copy/sa.key copy/sa.pub copy/store-ca.crt copy/store-ca.key"
+        );
+    }
+
+    #[test]
     fn what_had_our_names_before_stays() {
         let top = tempfile::tempdir().unwrap();
         let theirs = "admin.conf containerd/io.containerd.content/blob";
@@ -191,14 +219,12 @@ mod tests {
 
     #[test]
     fn a_directory_in_which_the_agent_would_destroy_files_is_refused() {
-        for name in ["pods/episode.mp3", "servers"] {
-            let top = tempfile::tempdir().unwrap();
-            create(top.path(), name);
-            let error = Ownership::survey(&shared(top.path()), &[Part::Agent])
-                .err()
-                .unwrap();
-            assert!(error.to_string().contains(name), "{error}");
-        }
+        let top = tempfile::tempdir().unwrap();
+        create(top.path(), "pods/episode.mp3");
+        let error = Ownership::survey(&shared(top.path()), &[Part::Agent])
+            .err()
+            .unwrap();
+        assert!(error.to_string().contains("pods/episode.mp3"), "{error}");
     }
 
     /// The mounts are shared, as under systemd.

@@ -1,6 +1,7 @@
 //! The order of rules and containers, with a kernel in memory.
 
 use super::{World, eventually};
+use crate::node::faults::{Damage, sample};
 use nodeagent_server::{FakeRuntime, NodeHost as _, RulesetSink};
 use serde_json::{Value, json};
 use std::net::IpAddr;
@@ -216,6 +217,41 @@ async fn without_an_api_server_only_static_pods_that_no_policy_selected_start() 
 }
 
 #[tokio::test]
+async fn damaged_policy_scopes_and_servers_are_rebuilt() {
+    let mut world = World::new().await;
+    world.config.static_pods = Some("/manifests".into());
+    world.api.put(
+        "networkpolicies",
+        "default",
+        "np",
+        policy(json!({"podSelector": {}})),
+    );
+    let api: std::net::SocketAddr = world.server.address.parse().expect("an address");
+    let slice = json!({"addressType": "IPv4", "endpoints": [{"addresses": [api.ip()]}], "ports": [{"port": api.port()}]});
+    world.api.put("endpointslices", "default", "kubernetes", slice);
+    let kernel = Kernel::with_agent(&world).await;
+    let host = Arc::clone(&world.host);
+    for name in ["policy-scopes.json", "api-servers.json"] {
+        let path = world.config.data_dir.join(name);
+        let read = || futures::FutureExt::now_or_never(host.read_file(&path))?.ok();
+        eventually(name, || read().is_some()).await;
+        let whole = read().expect("a file");
+        for damage in sample(&Damage::ALL, 2) {
+            std::mem::take(&mut world.cancel).cancel();
+            match damage.apply(&whole, Some(&b"[]".to_vec())) {
+                Some(bytes) => host.write_file(&path, &bytes, 0o600).await.expect("written"),
+                None => host.remove_tree(&path).await.expect("removed"),
+            }
+            kernel.start_agent(&world);
+            eventually(&format!("{name} after {damage:?}"), || {
+                read().as_ref() == Some(&whole)
+            })
+            .await;
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_policy_with_unreadable_peers_allows_nothing() {
     let world = World::new().await;
     let rule = json!({"from": "no list", "ports": [{"port": 4321}]});
@@ -243,7 +279,7 @@ async fn a_rewritten_list_of_servers_neither_removes_nor_exposes_the_configured_
         "ports": [{"port": stranger.local_addr().expect("an address").port()}]});
     tokio::spawn(async move { while stranger.accept().await.is_ok() {} });
     world.api.put("endpointslices", "default", "kubernetes", slice);
-    let saved = world.config.data_dir.join("servers");
+    let saved = world.config.data_dir.join("api-servers.json");
     eventually("the new list", || {
         let read = futures::FutureExt::now_or_never(world.host.read_file(&saved));
         read.expect("in memory").is_ok()
