@@ -257,7 +257,20 @@ async fn sessions_and_large_bodies_count_against_their_user() {
     let path = format!("{DEFAULT}/pods/p/exec?command=ls&stdout=true");
     let upgrade = [("connection", "Upgrade"), ("upgrade", "SPDY/3.1")];
     let exec = async |client: &Client| client.open(Method::POST, &path, &upgrade, Bytes::new()).await;
-    let sessions = std::cell::RefCell::new(Vec::new());
+    let mut sessions = Vec::new();
+    for _ in 0..9 {
+        sessions.push(exec(&ann).await);
+    }
+    // There is room for 20 more connections, but not for this body. Its declared length counts, so none has to be sent.
+    let large = [
+        ("content-type", "application/json"),
+        ("content-length", "3000000"),
+    ];
+    assert_eq!(
+        ann.open(Method::POST, MAPS, &large, Bytes::new()).await.status(),
+        429
+    );
+    let sessions = std::cell::RefCell::new(sessions);
     // Two thirds of 8 MiB hold 15 sessions with their connections. That leaves room for a connection and 85 KiB.
     until("the user has its whole share", async || {
         let response = exec(&ann).await;
@@ -271,12 +284,6 @@ async fn sessions_and_large_bodies_count_against_their_user() {
         create(&ann, DEFAULT, "configmaps").await.0 == 201
     })
     .await;
-    // A body is refused by its declared length, so none has to be sent.
-    let large = [("content-type", "application/json"), ("content-length", "500000")];
-    assert_eq!(
-        ann.open(Method::POST, MAPS, &large, Bytes::new()).await.status(),
-        429
-    );
     assert_eq!(exec(&bob).await.status(), 101);
     drop(sessions);
     until("the sessions have ended", async || {
