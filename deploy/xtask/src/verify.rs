@@ -119,6 +119,9 @@ fn overlapped(root: &Path, main: &Step, others: &[Step]) -> anyhow::Result<Vec<R
 }
 
 /// Runs a step with the lowest priority, and collects its output.
+///
+/// Linux applies the priority within a session or cgroup. Against pods and local clusters, which have their own, all of
+/// `verify` has the weight of one process.
 fn in_background(name: &'static str) -> anyhow::Result<(Row, String)> {
     let start = Instant::now();
     let (mut reader, writer) = std::io::pipe()?;
