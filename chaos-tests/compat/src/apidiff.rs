@@ -5,11 +5,12 @@ use anyhow::{Context as _, ensure};
 use chaos_bench::{Parts, Plane, Programs, Setup};
 use clap::Args;
 use results::{Figures, Results, Round};
-use serde_json::json;
+use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 use tokio::process::Command;
 
+const SEEDS: [u32; 3] = [1, 2, 3];
 /// Trireme allows privileged pods by default.
 const REFERENCE_FLAGS: &[&str] = &["--allow-privileged"];
 /// These are upstream's defaults. Trireme's own are shorter.
@@ -29,7 +30,7 @@ pub struct Options {
     #[arg(long, value_name = "FILE", value_parser = existing)]
     etcd: PathBuf,
     /// Each seed chooses a sample of the variations, and is one round on new servers
-    #[arg(long, value_delimiter = ',', default_value = "1,2,3")]
+    #[arg(long, value_delimiter = ',', default_values_t = SEEDS)]
     seeds: Vec<u32>,
     /// A factor for the size of the samples; 100 tries every variation
     #[arg(long)]
@@ -53,9 +54,14 @@ pub async fn run(options: &Options) -> anyhow::Result<()> {
         trireme: &options.run.binary,
         directory: &directory,
     };
+    let mut is_whole = options.only.is_none() && options.scale.is_none() && options.seeds == SEEDS;
     for &seed in &options.seeds {
         let reference = Plane::start(&setup(&upstream), Parts::Api, 22443, REFERENCE_FLAGS).await?;
         let candidate = Plane::start(&setup(&trireme), Parts::Api, 23443, CANDIDATE_FLAGS).await?;
+        if minor_version(&reference).await? != minor_version(&candidate).await? {
+            eprintln!("the reference is another version of Kubernetes, so the results stay with the logs");
+            is_whole = false;
+        }
         let figures = compare(options, [&reference, &candidate], seed, &directory).await?;
         results.rounds.push(Round {
             row: "all".to_owned(),
@@ -63,8 +69,13 @@ pub async fn run(options: &Options) -> anyhow::Result<()> {
             figures,
         });
     }
-    let is_whole = options.only.is_none() && options.scale.is_none();
     options.run.record("apidiff", &results, &directory, is_whole)
+}
+
+async fn minor_version(plane: &Plane) -> anyhow::Result<u32> {
+    let version: Value = serde_json::from_slice(&plane.admin.connect().await?.get("/version").await?)?;
+    let minor = version["minor"].as_str().context("/version has no minor")?;
+    Ok(minor.trim_end_matches('+').parse()?)
 }
 
 async fn compare(

@@ -33,7 +33,7 @@ pub struct Options {
     #[arg(long, value_name = "FILE", value_parser = existing)]
     kubectl: PathBuf,
     /// Archives of the tests' images, as `docker save` writes them
-    #[arg(long, value_name = "FILE", value_parser = existing, num_args = 1..)]
+    #[arg(long, value_name = "FILE", value_parser = existing, num_args = 1.., required = true)]
     images: Vec<PathBuf>,
     /// Run only this part of the suite
     #[arg(long)]

@@ -8,18 +8,38 @@ use anyhow::Context as _;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
+use std::path::Path;
 
-pub fn table(server: &Server) -> anyhow::Result<String> {
+pub fn served_documents(server: &Server) -> anyhow::Result<Vec<Value>> {
+    let mut documents = Vec::new();
+    for group in server.groups()? {
+        for version in &group.versions {
+            documents.push(server.get(&format!("/openapi/v3{}", group.path(version)))?);
+        }
+    }
+    Ok(documents)
+}
+
+pub fn saved_documents(directory: &Path) -> anyhow::Result<Vec<Value>> {
+    let mut documents = Vec::new();
+    for entry in
+        std::fs::read_dir(directory).with_context(|| format!("failed to read {}", directory.display()))?
+    {
+        let path = entry?.path();
+        let failed = || format!("failed to read {}", path.display());
+        documents
+            .push(serde_json::from_slice(&std::fs::read(&path).with_context(failed)?).with_context(failed)?);
+    }
+    Ok(documents)
+}
+
+pub fn table(documents: &[Value]) -> anyhow::Result<String> {
+    anyhow::ensure!(!documents.is_empty(), "there are no OpenAPI documents");
     let mut definitions = BTreeMap::new();
-    let groups = server.groups()?;
-    let paths = groups
-        .iter()
-        .flat_map(|group| group.versions.iter().map(|version| group.path(version)));
-    for path in paths {
-        let document = server.get(&format!("/openapi/v3{path}"))?;
+    for document in documents {
         for (name, definition) in document["components"]["schemas"]
             .as_object()
-            .with_context(|| format!("the document of {path} has no schemas"))?
+            .context("an OpenAPI document has no schemas")?
         {
             let parts: Vec<&str> = name.split('.').collect();
             definitions.insert(

@@ -8,7 +8,7 @@ mod schema;
 mod server;
 mod startup;
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 use clap::{Parser, Subcommand};
 use server::Server;
 use std::path::{Path, PathBuf};
@@ -50,7 +50,9 @@ enum Task {
     Openapi {
         /// Access to a kube-apiserver
         #[arg(long, value_name = "FILE")]
-        kubeconfig: PathBuf,
+        kubeconfig: Option<PathBuf>,
+        /// Instead, a directory with its saved OpenAPI v3 documents
+        documents: Option<PathBuf>,
     },
 }
 
@@ -109,8 +111,15 @@ fn generate(options: &Options) -> anyhow::Result<Vec<(PathBuf, String)>> {
                 files.push((data.join("startup.json"), startup::objects(&server)?));
             }
         }
-        Task::Openapi { kubeconfig } => {
-            let table = constraints::table(&connect(kubeconfig, options)?)?;
+        Task::Openapi {
+            kubeconfig,
+            documents,
+        } => {
+            let table = constraints::table(&match (kubeconfig, documents) {
+                (Some(kubeconfig), None) => constraints::served_documents(&connect(kubeconfig, options)?)?,
+                (None, Some(directory)) => constraints::saved_documents(directory)?,
+                _ => bail!("give either --kubeconfig or a directory"),
+            })?;
             files.push(("apiserver/core/src/openapi/constraints.txt".into(), table));
         }
     }

@@ -40,6 +40,7 @@ const FOR_TESTS: &[Package] = &[
     ("mmdebstrap", "tests unpack a current Python for that client"),
     ("python3-yaml", "apidiff reads its cases"),
     ("python3-typeshed", "the types of that library"),
+    ("skopeo", "pushes the images of upstream's tests"),
     ("mypy", "checks the types of apidiff"),
     ("flake8", "lints apidiff"),
     ("postgresql", "tests run it as users do, in a StatefulSet"),

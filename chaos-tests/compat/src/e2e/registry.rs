@@ -53,11 +53,7 @@ impl Registry {
 
     /// Returns the values for `--registry-mirror`.
     pub fn mirrors(&self) -> Vec<String> {
-        let hosts: BTreeSet<&str> = self
-            .digests
-            .keys()
-            .filter_map(|name| name.split('/').next())
-            .collect();
+        let hosts: BTreeSet<&str> = self.digests.keys().map(|name| split(name).0).collect();
         hosts
             .iter()
             .map(|host| format!("{host}=http://{ADDRESS}:{PORT}"))
@@ -69,10 +65,7 @@ impl Registry {
         let images: Vec<Image> = serde_json::from_str(&manifest).context("an image has no name")?;
         let digest = self.server.directory().join("digest");
         for name in images.into_iter().flat_map(|image| image.names) {
-            let (_, repository) = name
-                .split_once('/')
-                .filter(|(host, _)| host.contains('.'))
-                .with_context(|| format!("{name} doesn't begin with a registry"))?;
+            let (_, repository) = split(&name);
             let mut copy = Command::new("skopeo");
             copy.args(["copy", "--dest-tls-verify=false", "--digestfile"])
                 .arg(&digest)
@@ -82,5 +75,14 @@ impl Registry {
             self.digests.insert(name, std::fs::read_to_string(&digest)?);
         }
         Ok(())
+    }
+}
+
+/// Returns the registry of an image, and its name there. `docker save` shortens the names of Docker Hub.
+fn split(name: &str) -> (&str, String) {
+    match name.split_once('/') {
+        Some((host, rest)) if host.contains(['.', ':']) || host == "localhost" => (host, rest.to_owned()),
+        Some(_) => ("docker.io", name.to_owned()),
+        None => ("docker.io", format!("library/{name}")),
     }
 }
