@@ -36,10 +36,6 @@ pub fn etcd(source: &Path, package: &str) -> anyhow::Result<String> {
         collect(&source.join(module), package, &mut files)?;
     }
     ensure!(!files.is_empty(), "{} has no package {package}", source.display());
-    for file in &mut files {
-        // This is the log entry of etcd's v2 API, which Trireme doesn't serve.
-        file.message_type.retain(|message| message.name() != "Request");
-    }
     render(package, &files)
 }
 
