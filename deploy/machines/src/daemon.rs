@@ -4,7 +4,10 @@
 mod readiness;
 
 use crate::backup::schedule;
+use crate::cli::Output;
 use crate::overview::AFTER_REMOVAL;
+use crate::rejoin::rejoin;
+use crate::reset_quorum::reset_quorum;
 use crate::restart::{Restart, restart};
 use crate::{address, integrity, maintenance, rotation, servers, unfinished};
 use anyhow::Context as _;
@@ -15,7 +18,7 @@ use support::panics::supervise;
 use support::traces::TraceExport;
 use support::{Env, telemetry};
 use tokio_util::sync::CancellationToken;
-use trireme_config::flags::{Agent, Command, Server, ServerRole};
+use trireme_config::flags::{Agent, Command, Server, ServerAction, ServerRole};
 use trireme_config::kube_apiserver::KubeApiserver;
 use trireme_config::{configuration, machine, members, pki};
 use trireme_host::output::explain;
@@ -29,7 +32,7 @@ use trireme_roles::{balancer, server_label, threads, traces};
 pub fn run(command: Command) -> anyhow::Result<ExitCode> {
     let ended = match command {
         Command::Server(ServerRole::LookAfter(action)) => {
-            runtime::multi_threaded()?.block_on(servers::run(&action))
+            runtime::multi_threaded()?.block_on(look_after(&action))
         }
         Command::Server(ServerRole::Run(options)) => {
             let traces = traces::export(
@@ -63,6 +66,16 @@ pub fn run(command: Command) -> anyhow::Result<ExitCode> {
         }
         Err(error) if error.is::<Restart>() => Err(restart()),
         ended => ended.map(|()| ExitCode::SUCCESS),
+    }
+}
+
+/// Runs a subcommand of `trireme server`.
+async fn look_after(action: &ServerAction) -> anyhow::Result<()> {
+    match action {
+        ServerAction::List { directories } => servers::list(directories, Output::Text).await,
+        ServerAction::Remove { name, directories } => servers::remove(name, directories).await,
+        ServerAction::Rejoin { directories } => rejoin(directories).await,
+        ServerAction::ResetQuorum { directories } => reset_quorum(directories).await,
     }
 }
 

@@ -1,11 +1,9 @@
-//! `trireme server list | remove | rejoin | reset-quorum`: manages the store members.
+//! `trireme server list | remove`: manages the store members.
 
 use crate::access::{Access, client_of};
 use crate::cli::Output;
 use crate::overview::{self, Overview};
 use crate::records;
-use crate::rejoin::rejoin;
-use crate::reset_quorum::reset_quorum;
 use anyhow::{Context as _, bail, ensure};
 use apiserver_server::store_health::{Quorum, host};
 use proto::etcdserverpb::Member;
@@ -14,7 +12,7 @@ use std::time::Duration;
 use support::Env;
 use tokio::time::timeout;
 use trireme_config::api;
-use trireme_config::flags::{Server, ServerAction};
+use trireme_config::flags::Server;
 use trireme_config::machine::Directories;
 use trireme_config::members::{DEDICATED, Members};
 use trireme_config::pki::Pki;
@@ -23,16 +21,6 @@ use trireme_host::output::print_json;
 
 /// Connect timeout for checking that a server to be removed is really down.
 const CONNECTING: Duration = Duration::from_secs(2);
-
-/// Runs the subcommand.
-pub async fn run(action: &ServerAction) -> anyhow::Result<()> {
-    match action {
-        ServerAction::List { directories } => list(directories, Output::Text).await,
-        ServerAction::Remove { name, directories } => remove(name, directories).await,
-        ServerAction::Rejoin { directories } => rejoin(directories).await,
-        ServerAction::ResetQuorum { directories } => reset_quorum(directories).await,
-    }
-}
 
 /// Returns a store membership client with this server's configuration. It tries the local member first.
 ///
@@ -165,7 +153,7 @@ pub fn address(member: &Member) -> &str {
     member.peer_ur_ls.first().map_or("", |url| host(url))
 }
 
-async fn remove(name: &str, directories: &Directories) -> anyhow::Result<()> {
+pub(crate) async fn remove(name: &str, directories: &Directories) -> anyhow::Result<()> {
     let env = Env::production();
     let server = directories.server()?;
     let notes = Notes::new(&env, &server)?;
