@@ -10,7 +10,8 @@ use kvstore_backup::{
 use kvstore_core::{Batch, ClusterId, MemberId, Read, Revision};
 use kvstore_server::{BootstrapError, ClusterPeer, bootstrap_restored_cluster};
 use kvstore_storage::{
-    Engine, RocksEngine, RocksOptions, StorageError, UNFINISHED_RESTORE, remove_store, store_directory,
+    Engine, RocksEngine, RocksOptions, StorageError, UNFINISHED_RESTORE, is_store_entry, remove_store,
+    set_store_aside, store_directory,
 };
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -165,6 +166,7 @@ impl Unfinished {
     fn create(target: &Path) -> Result<Self, RestoreError> {
         let made = !target.exists();
         if !made {
+            keep_earlier_files(target).map_err(|source| failed(target, source))?;
             clear_unfinished(target).map_err(|source| failed(target, source))?;
         }
         let path = target.join(UNFINISHED_RESTORE);
@@ -211,7 +213,19 @@ impl Drop for Unfinished {
     }
 }
 
-/// Removes what an interrupted restore has left. The data directory held no store before that restore.
+/// Sets a store's files aside if they lie beside the mark. An interrupted restore has probably moved them there, but
+/// another program may have made a directory with the mark's name.
+fn keep_earlier_files(target: &Path) -> std::io::Result<()> {
+    let entries = std::fs::read_dir(target)?.collect::<Result<Vec<_>, _>>()?;
+    let mut names = entries.iter().map(std::fs::DirEntry::file_name);
+    if is_unfinished(target) && names.any(|name| name != UNFINISHED_RESTORE && is_store_entry(&name)) {
+        let aside = set_store_aside(target, None).map_err(std::io::Error::other)?;
+        eprintln!("moved the files of an earlier store to {}", aside.display());
+    }
+    Ok(())
+}
+
+/// Removes what an interrupted restore has left. The data directory must hold no other store.
 fn clear_unfinished(target: &Path) -> std::io::Result<()> {
     if is_unfinished(target) {
         remove_store(target)?;

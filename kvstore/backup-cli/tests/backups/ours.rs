@@ -109,6 +109,10 @@ fn an_empty_folder_is_restored_into_and_stays_the_same_one() {
         command(&args).await.unwrap();
         assert_eq!(std::fs::metadata(&data).unwrap().ino(), inode);
         assert!(data.join("lost+found").exists() && data.join("notes").exists());
+        assert_eq!(
+            std::fs::read(data.join("damaged-1/CURRENT")).unwrap(),
+            b"MANIFEST-000005\n"
+        );
         let member = Ours::alone(&data);
         wait_ready(&member.address).await;
         let before = snapshot_status(Path::new(&file)).unwrap().revision.0;
