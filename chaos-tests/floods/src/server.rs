@@ -29,12 +29,12 @@ impl Server {
             process: None,
             nodes: None,
         };
-        // With the local route, this process also answers at the addresses of simulated pods. Its table comes before
-        // the server's routes, which reject them.
+        // With the local routes, this process also answers at the addresses of simulated pods. The second is more
+        // specific than the server's route, which rejects them.
         let script = format!(
             "mkdir \"$1\" data; echo 2G > \"$1/{limit}\"
              ip link set lo up; ip address add {ADDRESS}/32 dev lo
-             ip route add local default dev lo table 100; ip rule add lookup 100
+             ip route add local default dev lo; ip route add local 10.244.0.0/17 dev lo
              truncate -s 1G disk; mkfs.ext4 -q -m0 disk; mount -o loop disk data
              \"$0\" keys --pki pki --address {ADDRESS} > /dev/null"
         );
