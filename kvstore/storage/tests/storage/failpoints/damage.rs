@@ -10,15 +10,18 @@ fn open(path: &Path) -> Result<Arc<dyn Engine>, StorageError> {
     Ok(Arc::new(RocksEngine::open(path, RocksOptions::default())?))
 }
 
-/// The newest file with this ending.
-fn newest(dir: &Path, ending: &str) -> PathBuf {
-    let mut files: Vec<PathBuf> = std::fs::read_dir(dir)
+fn files(dir: &Path, ending: &str) -> impl Iterator<Item = PathBuf> {
+    std::fs::read_dir(dir)
         .expect("a folder")
         .map(|entry| entry.expect("an entry").path())
-        .filter(|path| path.extension().is_some_and(|found| found == ending))
-        .collect();
-    files.sort();
-    files.pop().unwrap_or_else(|| panic!("no .{ending} file"))
+        .filter(move |path| path.extension().is_some_and(|found| found == ending))
+}
+
+/// The newest file with this ending.
+fn newest(dir: &Path, ending: &str) -> PathBuf {
+    files(dir, ending)
+        .max()
+        .unwrap_or_else(|| panic!("no .{ending} file"))
 }
 
 /// How many entries of the log are durable.
@@ -101,8 +104,11 @@ fn a_damaged_table_file_is_found_when_it_is_read_and_closes_the_store() {
         // Flush the data to a table file.
         engine.reclaim(&mut || true).expect("flushes");
     }
+    // The newest table may be another family's, which RocksDB compacts in the background.
+    let table = files(dir.path(), "sst")
+        .max_by_key(|path| path.metadata().expect("a file").len())
+        .expect("a table");
     let engine = open(dir.path()).expect("opens");
-    let table = newest(dir.path(), "sst");
     let mut bytes = std::fs::read(&table).expect("reads");
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;
