@@ -147,7 +147,8 @@ pub async fn wait_for_member(env: &Env, steps: &Steps, server: &Server) -> anyho
     let itself = Members::new(env, &pki, vec![format!("{}:{CLIENT_PORT}", server.address)])?;
     let all = Members::new(env, &pki, server.store_endpoints(&known))?;
     let saved = known.iter().find(|member| member.is_of(server));
-    let has_moved = saved.is_some_and(|member| !member.peer_urls.contains(&peer_url));
+    // The list from the time of joining has this member without a name, so it isn't found at another address.
+    let has_moved = saved.map_or(!known.is_empty(), |member| !member.peer_urls.contains(&peer_url));
     let attempt = async || {
         // After an address change, ask the other members too. They can't reach this machine's member at its new address
         // yet, so that member has no quorum.

@@ -55,6 +55,13 @@ fn five_commands_make_a_cluster_that_survives_its_machines() {
 
     // A server gets another address, and keeps its member.
     machines[2].kill();
+    // Soon after joining, its saved list of members doesn't have its name yet.
+    let list = "/etc/trireme/store-members.json";
+    let nameless = machines[2].run("cat", &[list]).replace(machines[2].name(), "");
+    machines[2].run(
+        "sh",
+        &["-c", "printf %s \"$0\" > \"$1\"", nameless.trim_end(), list],
+    );
     machines[2].move_to("10.77.0.13");
     machines[2].start_until_ready("join 10.77.0.1 --server --address 10.77.0.13");
     let servers = machines[0].trireme("server list");
