@@ -2,7 +2,12 @@
 //!
 //! The policy decides what is logged (`apiserver_core::audit`). Events have the format of `audit.k8s.io/v1`. An event is
 //! in the file before the response is sent, as in upstream's default mode. If the file can't be written, the server logs
-//! an error and continues to serve. While a write hangs, the server refuses all requests, so that clients leave it.
+//! an error and continues to serve. While a write hangs, the server refuses all requests but health checks, so
+//! that clients leave it.
+
+mod queue;
+
+pub(crate) use queue::Hung;
 
 use crate::http::{Response, full};
 use crate::user::UserInfo;
@@ -16,6 +21,7 @@ use jiff::Timestamp;
 use kubeview::meta_v1::ObjectMeta;
 use kubeview::{Object, View};
 use parking_lot::Mutex;
+use queue::{Queue, Receipt};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions, Permissions};
@@ -24,9 +30,7 @@ use std::net::SocketAddr;
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 use support::Env;
-use tokio::time::Instant;
 
 /// The size at which the log is rotated (upstream's `--audit-log-maxsize`), and the number of rotated files to keep.
 const LARGEST_FILE: u64 = 100 << 20;
@@ -36,14 +40,10 @@ const SMALLEST_FILE: u64 = 1 << 20;
 /// The end of a rotated file's name.
 const ROTATED_AT: &str = "%Y-%m-%dT%H-%M-%S%.3f";
 
-/// A write that takes this long hangs.
-const HUNG_AFTER: Duration = Duration::from_secs(3);
-
 /// An open audit log.
 pub struct AuditLog {
     policy: Policy,
-    file: Mutex<LogFile>,
-    writing_since: Mutex<Option<Instant>>,
+    queue: Queue,
 }
 
 struct LogFile {
@@ -73,27 +73,24 @@ impl AuditLog {
         {
             file.largest = largest_file(disk.f_blocks.saturating_mul(disk.f_frsize));
         }
-        Ok(Self {
-            policy,
-            file: Mutex::new(file),
-            writing_since: Mutex::default(),
-        })
+        let queue = Queue::start(move |line, now| {
+            if let Err(error) = file.append(line, now) {
+                log_limit::error!(%error, path = %file.path.display(), "failed to write to the audit log; the event is lost");
+            }
+        });
+        let queue = queue.context("failed to start the thread of the audit log")?;
+        Ok(Self { policy, queue })
     }
 
-    /// Whether a write hangs. Every further audited request would then block another thread.
+    /// Whether the write of an event is overdue.
     pub(crate) fn hangs(&self) -> bool {
-        self.writing_since
-            .lock()
-            .is_some_and(|since| since.elapsed() >= HUNG_AFTER)
+        self.queue.hangs()
     }
 
-    fn write(&self, event: &Value, now: Timestamp) {
-        let mut file = self.file.lock();
-        *self.writing_since.lock() = Some(Instant::now());
-        let appended = file.append(&format!("{event}\n"), now);
-        *self.writing_since.lock() = None;
-        if let Err(error) = appended {
-            log_limit::error!(%error, path = %file.path.display(), "failed to write to the audit log; the event is lost");
+    /// Waits for the events that no request waits for, such as those of ended watches.
+    pub(crate) async fn flush(&self, now: Timestamp) {
+        if let Err(error) = self.queue.push(String::new(), now).wait().await {
+            tracing::error!(%error, "failed to write the last events to the audit log");
         }
     }
 }
@@ -229,6 +226,9 @@ pub(crate) struct Record {
     env: Env,
     wanted: RequestAuditConfig,
     event: Value,
+    /// Whether the request waits for its events.
+    waits: bool,
+    last: Option<Receipt>,
 }
 
 /// The attributes of an authenticated request that go into its audit event.
@@ -240,13 +240,15 @@ pub(crate) struct AuditedRequest<'a> {
     pub info: &'a RequestInfo,
     /// The authenticated user.
     pub user: &'a UserInfo,
+    /// A health check never waits for the log, and has no events while the log hangs.
+    pub is_health_check: bool,
 }
 
 impl Record {
     /// Begins an event. Returns `None` if the policy doesn't select the request.
     pub(crate) fn begin(log: &Arc<AuditLog>, env: &Env, request: &AuditedRequest<'_>) -> Option<Self> {
         let wanted = log.policy.evaluate(request.user.subject(), request.info);
-        if wanted.level == Level::None {
+        if wanted.level == Level::None || (request.is_health_check && log.hangs()) {
             return None;
         }
         let AuditedRequest { info, .. } = request;
@@ -278,15 +280,27 @@ impl Record {
             kept: Some(Arc::default()),
             detailed: wanted.level >= Level::Request,
         };
-        let record = Self {
+        let mut record = Self {
             annotations,
             log: Arc::clone(log),
             env: env.clone(),
             wanted,
             event,
+            waits: !request.is_health_check,
+            last: None,
         };
         record.write("RequestReceived");
         Some(record)
+    }
+
+    /// Waits until the events so far are in the file. After a failure, the refusal doesn't wait again.
+    pub(crate) async fn written(&mut self) -> Result<(), Hung> {
+        let Some(receipt) = self.last.take().filter(|_| self.waits) else {
+            return Ok(());
+        };
+        let outcome = receipt.wait().await;
+        self.waits = outcome.is_ok();
+        outcome
     }
 
     /// Records the impersonated user, and the verb that allowed a constrained impersonation.
@@ -322,23 +336,25 @@ impl Record {
 
     /// Records the response and writes the final event. For a long-running request, the event is written when the
     /// response body is dropped.
-    pub(crate) async fn complete(mut self, response: Response, long_running: bool) -> Response {
+    pub(crate) async fn complete(mut self, response: Response, long_running: bool) -> Result<Response, Hung> {
         let status = response.status().as_u16();
         self.event["responseStatus"] = json!({"metadata": {}, "code": status});
         if long_running && response.status().is_success() {
             self.write("ResponseStarted");
-            let open = Open(self);
-            return response.map(|body| {
+            let mut open = Open(self);
+            open.0.written().await?;
+            return Ok(response.map(|body| {
                 body.map_frame(move |frame| {
                     let _held = &open;
                     frame
                 })
                 .boxed_unsync()
-            });
+            }));
         }
         if long_running || self.wanted.level < Level::RequestResponse {
             self.write("ResponseComplete");
-            return response;
+            self.written().await?;
+            return Ok(response);
         }
         let (parts, body) = response.into_parts();
         let body = body
@@ -350,7 +366,8 @@ impl Record {
             self.event["responseObject"] = object;
         }
         self.write("ResponseComplete");
-        http::Response::from_parts(parts, full(body))
+        self.written().await?;
+        Ok(http::Response::from_parts(parts, full(body)))
     }
 
     /// Decodes a JSON or protobuf body for the event. Returns `None` for other formats.
@@ -371,7 +388,7 @@ impl Record {
         Some(object)
     }
 
-    fn write(&self, stage: &str) {
+    fn write(&mut self, stage: &str) {
         if self.wanted.omit_stages.iter().any(|omitted| omitted == stage) {
             return;
         }
@@ -384,7 +401,7 @@ impl Record {
                 event["annotations"][key] = json!(value);
             }
         }
-        self.log.write(&event, self.env.clock.now());
+        self.last = Some(self.log.queue.push(format!("{event}\n"), self.env.clock.now()));
     }
 }
 
@@ -403,11 +420,9 @@ fn time(env: &Env) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{AuditLog, HUNG_AFTER, KEPT_FILES, LogFile, largest_file};
+    use super::{KEPT_FILES, LogFile, largest_file};
     use jiff::Timestamp;
     use std::fs::Permissions;
-    use std::io::Read as _;
-    use std::os::fd::AsRawFd as _;
     use std::os::unix::fs::PermissionsExt as _;
 
     #[test]
@@ -425,26 +440,6 @@ mod tests {
         assert_eq!(files, KEPT_FILES + 1);
         let last = std::fs::read_to_string(directory.path().join("audit.log")).expect("a file");
         assert_eq!(last, "line 19\n");
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn the_log_hangs_while_a_write_is_overdue() {
-        let (mut reader, pipe) = std::io::pipe().expect("a pipe");
-        let policy = "{apiVersion: audit.k8s.io/v1, kind: Policy, rules: [{level: Metadata}]}";
-        let path = format!("/proc/self/fd/{}", pipe.as_raw_fd());
-        let log = std::sync::Arc::new(AuditLog::open(policy, path.as_ref()).expect("a log"));
-        let size = 2 << 20;
-        let writing = tokio::task::spawn_blocking({
-            let log = std::sync::Arc::clone(&log);
-            move || log.write(&"x".repeat(size).into(), Timestamp::UNIX_EPOCH)
-        });
-        reader.read_exact(&mut [0]).expect("the write has begun");
-        assert!(!log.hangs());
-        tokio::time::advance(HUNG_AFTER).await;
-        assert!(log.hangs());
-        reader.read_exact(&mut vec![0; size]).expect("the event");
-        writing.await.expect("written");
-        assert!(!log.hangs());
     }
 
     #[test]

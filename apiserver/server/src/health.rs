@@ -7,9 +7,11 @@
 mod indicators;
 mod pages;
 
+use crate::audit::{AuditLog, Hung};
 use crate::http::{Response, text_response};
 use crate::leaders;
 use crate::state::State;
+use apiserver_core::RequestInfo;
 use apiserver_core::request_info::query_pairs;
 use http::StatusCode;
 use indicators::Indicators;
@@ -23,6 +25,7 @@ const STORE_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) struct Health {
     state: Arc<State>,
+    audit: Option<Arc<AuditLog>>,
     /// Whether the start-up objects have been created.
     pub started: AtomicBool,
     pub stopping: AtomicBool,
@@ -33,20 +36,28 @@ pub(crate) struct Health {
 const ALL: &[&str] = &["livez", "healthz", "readyz"];
 
 /// The name of each check, and the endpoints that include it.
-const CHECKS: [(&str, &[&str]); 6] = [
+const CHECKS: [(&str, &[&str]); 7] = [
     ("ping", ALL),
     ("etcd", ALL),
     ("informer-sync", &["readyz"]),
     ("stored-objects", &["readyz"]),
+    ("audit-log", &["healthz", "readyz"]),
     ("poststarthook/start-up-objects", &["healthz", "readyz"]),
     ("shutdown", &["readyz"]),
 ];
 
+/// Whether the request reads a health endpoint, or one of its checks.
+pub(crate) fn is_health_check(info: &RequestInfo) -> bool {
+    let endpoint = info.path.split('/').nth(1).unwrap_or_default();
+    !info.is_resource_request && info.verb == "get" && matches!(endpoint, "healthz" | "livez" | "readyz")
+}
+
 impl Health {
-    pub(crate) fn new(state: Arc<State>) -> Self {
+    pub(crate) fn new(state: Arc<State>, audit: Option<Arc<AuditLog>>) -> Self {
         Self {
             started_at: state.now(),
             state,
+            audit,
             started: AtomicBool::new(false),
             stopping: AtomicBool::new(false),
             indicators: Indicators::default(),
@@ -147,6 +158,7 @@ impl Health {
             "stored-objects" if self.state.caches.unreadable_count() > 0 => {
                 Err("a stored value is unreadable; the log names its key".to_owned())
             }
+            "audit-log" if self.audit.as_ref().is_some_and(|audit| audit.hangs()) => Err(Hung.to_string()),
             "shutdown" if self.stopping.load(Ordering::Relaxed) => Err("shutting down".to_owned()),
             "poststarthook/start-up-objects" if !self.started.load(Ordering::Relaxed) => {
                 Err("not finished".to_owned())

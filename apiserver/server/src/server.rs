@@ -321,7 +321,8 @@ impl BoundApiServer {
             (server.authenticators, server.authorizers),
             work.clone(),
         ));
-        let health = Arc::new(Health::new(Arc::clone(&state)));
+        let audit = server.audit;
+        let health = Arc::new(Health::new(Arc::clone(&state), audit.clone()));
         let history = server
             .history
             .map(|settings| Arc::new(History::new(settings, state.env.clone())));
@@ -329,7 +330,7 @@ impl BoundApiServer {
             Arc::clone(&state),
             Arc::clone(&health),
             server.more_metrics,
-            server.audit,
+            audit.clone(),
             history.clone(),
         ));
         let tasks = TaskTracker::new();
@@ -409,6 +410,9 @@ impl BoundApiServer {
         work.cancel();
         tasks.close();
         tasks.wait().await;
+        if let Some(audit) = audit {
+            audit.flush(state.now()).await;
+        }
         if let Some(history) = history {
             history.finish().await;
         }

@@ -4,13 +4,13 @@ use super::dispatch::{dispatch, find_route};
 use super::load;
 use super::preconditions::{FENCE, require_store, term_of};
 use crate::access::authorize;
-use crate::audit::{AuditLog, AuditedRequest, Record};
+use crate::audit::{AuditLog, AuditedRequest, Hung, Record};
 use crate::authn::{authenticate, impersonated};
 use crate::call::{Call, PLAIN, api_error_response, error_response};
 use crate::clients::{Claim, Load};
 use crate::diagnosis::{self, Diagnosis};
 use crate::flow_control::{FlowController, Seat};
-use crate::health::Health;
+use crate::health::{Health, is_health_check};
 use crate::heartbeats::Heartbeats;
 use crate::history::History;
 use crate::http::{
@@ -173,7 +173,9 @@ impl HandlerChain {
         drop(span);
         tracing::debug!(%remote, %method, %path, status = response.status().as_u16(), "handled a request");
         if let Some(record) = request_state.record.take() {
-            response = record.complete(response, request_state.long_running).await;
+            let completed = record.complete(response, request_state.long_running).await;
+            response =
+                completed.unwrap_or_else(|hung| error_response(&unrecorded(&method, hung), &request_headers));
         }
         let mut response = compress(&request_headers, response).await;
         if method == Method::HEAD {
@@ -216,9 +218,9 @@ impl HandlerChain {
         request_state.long_running = long_running;
         if self.audit.as_ref().is_some_and(|audit| audit.hangs()) {
             peer.retire.cancel();
-            return Err(ApiError::service_unavailable(
-                "the disk of the audit log doesn't respond",
-            ));
+            if !is_health_check(&info) {
+                return Err(Hung.refusal());
+            }
         }
         if let Some(response) = crate::console::file(&parts) {
             return Ok(response);
@@ -359,7 +361,8 @@ impl HandlerChain {
                 }
             })?;
         request_state.record = self.record(request_state, parts, peer, info, &user);
-        if let Some(record) = &request_state.record {
+        if let Some(record) = &mut request_state.record {
+            record.written().await.map_err(Hung::refusal)?;
             parts.extensions.insert(record.annotations());
         }
         let query = selectors(info, parts.uri.query().unwrap_or_default());
@@ -387,6 +390,7 @@ impl HandlerChain {
             uri: &parts.uri,
             headers: &parts.headers,
             remote: peer.remote,
+            is_health_check: is_health_check(info),
             info,
             user,
         };
@@ -447,6 +451,15 @@ impl Handler for HandlerChain {
             .entry(http::header::DATE)
             .or_insert_with(|| http_date(self.state.now()));
         response
+    }
+}
+
+/// Returns the error in place of a response whose audit event is overdue. A write may have taken effect by then.
+fn unrecorded(method: &Method, hung: Hung) -> ApiError {
+    if method.is_safe() {
+        hung.refusal()
+    } else {
+        ApiError::timeout("the audit log hangs, and the request may have taken effect", 0)
     }
 }
 

@@ -1,10 +1,11 @@
-//! The annotations of webhooks and policies in the audit log.
+//! The annotations of webhooks and policies in the audit log, and a log that hangs.
 
 use crate::cluster::Cluster;
 use crate::custom::until;
 use crate::webhook_server::{WebhookServer, patched};
 use apiserver_server::AuditLog;
 use serde_json::{Value, json};
+use std::os::fd::AsRawFd as _;
 
 const GROUP: &str = "/apis/admissionregistration.k8s.io/v1";
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
@@ -83,4 +84,31 @@ async fn webhooks_and_policies_annotate_the_events_of_what_they_have_seen() {
         let patch = json_of("patch.webhook.admission.k8s.io/round_0_index_0");
         assert_eq!(patch["patch"][0]["path"], "/data");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_server_whose_log_hangs_refuses_requests_and_answers_health_checks() {
+    let mut cluster = Cluster::without_server().await;
+    let (mut reader, pipe) = std::io::pipe().expect("a pipe");
+    let path = format!("/proc/self/fd/{}", pipe.as_raw_fd());
+    let policy = "{apiVersion: audit.k8s.io/v1, kind: Policy, rules: [{level: Metadata, nonResourceURLs: ['/livez*']}, \
+        {level: Request, resources: [{group: '', resources: [configmaps]}]}]}";
+    let log = AuditLog::open(policy, path.as_ref()).expect("a log");
+    cluster.add_server_with(|server| server.with_audit(log)).await;
+    let admin = cluster.client();
+
+    // Its last event doesn't fit into the pipe.
+    let large = json!({"metadata": {"name": "large"}, "data": {"a": "x".repeat(512 << 10)}});
+    assert_eq!(admin.post(MAPS, large).await.0, 504);
+    assert_eq!(
+        admin.post(MAPS, json!({"metadata": {"name": "refused"}})).await.0,
+        503
+    );
+    assert_eq!(admin.text("/livez/ping").await.0, 200);
+    let (code, checks) = admin.text("/readyz").await;
+    assert!(code == 500 && checks.contains("[-]audit-log"), "{checks}");
+
+    std::thread::spawn(move || std::io::copy(&mut reader, &mut std::io::sink()));
+    cluster.ready(0).await;
+    assert_eq!(admin.get(&format!("{MAPS}/refused")).await.0, 404);
 }
