@@ -1,6 +1,8 @@
 use super::probe::{Endpoint, MemberReport, Observation};
-use super::{Machine, Quorum, evaluate};
+use super::{Machine, Quorum, evaluate, observe};
+use hyper_util::rt::TokioIo;
 use proto::etcdserverpb::{Member, ResponseHeader, StatusResponse};
+use std::time::Duration;
 
 const COMMITTED: u64 = 100;
 
@@ -191,4 +193,23 @@ fn a_member_without_room_is_full_and_still_counts_for_the_quorum() {
         [true, false, false]
     );
     assert_eq!(health.quorum, Quorum::Kept { spare: 1 });
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_whose_connection_has_died_is_judged_by_a_new_one() {
+    let (near, far) = tokio::io::duplex(1 << 16);
+    let mut first = Some(TokioIo::new(near));
+    let connector = tower::service_fn(move |_: http::Uri| {
+        std::future::ready(first.take().ok_or_else(|| std::io::Error::other("refused anew")))
+    });
+    let channel =
+        tonic::transport::Endpoint::from_static("http://member").connect_with_connector_lazy(connector);
+    tokio::spawn(async move {
+        // Paused time passes only once the requests wait for their responses.
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        drop(far);
+    });
+    let observation = observe(vec![("member".to_owned(), channel)], |_| None).await;
+    let error = observation.endpoints[0].report.as_ref().expect_err("no report");
+    assert!(error.contains("refused anew"), "{error}");
 }
