@@ -1,13 +1,14 @@
 //! What else is examined when somebody asks about one object.
 
-use crate::context::{Context, controller_of, selector, selects};
+use crate::context::{Context, controller_of, is_deleted, metadata, selector, selects};
 use crate::kind::{self, Kind};
 use crate::references::{claims, needs, pod_selector, template};
 use crate::report::Reference;
 use crate::rules::unreachable_pods;
 use kubeview::View;
-use kubeview::core_v1::{PersistentVolumeClaim, Pod};
+use kubeview::core_v1::{Node, PersistentVolumeClaim, Pod};
 use kubeview::networking_v1::NetworkPolicy;
+use kubeview::policy_v1::PodDisruptionBudget;
 use serde_json::Value;
 
 /// The kinds among which the children of a custom resource are sought.
@@ -52,6 +53,11 @@ pub fn related(context: &Context<'_>, object: &Value, is_subject: bool) -> Vec<R
         kind::CLAIM => {
             related.push(kind::VOLUME.named("", PersistentVolumeClaim::new(object).spec().volume_name()))
         }
+        kind::NODE if is_subject && Node::new(object).spec().unschedulable() => {
+            related.extend(having(kind::DISRUPTION_BUDGET, &|budget| {
+                blocks_drain(context, budget, &own.name)
+            }));
+        }
         kind::CRON_JOB => related.extend(having(kind::JOB, &is_child)),
         custom if custom.group().contains('.') && !custom.group().ends_with(".k8s.io") => {
             related.extend(OWNED.into_iter().flat_map(|kind| having(kind, &is_child)));
@@ -80,4 +86,19 @@ pub fn related(context: &Context<'_>, object: &Value, is_subject: bool) -> Vec<R
     }
     related.retain(|other| !other.name.is_empty());
     related
+}
+
+/// Whether a disruption budget allows no eviction, and selects a pod that is still to leave the node.
+fn blocks_drain(context: &Context<'_>, budget: &Value, node: &str) -> bool {
+    if PodDisruptionBudget::new(budget).status().disruptions_allowed() > 0 {
+        return false;
+    }
+    let Some(selector) = pod_selector(budget) else {
+        return false;
+    };
+    context
+        .pods(metadata(budget).namespace(), &selector)
+        .is_some_and(|mut pods| {
+            pods.any(|pod| Pod::new(&pod).spec().node_name() == node && !is_deleted(&pod))
+        })
 }

@@ -10,7 +10,8 @@ use serde_json::Value;
 pub trait Source {
     fn get(&self, object: &Reference) -> Lookup;
 
-    /// Returns the matching objects in the order of their names, or `None` if they can't be listed.
+    /// Returns the matching objects in the order of their names, or `None` if they can't be listed. An empty
+    /// namespace stands for all.
     fn select(&self, kind: Kind<'_>, namespace: &str, selector: &Selector) -> Option<Vec<Reference>>;
 
     /// Returns the warnings about objects of this name, and their Events with the reason `Killing`.

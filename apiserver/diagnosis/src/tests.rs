@@ -149,7 +149,7 @@ impl Source for Cluster<'_> {
             .map(Reference::to);
         (!self.hides(kind.1)).then(|| {
             matching
-                .filter(|one| one.kind() == kind && one.namespace == namespace)
+                .filter(|one| one.kind() == kind && (namespace.is_empty() || one.namespace == namespace))
                 .collect()
         })
     }
@@ -226,6 +226,32 @@ fn a_question_about_a_workload_covers_the_service_that_it_refuses() {
         let workload = context.find(&kind::DEPLOYMENT.named("shop", "web")).unwrap();
         let related = crate::related(&context, &workload, true);
         assert_eq!(related.contains(&kind::SERVICE.named("shop", "web")), is_covered);
+    }
+}
+
+#[test]
+fn a_question_about_a_cordoned_node_covers_the_budget_that_blocks_its_drain() {
+    let healthy = parse(include_str!("tests/cluster.yaml"));
+    for (is_cordoned, allowed, host, is_covered) in [
+        (true, 0, "a", true),
+        (false, 0, "a", false),
+        (true, 1, "a", false),
+        (true, 0, "b", false),
+    ] {
+        let case = json!({
+            "Node a": {"spec": {"unschedulable": is_cordoned}},
+            "Pod web-1": {"spec": {"nodeName": host}},
+            "PodDisruptionBudget web": {"status": {"disruptionsAllowed": allowed}},
+        });
+        let cluster = Cluster::new(&healthy, &case);
+        let context = Context {
+            source: &cluster,
+            now: ago(0),
+        };
+        let node = context.find(&kind::NODE.named("", "a")).unwrap();
+        let related = crate::related(&context, &node, true);
+        let budget = kind::DISRUPTION_BUDGET.named("shop", "web");
+        assert_eq!(related.contains(&budget), is_covered, "{case}");
     }
 }
 
