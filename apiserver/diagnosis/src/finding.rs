@@ -1,7 +1,10 @@
 //! The result of one rule for one object.
 
+use crate::context::{Context, metadata, selects};
+use crate::kind;
 use crate::report::{Problem, Reference, Scope, Severity};
 use crate::words::line;
+use kuberules::selector::Selector;
 
 const MAX_EVIDENCE: usize = 8;
 const MAX_SUSPECTS: usize = 16;
@@ -20,6 +23,8 @@ pub struct Finding {
     pub(crate) explains_nothing: bool,
     /// The zone of a node that has stopped reporting.
     pub(crate) silent_in: Option<String>,
+    /// The namespaces that it concerns, if not all.
+    pub(crate) namespaces: Option<Selector>,
 }
 
 impl Finding {
@@ -97,6 +102,21 @@ impl Finding {
     pub(crate) fn of_cluster(mut self) -> Self {
         self.problem.scope = Scope::Cluster;
         self
+    }
+
+    pub(crate) fn only_in(mut self, namespaces: Option<Selector>) -> Self {
+        self.namespaces = namespaces.filter(|selector| *selector != Selector::default());
+        self
+    }
+
+    /// Whether it belongs in a report about this namespace. It does if the namespace can't be read.
+    #[must_use]
+    pub fn concerns(&self, context: &Context<'_>, namespace: &str) -> bool {
+        self.namespaces.as_ref().is_none_or(|selector| {
+            context
+                .find(&kind::NAMESPACE.named("", namespace))
+                .is_none_or(|found| selects(selector, metadata(&found)))
+        })
     }
 
     /// The objects that must be examined too, because the cause may lie there.

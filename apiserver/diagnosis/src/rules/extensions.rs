@@ -1,7 +1,7 @@
 //! The extensions on which requests depend: admission webhooks, aggregated APIs and CRDs.
 
 use super::{general, service};
-use crate::context::{APPLYING, Context, PATIENCE, condition};
+use crate::context::{APPLYING, Context, PATIENCE, condition, selector};
 use crate::finding::Finding;
 use crate::kind;
 use crate::references::needs;
@@ -87,6 +87,7 @@ pub(super) fn webhooks(context: &Context<'_>, configuration: &Value) -> Vec<Find
                     .evidence(&labelled("It is called for", &resources))
                     .warning_if(is_skipped || is_isolated)
                     .part(why)
+                    .only_in(webhook.namespace_selector().present().map(selector))
                     .see(backend)
                     .of_cluster(),
             )

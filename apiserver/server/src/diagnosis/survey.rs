@@ -46,6 +46,8 @@ pub(super) enum Subject {
 pub(super) struct Survey<'a> {
     state: &'a State,
     sight: Sight<'a>,
+    /// The namespace that is the subject, if one is.
+    namespace: Option<String>,
     findings: Findings,
     work: BTreeMap<String, usize>,
     began: Instant,
@@ -56,6 +58,10 @@ impl<'a> Survey<'a> {
     pub(super) async fn run(state: &'a State, user: &'a UserInfo, subject: &Subject) -> (Findings, Vec<Gap>) {
         let mut survey = Self {
             sight: Sight::new(state, user, !matches!(subject, Subject::Cluster)).await,
+            namespace: match subject {
+                Subject::Namespace(name) if !name.is_empty() => Some(name.clone()),
+                _ => None,
+            },
             findings: Findings::default(),
             work: BTreeMap::new(),
             began: Instant::now(),
@@ -255,7 +261,10 @@ impl<'a> Survey<'a> {
                     source: &self.sight,
                     now: self.state.now(),
                 };
-                let found = examine(&context, object, is_subject);
+                let mut found = examine(&context, object, is_subject);
+                if let Some(namespace) = &self.namespace {
+                    found.retain(|finding| finding.concerns(&context, namespace));
+                }
                 if follows {
                     next = related(&context, object, is_subject);
                     next.extend(found.iter().flat_map(|finding| finding.suspects()).cloned());

@@ -165,3 +165,29 @@ async fn a_tenant_who_asks_about_everything_gets_its_own_namespace() {
         );
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failing_webhook_concerns_only_the_namespaces_that_it_selects() {
+    let cluster = Cluster::start().await;
+    let admin = cluster.client();
+    let webhook = json!({"name": "guard.example.com", "sideEffects": "None", "admissionReviewVersions": ["v1"],
+        "clientConfig": {"service": {"namespace": "default", "name": "absent"}},
+        "namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": "default"}},
+        "rules": [{"apiGroups": [""], "apiVersions": ["v1"], "operations": ["CREATE"], "resources": ["configmaps"]}]});
+    admin
+        .create(
+            "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations",
+            json!({"metadata": {"name": "guard"}, "webhooks": [webhook]}),
+        )
+        .await;
+    let blocks = "guard.example.com blocks requests";
+    until("the webhook is reported", async || {
+        let map = json!({"metadata": {"generateName": "m"}});
+        admin.post(&format!("{CORE}/configmaps"), map).await.0 != 201 && says(&admin, NAMESPACE, blocks).await
+    })
+    .await;
+    assert!(says(&admin, "/diagnosis", blocks).await);
+    assert!(says(&admin, "/diagnosis?scope=cluster", blocks).await);
+    let (code, report) = admin.text("/diagnosis?namespace=kube-system").await;
+    assert!(code == 200 && !report.contains(blocks), "{report}");
+}
