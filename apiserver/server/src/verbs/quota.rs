@@ -42,6 +42,9 @@ pub(crate) async fn charge(
     let Some(charge) = QuotaCharge::of(resource, &writer.subresource, new, old) else {
         return Ok(());
     };
+    if passes_uncharged(&quotas_of(state, namespace).await?, &charge, writer.dry_run) {
+        return Ok(());
+    }
     let queue = state.quotas.for_namespace(namespace);
     let deadline = Instant::now() + state.store.connectivity().scaled_timeout(TIMEOUT);
     let too_long = || ApiError::internal("resource quota evaluation timed out");
@@ -74,6 +77,14 @@ pub(crate) async fn charge(
             return result;
         }
     }
+}
+
+/// Whether all quotas allow the write, and none has to be updated for it. Such a write joins no batch, so it neither
+/// waits for the update of a quota nor fails with it.
+fn passes_uncharged(quotas: &[Arc<Value>], charge: &QuotaCharge, dry_run: bool) -> bool {
+    quotas
+        .iter()
+        .all(|quota| charge.add_to(quota).is_ok_and(|next| dry_run || next.is_none()))
 }
 
 /// Whether the namespace has ResourceQuotas. If the cache has none, the store is asked too, but only for writes that
@@ -201,4 +212,31 @@ async fn write(
         rejections[index] = Some(rejection);
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::passes_uncharged;
+    use apiserver_core::Registry;
+    use apiserver_core::admission::QuotaCharge;
+    use serde_json::json;
+    use std::sync::Arc;
+
+    #[test]
+    fn an_allowed_write_that_changes_no_usage_joins_no_batch() {
+        let registry = Registry::built_in();
+        for (resource, used, dry_run, passes) in [
+            ("secrets", "1", false, true),
+            ("configmaps", "0", true, true),
+            ("configmaps", "0", false, false),
+            ("configmaps", "1", true, false),
+        ] {
+            let quota =
+                json!({"status": {"hard": {"count/configmaps": "1"}, "used": {"count/configmaps": used}}});
+            let resource = registry.lookup("", "v1", resource).expect("built in");
+            let object = json!({"metadata": {"name": "a"}});
+            let charge = QuotaCharge::of(resource, "", &object, None).expect("a charge");
+            assert_eq!(passes_uncharged(&[Arc::new(quota)], &charge, dry_run), passes);
+        }
+    }
 }
