@@ -74,7 +74,7 @@ impl Identity {
 struct Stat {
     parent: i32,
     start_time: u64,
-    /// Whether the process has exited but hasn't been reaped yet.
+    /// Whether all threads have exited, but the process hasn't been reaped yet.
     ended: bool,
     stopped: bool,
 }
@@ -88,8 +88,10 @@ impl Stat {
         // The command name may contain spaces and parentheses, so split at the last `)`.
         let fields: Vec<&str> = text.rsplit_once(')')?.1.split_whitespace().collect();
         let state = *fields.first()?;
+        // The state is that of the main thread. The others keep the process's files, locks and ports until they exit.
+        let threads: u32 = fields.get(17)?.parse().ok()?;
         Some(Self {
-            ended: matches!(state, "Z" | "X"),
+            ended: matches!(state, "Z" | "X") && threads <= 1,
             stopped: state == "T",
             parent: fields.get(1)?.parse().ok()?,
             start_time: fields.get(19)?.parse().ok()?,
@@ -346,6 +348,15 @@ mod tests {
         let fields: Vec<String> = (3..=52).map(|n| n.to_string()).collect();
         let stat = Stat::parse(&format!("1 (a) b) S 77 {}", fields[2..].join(" "))).expect("a stat line");
         assert_eq!((stat.parent, stat.start_time, stat.ended), (77, 22, false));
+    }
+
+    #[test]
+    fn a_zombie_has_ended_only_with_its_last_thread() {
+        let ended = |threads: u32| {
+            let line = format!("1 (a) Z {}{threads} 0 22", "0 ".repeat(16));
+            Stat::parse(&line).expect("a stat line").ended
+        };
+        assert_eq!([1, 2].map(ended), [true, false]);
     }
 
     #[test]
