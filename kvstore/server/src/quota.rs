@@ -63,12 +63,14 @@ impl Quota {
         }
     }
 
-    /// The limit that clients are told: the quota, or else the budget; 0 if there is neither.
+    /// The limit that clients are told: the lower of the quota and the budget; 0 if there is neither.
     pub fn limit(&self) -> u64 {
-        match self.limit {
-            0 => self.store.budget.limit().unwrap_or(0),
-            quota => quota,
-        }
+        let quota = Some(self.limit).filter(|quota| *quota != 0);
+        quota
+            .into_iter()
+            .chain(self.store.budget.limit())
+            .min()
+            .unwrap_or(0)
     }
 
     /// Checks whether a request that adds `cost` bytes fits within the quota.

@@ -203,6 +203,19 @@ async fn a_higher_quota_clears_the_alarm_and_none_never_raises_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_status_has_the_limit_that_the_store_reaches_first() {
+    for (budget, expected) in [(50_000, 50_000), (200_000, 100_000)] {
+        let node = Node::start(&MemberConfig {
+            quota_bytes: 100_000,
+            budget_cap_bytes: Some(budget),
+            ..config(&MemoryDisk::new())
+        });
+        put_soon(&node.address, "key", "").await;
+        assert_eq!(status(&node.address).await.db_size_quota, expected);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_alarm_raised_by_hand_stays_until_it_is_disarmed() {
     let node = Node::start(&config(&MemoryDisk::new()));
     let address = &node.address;
