@@ -7,7 +7,7 @@ use proto::raftpb::InspectResponse;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 use support::Fitness;
 use tokio::sync::watch;
@@ -100,6 +100,7 @@ pub struct Stalls {
     current: Mutex<Option<Stall>>,
     recent_standstill_ms: AtomicU32,
     refusing: watch::Sender<bool>,
+    starved: AtomicBool,
 }
 
 impl Stalls {
@@ -117,6 +118,17 @@ impl Stalls {
         let recent = u32::try_from(recent_standstill.as_millis()).unwrap_or(u32::MAX);
         self.recent_standstill_ms.store(recent, Ordering::Relaxed);
         std::mem::replace(&mut *self.current.lock(), stall)
+    }
+
+    /// Whether the others commit entries, and none has reached this member for long. It then has a leader, but its
+    /// watchers get nothing. The cause needn't be this member's, so this is no [`Stall`].
+    pub fn is_starved(&self) -> bool {
+        self.starved.load(Ordering::Relaxed)
+    }
+
+    /// Returns the previous value.
+    pub fn set_starved(&self, starved: bool) -> bool {
+        self.starved.swap(starved, Ordering::Relaxed)
     }
 
     /// Whether this member refuses its clients, because it is stalled and others do better.

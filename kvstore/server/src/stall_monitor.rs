@@ -84,6 +84,7 @@ impl StallMonitor {
         let mut syncs = Standstill::default();
         let mut applies = Standstill::default();
         let mut commits = Standstill::default();
+        let mut arrivals = Standstill::default();
         let mut recent = Peak::default();
         let mut applied_at_sync = 0;
         // This clock counts ticks, so that a pause of the whole process isn't blamed on the disk.
@@ -93,10 +94,9 @@ impl StallMonitor {
             now += TICK;
             let applied = self.consensus.store().applied.get();
             let committed = self.log.committed().map_or(0, |id| id.index).max(applied);
-            let known = contact
-                .last_log()
-                .map_or(0, |id| id.index)
-                .max(contact.reported_commit());
+            let stored = contact.last_log().map_or(0, |id| id.index);
+            let known = stored.max(contact.reported_commit());
+            self.judge_arrivals(arrivals.observe(stored, contact.lacks_committed(), now));
             let running = contact.running_sync();
             let sync = syncs.observe(running.unwrap_or(0), running.is_some(), now);
             let apply = applies.observe(applied, committed > applied, now);
@@ -125,6 +125,18 @@ impl StallMonitor {
                 directory: Arc::clone(directory),
             });
             self.publish(stall.as_ref(), recent.get(now));
+        }
+    }
+
+    /// The limit is above the patience, so that a stall with a known cause is reported first.
+    fn judge_arrivals(&self, standstill: Duration) {
+        let is_starved = standstill >= self.patience * 3 / 2;
+        match (self.consensus.store().stalls.set_starved(is_starved), is_starved) {
+            (false, true) => {
+                tracing::warn!("failed to receive committed entries; refusing watches that require a leader");
+            }
+            (true, false) => tracing::info!("this member receives entries again"),
+            _ => {}
         }
     }
 

@@ -222,6 +222,12 @@ impl Contact {
         self.state.lock().voter.committed_index()
     }
 
+    /// Whether this member's log lacks an entry that a leader has reported as committed.
+    pub fn lacks_committed(&self) -> bool {
+        let myself = self.myself();
+        self.state.lock().voter.lacks_committed(myself)
+    }
+
     /// The time since the last message from a leader.
     pub fn silence(&self) -> Duration {
         let state = self.state.lock();
@@ -232,11 +238,15 @@ impl Contact {
 /// Methods for a voter or a candidate.
 impl Contact {
     /// Whether this member would vote for `candidate`.
+    ///
+    /// It can't store a vote while its sync hangs. If it agreed, the new term would depose the leader once the disks
+    /// work again.
     pub fn pre_vote(&self, candidate: Candidate) -> bool {
-        let myself = self.myself();
+        let (myself, now) = (self.myself(), Instant::now());
         let mut state = self.state.lock();
-        let round = state.pace.round();
-        state.voter.pre_vote(candidate, myself, round, Instant::now())
+        let (round, timeout) = (state.pace.round(), state.pace.timeout(now));
+        let can_store = state.syncing.is_none_or(|begun| now - begun <= timeout);
+        can_store && state.voter.pre_vote(candidate, myself, round, now)
     }
 
     /// Permits a vote for `candidate` in `term`; `None` if this member must not vote for it now.
@@ -402,7 +412,8 @@ impl Contact {
             state.outage = Some(now);
         }
         if is_followed {
-            // While it has a quorum, the leader doesn't vote for other members either.
+            // While it has a quorum, the leader doesn't vote for other members either. Without one, it must: after a
+            // failed transfer it sends no heartbeats, and only an election ends its term.
             let until = now + state.pace.timeout(now);
             state.voter.follow(term, until, now);
             state.heard = Some((term, now));

@@ -45,6 +45,9 @@ fn start(
         return Err(status::stopped());
     }
     shared.check_leader(&request)?;
+    if shared.store.stalls.is_starved() && requires_leader(&request) {
+        return Err(status::no_leader());
+    }
     let options = StreamOptions {
         store: Arc::clone(&shared.store),
         consensus: shared.consensus.clone(),

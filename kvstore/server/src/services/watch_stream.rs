@@ -167,6 +167,9 @@ impl WatchStream {
                 () = tokio::time::sleep_until(leader_check), if self.options.leaderless_timeout.is_some() => {
                     let now = Instant::now();
                     leader_check = now + LEADER_CHECK;
+                    if self.options.store.stalls.is_starved() {
+                        return self.fail(status::no_leader()).await;
+                    }
                     if self.options.consensus.connected_leader().is_some() {
                         leader_seen = now;
                     } else if self.options.leaderless_timeout.is_some_and(|timeout| now - leader_seen > timeout) {

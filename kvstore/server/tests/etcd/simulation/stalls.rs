@@ -10,6 +10,8 @@ use proto::etcdserverpb::{
     MemberAddRequest, MemberUpdateRequest, MoveLeaderRequest, PutRequest, RangeRequest, StatusRequest,
     StatusResponse, WatchRequest,
 };
+use proto::raftpb::raft_client::RaftClient;
+use proto::raftpb::{AppendRequest, LeaderId, LogId, Vote, VoteRequest};
 use std::time::Duration;
 use support::Env;
 use support::sim::{Trace, sim_env};
@@ -35,6 +37,10 @@ struct Host {
 impl Host {
     fn channel(&self) -> Channel {
         support::grpc_channel(&self.env, &format!("{}:2379", self.name), None)
+    }
+
+    fn peer_channel(&self) -> Channel {
+        support::grpc_channel(&self.env, &format!("{}:2380", self.name), None)
     }
 
     async fn put(&self) -> Result<(), Status> {
@@ -249,6 +255,104 @@ fn the_leader_stays_even_if_it_is_the_last_to_finish_what_took_long_everywhere()
             assert_eq!(hosts[0].status().await.raft_term, term);
         });
     }
+}
+
+#[test]
+fn a_leader_grants_no_pre_vote_while_all_disks_hang() {
+    simulate(async |hosts| {
+        let leader = &hosts[0];
+        let term = leader.status().await.raft_term;
+        for host in &hosts {
+            host.disk.hang_syncs(true);
+        }
+        leader.put().await.unwrap_err();
+        // A follower asks this when a few heartbeats are lost.
+        let asked = RaftClient::new(leader.peer_channel())
+            .pre_vote(VoteRequest {
+                last_log: Some(LogId {
+                    term,
+                    index: u64::MAX,
+                }),
+                ..VoteRequest::default()
+            })
+            .await;
+        assert!(!asked.unwrap().into_inner().granted);
+    });
+}
+
+/// During a transfer, the leader sends no heartbeats. So it learns of a later term only by voting.
+#[test]
+fn a_transfer_to_a_member_whose_disk_hangs_ends_with_a_leader() {
+    simulate(async |[leader, sick, other]| {
+        let header = sick.status().await.header.unwrap();
+        sick.disk.hang_syncs(true);
+        let request = MoveLeaderRequest {
+            target_id: header.member_id,
+        };
+        MaintenanceClient::new(leader.channel())
+            .move_leader(request)
+            .await
+            .unwrap_err();
+        other.put().await.unwrap();
+        assert!(other.status().await.raft_term > header.raft_term);
+    });
+}
+
+/// The client repeats the leader's heartbeats, like a link that passes only small packets.
+#[test]
+fn a_member_that_gets_heartbeats_but_no_entries_ends_its_watches() {
+    simulate(async |[leader, starved, other]| {
+        let watch = async || {
+            let mut request = tonic::Request::new(futures::stream::pending::<WatchRequest>());
+            request
+                .metadata_mut()
+                .insert("hasleader", "true".parse().unwrap());
+            WatchClient::new(starved.channel()).watch(request).await
+        };
+        let mut open = watch().await.unwrap().into_inner();
+        sleep(SECOND).await;
+        starved.cut_off();
+        let heartbeats = async {
+            let mut raft = RaftClient::new(starved.peer_channel());
+            loop {
+                let StatusResponse {
+                    leader: node,
+                    raft_term: term,
+                    raft_index: index,
+                    ..
+                } = leader.status().await;
+                let heartbeat = AppendRequest {
+                    vote: Some(Vote {
+                        leader: Some(LeaderId { term, node }),
+                        committed: true,
+                    }),
+                    committed: Some(LogId { term, index }),
+                    ..AppendRequest::default()
+                };
+                raft.append(heartbeat).await.unwrap();
+                sleep(SECOND / 10).await;
+            }
+        };
+        let story = async {
+            timeout(SECOND * 6, open.message())
+                .await
+                .expect_err("nothing is missing yet");
+            leader.put().await.unwrap();
+            let ended = timeout(SECOND * 6, open.message()).await.unwrap();
+            assert_eq!(ended.unwrap_err().message(), "etcdserver: no leader");
+            assert_eq!(watch().await.unwrap_err().message(), "etcdserver: no leader");
+        };
+        tokio::select! {
+            biased;
+            () = story => {}
+            () = heartbeats => {}
+        }
+        for host in [&leader, &other] {
+            turmoil::release(starved.name, host.name);
+        }
+        sleep(SECOND * 5).await;
+        watch().await.unwrap();
+    });
 }
 
 #[test]
