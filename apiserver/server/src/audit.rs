@@ -27,6 +27,7 @@ use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions, Permissions};
 use std::io::Write as _;
 use std::net::SocketAddr;
+use std::os::fd::AsFd as _;
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -37,6 +38,8 @@ const LARGEST_FILE: u64 = 100 << 20;
 const KEPT_FILES: usize = 10;
 /// On a small file system, the log is rotated earlier, but not below this size.
 const SMALLEST_FILE: u64 = 1 << 20;
+/// The path that stands for standard output, which is never rotated.
+const STANDARD_OUTPUT: &str = "-";
 /// The end of a rotated file's name.
 const ROTATED_AT: &str = "%Y-%m-%dT%H-%M-%S%.3f";
 
@@ -68,7 +71,7 @@ impl AuditLog {
         }
         let mut file = LogFile::open(path, LARGEST_FILE)
             .with_context(|| format!("failed to open the audit log {}", path.display()))?;
-        if path.is_file()
+        if file.path.is_file()
             && let Ok(disk) = rustix::fs::fstatvfs(&file.file)
         {
             file.largest = largest_file(disk.f_blocks.saturating_mul(disk.f_frsize));
@@ -97,6 +100,14 @@ impl AuditLog {
 
 impl LogFile {
     fn open(path: &Path, largest: u64) -> std::io::Result<Self> {
+        if path == Path::new(STANDARD_OUTPUT) {
+            return Ok(Self {
+                path: PathBuf::new(),
+                file: File::from(std::io::stdout().as_fd().try_clone_to_owned()?),
+                size: 0,
+                largest: u64::MAX,
+            });
+        }
         let file = OpenOptions::new()
             .create(true)
             .append(true)
@@ -423,7 +434,15 @@ mod tests {
     use super::{KEPT_FILES, LogFile, largest_file};
     use jiff::Timestamp;
     use std::fs::Permissions;
+    use std::os::fd::AsRawFd as _;
     use std::os::unix::fs::PermissionsExt as _;
+
+    #[test]
+    fn a_dash_is_standard_output() {
+        let log = LogFile::open("-".as_ref(), 10).expect("a log");
+        let target = |fd: i32| std::fs::read_link(format!("/proc/self/fd/{fd}")).expect("open");
+        assert_eq!(target(log.file.as_raw_fd()), target(1));
+    }
 
     #[test]
     fn a_full_log_is_put_aside_and_the_oldest_go() {

@@ -8,7 +8,7 @@ use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
 /// The directories of which each machine has its own copy.
-const DIRECTORIES: [&str; 8] = [
+const DIRECTORIES: [&str; 10] = [
     "/etc/trireme",
     "/var/lib/trireme-server",
     "/var/lib/trireme-agent",
@@ -17,6 +17,8 @@ const DIRECTORIES: [&str; 8] = [
     "/var/lib/kubelet",
     "/var/lib/cni",
     "/var/backups",
+    "/etc/cni/net.d",
+    "/opt/cni/bin",
 ];
 /// The timeout for waits. It allows for unoptimised code on a busy machine with two cores.
 const PATIENCE: Duration = Duration::from_secs(180);

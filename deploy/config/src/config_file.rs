@@ -1,5 +1,7 @@
-//! `--config FILE`: YAML whose keys are the names of flags. The command line takes precedence.
+//! `--config FILE`: YAML whose keys are the names of flags, or a `KubeletConfiguration`. The command line takes
+//! precedence.
 
+mod kubelet;
 mod value;
 
 use anyhow::Context as _;
@@ -43,12 +45,20 @@ pub fn named_in(arguments: &[OsString]) -> Option<PathBuf> {
 /// Fails if the text isn't a mapping, a key is duplicated or isn't a flag of the command, or a value is invalid.
 pub fn flags(command: &Command, text: &str, given: impl Fn(&str) -> bool) -> anyhow::Result<Vec<String>> {
     let root = yaml::Document::parse(text.as_bytes())?.into_strict()?;
+    let (entries, is_of_node) = (root.entries("")?, kubelet::sets_up_a_node(command));
+    let kind = entries.iter().find(|(key, _)| *key == "kind");
+    if is_of_node && kind.and_then(|(_, kind)| kind.as_scalar()?.as_str()) == Some(kubelet::KIND) {
+        return kubelet::flags(command, &root.to_json()?, &given);
+    }
     let mut flags = Vec::new();
-    for (key, node) in root.entries("")? {
+    for (key, node) in entries {
         let argument = command
             .get_arguments()
             .find(|argument| argument.get_long() == Some(key) && key != CONFIG)
             .with_context(|| {
+                if is_of_node && let Some(advice) = kubelet::advice(key) {
+                    return format!("unknown key `{key}`; {advice}");
+                }
                 let name = command.get_name();
                 format!(
                     "unknown key `{key}`; the file's keys are the flags that `trireme {name} --help` lists"

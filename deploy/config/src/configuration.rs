@@ -89,7 +89,13 @@ impl Scheduling {
             return Ok(Configuration::default());
         };
         let text = files::read(file)?;
-        let read = || anyhow::Ok(Configuration::read(&yaml::from_slice(text.as_bytes())?)?);
+        let read = || {
+            // kube-scheduler refuses a repeated key, but earlier releases have started with one.
+            for part in yaml::Document::parse(text.as_bytes())?.ignored() {
+                tracing::warn!(%part, "a part of the scheduler's configuration is ignored");
+            }
+            anyhow::Ok(Configuration::read(&yaml::from_slice(text.as_bytes())?)?)
+        };
         read().with_context(|| format!("in {}", file.display()))
     }
 }
@@ -270,6 +276,8 @@ pub fn agent(options: &Agent) -> anyhow::Result<NodeAgentConfig> {
     if config.has_cloud_provider {
         // Listen on all addresses, because the cloud provider may report a NAT address for this machine.
         config.listen = format!("0.0.0.0:{AGENT_PORT}");
+    } else if options.address != Ipv4Addr::LOCALHOST {
+        config.listen_on_loopback = Some(format!("127.0.0.1:{AGENT_PORT}"));
     }
     if let Some(seconds) = options.node_lease_duration_seconds {
         config.lease_renewal = Duration::from_secs(seconds.into()) / LEASE_RENEWALS;

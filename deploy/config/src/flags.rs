@@ -2,6 +2,8 @@
 //! balancer.
 
 mod api;
+mod containers;
+mod eviction;
 pub mod location;
 mod protection;
 mod ranges;
@@ -496,7 +498,7 @@ pub struct Agent {
 #[serde(rename_all = "kebab-case")]
 pub struct AgentPods {
     /// DNS server for the node's pods instead of the agent; repeatable
-    #[arg(long, value_name = "ADDRESS")]
+    #[arg(long, value_name = "ADDRESS", value_delimiter = ',')]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub cluster_dns: Vec<std::net::IpAddr>,
     /// Directory with manifests of static pods, which this node runs without the API server
@@ -504,11 +506,11 @@ pub struct AgentPods {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pod_manifest_path: Option<PathBuf>,
     /// Time for pods to stop when the machine shuts down [upstream: 0s]
-    #[arg(long, value_name = "DURATION", default_value = "45s", value_parser = duration)]
+    #[arg(long, value_name = "DURATION", default_value = "45s", value_parser = runtime::period)]
     #[serde(serialize_with = "milliseconds")]
     pub shutdown_grace_period: Duration,
     /// Part of that time that is reserved for critical pods, which stop last [upstream: 0s]
-    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration)]
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = runtime::period)]
     #[serde(serialize_with = "milliseconds")]
     pub shutdown_grace_period_critical_pods: Duration,
 }

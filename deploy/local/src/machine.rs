@@ -29,6 +29,8 @@ pub const DIRECTORIES: &[&str] = &[
     "/var/log/containers",
     "/var/log/pods",
 ];
+/// The data of add-ons. A node of an earlier release goes on sharing these with the host, where its data may be.
+const OF_ADD_ONS: [&str; 2] = ["/var/lib/calico", "/var/lib/longhorn"];
 /// Where network plugins write their configuration.
 const NETWORK_CONFIGURATION: &str = "/etc/cni/net.d";
 /// The agent's directory for sockets and other runtime state.
@@ -40,10 +42,13 @@ const BEHIND_STUB: &str = "/run/systemd/resolve/resolv.conf";
 const NAMESPACE_FILES: rustix::fs::FsWord = 0x6e73_6673;
 /// The script that runs in the new namespaces. Its arguments are the host name, then the source and target of each bind
 /// mount. It unmounts `/run/netns`, because copies of those mounts would keep other nodes' network namespaces alive.
+/// The directories in `/run` hold the namespaces of pods and the sockets of add-ons.
 const SET_UP: &str = "\
     echo \"$1\" > /proc/sys/kernel/hostname; shift\n\
     mount --make-rshared /\n\
     umount --lazy --quiet /run/netns || true\n\
+    for name in netns calico cilium flannel istio-cni nri ztunnel; do\n\
+    mkdir -p /run/$name; mount -t tmpfs -o mode=755 tmpfs /run/$name; done\n\
     while [ $# -gt 0 ]; do mount --bind \"$1\" \"$2\"; shift 2; done";
 
 /// Creates the node's mount and UTS namespaces unless they exist.
@@ -55,8 +60,16 @@ pub fn make(profile: &Profile, node: &Machine) -> anyhow::Result<()> {
     }
     files.prepare()?;
     let directory = profile.directory_of(node);
+    // As a boot would, remove the file that makes an upgraded agent keep its private CNI directories.
+    files::remove(&profile.run_directory_of(node).join("containerd.toml"))?;
+    let is_new = !own(&directory, RESOLV_CONF).exists();
     let mut binds: Vec<(PathBuf, PathBuf)> = DIRECTORIES
         .iter()
+        .chain(
+            OF_ADD_ONS
+                .iter()
+                .filter(|target| is_new || own(&directory, target).exists()),
+        )
         .map(|target| (own(&directory, target), target.into()))
         .collect();
     binds.push((profile.run_directory_of(node), RUN.into()));

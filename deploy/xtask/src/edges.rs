@@ -254,6 +254,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "nodeagent-server-host",
         &[
+            "duration",
             "disk",
             "nodeagent-core",
             "kuberules",

@@ -66,10 +66,22 @@ impl serde::de::Error for Error {
             Unexpected::Map => "a map",
             _ => "another type",
         };
-        Self::mismatch(expected, found)
+        Self::mismatch(in_words(expected), found)
     }
 
     fn invalid_value(_: Unexpected<'_>, expected: &dyn Expected) -> Self {
-        Self::mismatch(expected, "a value that doesn't fit")
+        Self::mismatch(in_words(expected), "a value that doesn't fit")
     }
+}
+
+/// Replaces the names of Rust's number types, which mean nothing to a file's author.
+fn in_words(expected: &dyn Expected) -> String {
+    let name = expected.to_string();
+    let words = match name.as_str() {
+        "u8" | "u16" | "u32" | "u64" | "usize" => "a non-negative integer",
+        "i8" | "i16" | "i32" | "i64" | "isize" => "an integer",
+        "f32" | "f64" => "a number",
+        _ => return name,
+    };
+    words.to_owned()
 }

@@ -152,10 +152,13 @@ fn a_wrong_type_is_reported_with_line_and_key_but_without_the_value() {
             "labels.a: expected a string, found a list",
         ),
         ("enabled: secret", "enabled: expected a boolean, found a string"),
-        ("mode: secret", "mode: expected u16, found a string"),
+        (
+            "mode: secret",
+            "mode: expected a non-negative integer, found a string",
+        ),
         (
             "mode: 70000",
-            "mode: expected u16, found a value that doesn't fit",
+            "mode: expected a non-negative integer, found a value that doesn't fit",
         ),
     ] {
         let error = from_slice::<Sample>(format!("items:\n- name: a\n  {entry}\n").as_bytes()).unwrap_err();

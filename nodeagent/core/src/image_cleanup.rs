@@ -6,12 +6,26 @@
 use jiff::{SignedDuration, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Images are removed once disk usage reaches `HIGH_PERCENT`, until it falls to `LOW_PERCENT`.
-const HIGH_PERCENT: i64 = 85;
-const LOW_PERCENT: i64 = 80;
-/// Images that were first seen less than this long ago are kept, because they may belong to a pod that is about to
-/// start.
-const MIN_AGE: SignedDuration = SignedDuration::from_mins(2);
+/// Images are removed once disk usage reaches `high_percent`, until it falls to `low_percent`.
+#[derive(Debug, Clone, Copy)]
+pub struct ImageGcPolicy {
+    /// With 100, only disk pressure removes images.
+    pub high_percent: i64,
+    pub low_percent: i64,
+    /// Images that were first seen less than this long ago are kept, because they may belong to a pod that is about to
+    /// start.
+    pub min_age: SignedDuration,
+}
+
+impl Default for ImageGcPolicy {
+    fn default() -> Self {
+        Self {
+            high_percent: 85,
+            low_percent: 80,
+            min_age: SignedDuration::from_mins(2),
+        }
+    }
+}
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoredImage {
@@ -24,6 +38,7 @@ pub struct StoredImage {
 /// Tracks when each image was first seen and last used.
 #[derive(Debug, Clone, Default)]
 pub struct ImageHistory {
+    policy: ImageGcPolicy,
     seen: BTreeMap<String, ImageRecord>,
 }
 
@@ -34,6 +49,13 @@ struct ImageRecord {
 }
 
 impl ImageHistory {
+    pub fn new(policy: ImageGcPolicy) -> Self {
+        Self {
+            policy,
+            seen: BTreeMap::new(),
+        }
+    }
+
     /// Updates the history from the current `images`. `used` holds the IDs of the images that containers use.
     pub fn note(&mut self, images: &[StoredImage], used: &BTreeSet<String>, now: Timestamp) {
         self.seen
@@ -58,13 +80,13 @@ impl ImageHistory {
         disk: DiskUse,
         now: Timestamp,
     ) -> Vec<String> {
-        let mut excess = disk.excess();
+        let mut excess = disk.excess(self.policy);
         let mut candidates: Vec<(Timestamp, &StoredImage)> = images
             .iter()
             .filter(|image| image.was_pulled && !used.contains(&image.id))
             .filter_map(|image| {
                 let seen = self.seen.get(&image.id)?;
-                (now.duration_since(seen.first) >= MIN_AGE).then_some((seen.used, image))
+                (now.duration_since(seen.first) >= self.policy.min_age).then_some((seen.used, image))
             })
             .collect();
         candidates.sort_by_key(|(at, image)| (*at, image.id.clone()));
@@ -88,12 +110,12 @@ pub struct DiskUse {
 
 impl DiskUse {
     /// Returns the number of bytes to free, or 0 while usage is below the high threshold.
-    fn excess(self) -> i64 {
+    fn excess(self, policy: ImageGcPolicy) -> i64 {
         let used = self.total_bytes - self.available_bytes;
-        if self.total_bytes <= 0 || used < self.total_bytes / 100 * HIGH_PERCENT {
+        if self.total_bytes <= 0 || used < self.total_bytes / 100 * policy.high_percent {
             return 0;
         }
-        used - self.total_bytes / 100 * LOW_PERCENT
+        used - self.total_bytes / 100 * policy.low_percent
     }
 }
 
@@ -138,5 +160,16 @@ mod tests {
         assert_eq!(remove(15, later), ["old", "recent"]);
         assert_eq!(remove(0, later), ["old", "recent"]);
         assert!(remove(0, start).is_empty(), "nothing that has just come");
+
+        history.policy = super::ImageGcPolicy {
+            high_percent: 50,
+            low_percent: 48,
+            min_age: SignedDuration::ZERO,
+        };
+        let half = DiskUse {
+            total_bytes: 100,
+            available_bytes: 50,
+        };
+        assert_eq!(history.to_remove(&images, &set(&["busy"]), half, start), ["old"]);
     }
 }

@@ -91,15 +91,17 @@ impl<S: Clone> Keyring<S> {
                 identity_token: entry.identitytoken.unwrap_or_default(),
                 server: String::new(),
             };
-            read.push((
-                key(&location),
-                plain.with_encoded(&entry.auth.unwrap_or_default())?,
-            ));
+            read.push((location, plain.with_encoded(&entry.auth.unwrap_or_default())?));
         }
-        for (key, auth) in read {
-            self.0.entry(key).or_default().push((auth, source.clone()));
+        for (location, auth) in read {
+            self.insert(&location, auth, source.clone());
         }
         Ok(())
+    }
+
+    /// Adds credentials for a registry's URL or an image pattern.
+    pub fn insert(&mut self, location: &str, auth: RegistryAuth, source: S) {
+        self.0.entry(key(location)).or_default().push((auth, source));
     }
 
     /// Returns the credentials to try for an image: longer paths first, names before wildcards, and otherwise in
@@ -142,6 +144,18 @@ impl RegistryAuth {
 /// Returns the registry host and port in an image's name, or `docker.io` if it has none.
 pub fn registry_of(image: &str) -> &str {
     repository(image).0
+}
+
+/// Returns an image's full name without tag and digest, such as `docker.io/library/nginx`.
+pub fn repository_of(image: &str) -> String {
+    let (registry, path) = repository(image);
+    format!("{registry}{path}")
+}
+
+/// Whether an image matches a pattern such as `*.example.com/team`.
+pub fn image_matches(pattern: &str, image: &str) -> bool {
+    let (registry, path) = repository(image);
+    matches(pattern, registry, &path)
 }
 
 /// Splits an image name into registry and path: `nginx:1` becomes `docker.io` and `/library/nginx`.

@@ -40,9 +40,11 @@ pub use host_firewall::{
     AllowedTraffic, BaseChain, accepts_nothing_new, firewall_changes, host_ports_removal,
 };
 pub use image_access::{CredentialId, ImageAccess, NamedImage, PullId};
-pub use image_cleanup::{DiskUse, ImageHistory, StoredImage};
+pub use image_cleanup::{DiskUse, ImageGcPolicy, ImageHistory, StoredImage};
 pub use kernel_events::{Watched, changed_tables, may_affect_routes, table_request};
-pub use keyring::{CredentialsError, DockerFormat, Keyring, RegistryAuth, registry_of};
+pub use keyring::{
+    CredentialsError, DockerFormat, Keyring, RegistryAuth, image_matches, registry_of, repository_of,
+};
 pub use kuberules::folder_volumes;
 pub use kuberules::names::is_extended_resource;
 pub use nodeagent_network_core::{
@@ -77,7 +79,9 @@ pub use nodeagent_services_core::{
 };
 pub use port_check::{NOT_LISTENING, PortCheck, ServiceTargets, listens_at, proxied_endpoints};
 pub use registries::{Registries, RegistriesError, RegistriesFile, toml_string};
-pub use settings::{Headroom, NodeResources, SettingError, Signal, Thresholds, node_labels, node_taints};
+pub use settings::{
+    Headroom, NodeResources, SettingError, Signal, Thresholds, node_labels, node_taints, unsafe_sysctls,
+};
 pub use trial::{NO_POD_STARTS, Trial, TrialOutcome};
 pub use trim::{trim_namespace, trim_node, trim_peer, trim_service, trim_slice};
 pub use volumes::{

@@ -58,7 +58,7 @@ struct ConfigEntry {
     tls: Option<Tls>,
 }
 
-#[derive(Default, Deserialize)]
+#[derive(Default, PartialEq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct AuthEntry {
     username: String,
@@ -120,6 +120,7 @@ impl Registries {
             proxy: file.proxy,
             ..Self::default()
         };
+        unset_if_empty([&mut all.proxy.http_proxy, &mut all.proxy.https_proxy]);
         all.proxy.check().map_err(at("proxy"))?;
         for (name, entry) in file.mirrors {
             let endpoints = entry.endpoint.iter().map(|url| Endpoint::parse(url));
@@ -254,7 +255,8 @@ impl Registries {
     fn add_config(&mut self, name: &str, entry: ConfigEntry) -> Result<(), Problem> {
         check_name(name)?;
         let host = real_host(name);
-        if let Some(tls) = entry.tls {
+        if let Some(mut tls) = entry.tls {
+            unset_if_empty([&mut tls.ca_file, &mut tls.cert_file, &mut tls.key_file]);
             if tls.cert_file.is_some() != tls.key_file.is_some() {
                 return Err(Problem::Rule("cert_file and key_file must be given together"));
             }
@@ -263,7 +265,9 @@ impl Registries {
             }
             self.tls.insert(host.to_owned(), tls);
         }
-        let Some(entry) = entry.auth else { return Ok(()) };
+        let Some(entry) = entry.auth.filter(|auth| *auth != AuthEntry::default()) else {
+            return Ok(());
+        };
         if name == ANY {
             return Err(Problem::Rule(
                 "credentials need a host; otherwise any pod could have them sent anywhere",
@@ -339,6 +343,13 @@ impl Proxy {
             Some(entry) => Err(Problem::NoProxy(entry.clone())),
             None => Ok(()),
         }
+    }
+}
+
+/// Programs in Go write an empty string for a field that isn't set.
+fn unset_if_empty<const N: usize>(fields: [&mut Option<String>; N]) {
+    for field in fields {
+        field.take_if(|text| text.is_empty());
     }
 }
 

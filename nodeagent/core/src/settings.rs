@@ -5,12 +5,14 @@
 
 mod labels;
 mod reserved;
+mod sysctls;
 #[cfg(test)]
 mod tests;
 mod thresholds;
 
 pub use labels::{node_labels, node_taints};
 pub use reserved::NodeResources;
+pub use sysctls::unsafe_sysctls;
 pub use thresholds::{Headroom, Signal, Thresholds};
 
 use quantity::Quantity;

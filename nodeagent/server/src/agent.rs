@@ -191,7 +191,9 @@ impl NodeAgent {
         let connections = Arc::new(Connections::new(&env, api, client_layer)?);
         let client = connections.client();
         let services: Informer<Service> = Informer::all_with(Api::all(client.clone()), &env, trim_service);
-        let resolv = node::name_servers(host.as_ref()).await.unwrap_or_default();
+        let resolv = node::name_servers(&config, host.as_ref())
+            .await
+            .unwrap_or_default();
         let status_due = Arc::new(Notify::new());
         let data_dir = &config.data_dir;
         let context = Arc::new(Context {

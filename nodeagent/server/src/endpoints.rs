@@ -93,6 +93,13 @@ pub(crate) async fn serve(
             Some(tls)
         }
     };
+    let mut on_loopback = None;
+    if let Some(address) = &context.config.listen_on_loopback {
+        match context.env.net.listen(address).await {
+            Ok(listener) => on_loopback = Some(support::incoming(listener, tls.clone())),
+            Err(error) => tracing::warn!(%error, "failed to listen on {address}"),
+        }
+    }
     let mut incoming = support::incoming(listener, tls);
     let endpoints = Arc::new(Endpoints {
         context,
@@ -106,6 +113,7 @@ pub(crate) async fn serve(
             biased;
             () = cancel.cancelled() => return Ok(()),
             accepted = incoming.recv() => accepted,
+            Some(accepted) = async { on_loopback.as_mut()?.recv().await } => Some(accepted),
             Some(_) = tasks.join_next(), if !tasks.is_empty() => continue,
         };
         match accepted {

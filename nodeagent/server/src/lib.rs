@@ -18,20 +18,22 @@ pub use agent::NodeAgent;
 pub use linux_node::run_on_linux;
 pub use node::Purpose as CertificatePurpose;
 pub use nodeagent_core::{
-    CgroupDriver, NodeResources, RegistryAuth, SettingError, Thresholds, node_labels, node_taints,
+    CgroupDriver, NodeResources, RegistryAuth, SettingError, Signal, Thresholds, node_labels, node_taints,
+    unsafe_sysctls,
 };
 pub use nodeagent_core::{NO_POD_STARTS, OVERLAY_PORT, WIREGUARD_PORT};
 pub use nodeagent_server_host::config::{
     ContainerdConfig, DATA_ENTRIES, ExternalRuntime, HandlerError, LocalServer, NetworkPlugin,
     NodeAgentConfig, RuntimeHandler,
 };
+pub use nodeagent_server_host::credential_providers::CredentialProviders;
 pub use nodeagent_server_host::host::{
     CgroupStatistics, DiskLoad, DiskUsage, EmptyDirOptions, GroupUsage, HostFacts, HostLoad, LinuxHost,
     NodeHost, Ownership, PodNetwork,
 };
 pub use nodeagent_server_host::host::{RouteTable, RoutesSet, remove_network};
-pub use nodeagent_server_host::known_servers;
 pub use nodeagent_server_host::registries::{RegistrySettingsError, RegistrySources};
+pub use nodeagent_server_host::{known_servers, programs};
 pub use nodeagent_server_network::dns_server::{DNS_PORT, DnsServer, DnsServerConfig};
 pub use nodeagent_server_network::nftables::{Interference, Nft, RulesetSink};
 pub use nodeagent_server_network::pod_routes::{PodRoutesConfig, keep_pod_routes};

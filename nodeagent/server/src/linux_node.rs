@@ -7,7 +7,7 @@ use nodeagent_core::Registries;
 use nodeagent_server_host::config::NodeAgentConfig;
 use nodeagent_server_host::host::{LinuxHost, protect_directories};
 use nodeagent_server_host::tasks;
-use nodeagent_server_host::{foreign_files, known_servers, registries};
+use nodeagent_server_host::{foreign_files, known_servers, programs, registries};
 use nodeagent_server_network::network_policy;
 use nodeagent_server_runtime::containerd::{self, Containerd, Importer, Preload};
 use nodeagent_server_runtime::image_records;
@@ -38,6 +38,16 @@ pub fn run_on_linux(
 }
 
 async fn live(mut config: NodeAgentConfig, env: Env, cancel: CancellationToken) -> anyhow::Result<()> {
+    for program in programs::missing(&config.needs()) {
+        tracing::warn!(
+            package = program.package,
+            effect = program.loss,
+            "failed to find {program}"
+        );
+    }
+    if let Some(warning) = config.lack_of_addresses() {
+        tracing::warn!("{warning}");
+    }
     let is_external = config.external_runtime.is_some();
     let (current, settings) = watch::channel(config.registries.load(is_external)?);
     protect_directories(&config).context("failed to set the modes of the agent's directories")?;
@@ -59,7 +69,7 @@ async fn live(mut config: NodeAgentConfig, env: Env, cancel: CancellationToken) 
     }
     let snapshotter = containerd::snapshotter::choose(&config.runtime_dir());
     config.containerd.snapshotter = snapshotter.context("failed to choose containerd's snapshotter")?;
-    let containerd = Containerd::new(&config, settings.clone(), protected.is_ok());
+    let containerd = Containerd::new(&mut config, settings.clone(), protected.is_ok());
     let containerd = containerd.context("failed to configure containerd")?;
     let runtime = CriRuntime::new(&config.runtime_socket()).with_snapshotter(config.containerd.snapshotter);
     let ready = Arc::new(Notify::new());

@@ -1,6 +1,7 @@
 //! Profiles: the scheduler names that a scheduler serves, and how it scores nodes for each.
 
 mod configuration;
+mod defaults;
 #[cfg(test)]
 mod tests;
 

@@ -9,10 +9,15 @@ use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
+/// The length of the shortest key in base64, without padding.
+const SHORTEST_KEY: usize = 22;
+
 /// Why an `EncryptionConfiguration` can't be used.
 #[derive(Debug, thiserror::Error)]
 pub enum ProvidersError {
-    /// The parser's message is left out, because it may quote a key.
+    /// The parser's message, without anything that may be a key.
+    #[error("{0}")]
+    Syntax(String),
     #[error("the file isn't a valid EncryptionConfiguration of apiserver.config.k8s.io/v1")]
     Malformed,
     #[error("{field}: {problem}")]
@@ -45,7 +50,7 @@ impl EncryptionProviders {
     /// When the document is invalid, or names a KMS provider.
     pub fn parse(text: &str) -> Result<Self, ProvidersError> {
         let document: Document =
-            yaml::from_slice_strict(text.as_bytes()).map_err(|_| ProvidersError::Malformed)?;
+            yaml::from_slice_strict(text.as_bytes()).map_err(|error| without_keys(&error))?;
         let kind = (document.api_version.as_str(), document.kind.as_str());
         if !matches!(
             kind,
@@ -220,6 +225,14 @@ impl Provider {
     }
 }
 
+/// The parser quotes no values. But with a missing space, as in `{secret:KEY}`, a key is part of a field's name.
+fn without_keys(error: &yaml::Error) -> ProvidersError {
+    let text = error.to_string();
+    let words = text.split(|c: char| !c.is_ascii_alphanumeric() && !matches!(c, '+' | '/'));
+    let keys = words.filter(|word| word.len() >= SHORTEST_KEY);
+    ProvidersError::Syntax(keys.fold(text.clone(), |text, key| text.replace(key, "…")))
+}
+
 fn required<T>(field: &str, items: &[T]) -> Result<(), ProvidersError> {
     if items.is_empty() {
         return Err(invalid(field, "must not be empty"));
@@ -295,11 +308,15 @@ mod tests {
             ("{resources: [secrets]}", "providers: must not be empty"),
             (
                 "{resources: [secrets], providers: [{aes: KEYS}]}",
-                "isn't a valid",
+                "line 3: resources[0].providers[0]: unknown field `aes`",
             ),
             (
                 "{resources: [secrets], providers: [{aescbc: MDEyMzQ1Njc4OWFiY2RlZg==}]}",
-                "isn't a valid",
+                "providers[0].aescbc: expected a map",
+            ),
+            (
+                "{providers: [{aescbc: {keys: [{secret:MDEyMzQ1Njc4OWFiY2RlZg==}]}}]}",
+                "line 3",
             ),
         ] {
             let error = parse(rule).err().expect(rule);

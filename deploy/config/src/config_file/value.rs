@@ -10,7 +10,7 @@ use yaml::{Content, Node, Scalar};
 /// Converts the entry `key: node` to command-line flags.
 pub(super) fn flags(flag: &Arg, key: &str, node: &Node) -> anyhow::Result<Vec<String>> {
     let values = match (&node.content, flag.get_action()) {
-        _ if node.is_null() => &[],
+        _ if node.is_null() || is_unset(flag, node) => &[],
         (_, ArgAction::SetTrue) => {
             let is_set = node.as_scalar().and_then(Scalar::as_bool);
             let is_set = is_set.ok_or_else(|| node.mismatch(key, "a boolean"))?;
@@ -30,6 +30,14 @@ pub(super) fn flags(flag: &Arg, key: &str, node: &Node) -> anyhow::Result<Vec<St
     flags.collect()
 }
 
+/// As in Go, an empty string is an absent value, unless the flag gives it a meaning, has a default or is a boolean.
+fn is_unset(flag: &Arg, node: &Node) -> bool {
+    node.as_scalar().and_then(Scalar::as_str) == Some("")
+        && flag.get_default_values().is_empty()
+        && flag.get_value_parser().type_id() != TypeId::of::<bool>()
+        && checked(flag, String::new()).is_err()
+}
+
 /// Converts a scalar to a flag value. If the flag's parser accepts the text, it is used as on the command line, so
 /// `010` is ten and not octal. Otherwise the text is interpreted as a YAML 1.1 boolean or number.
 fn argument(flag: &Arg, scalar: &Scalar) -> Result<String, String> {
@@ -43,7 +51,7 @@ fn argument(flag: &Arg, scalar: &Scalar) -> Result<String, String> {
 }
 
 /// Validates `text` with the flag's own parser. An error from parsing the whole command line wouldn't name the file.
-fn checked(flag: &Arg, text: String) -> Result<String, String> {
+pub(super) fn checked(flag: &Arg, text: String) -> Result<String, String> {
     let alone = Arg::new("value")
         .long("value")
         .value_parser(flag.get_value_parser().clone())

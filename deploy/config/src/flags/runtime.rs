@@ -2,19 +2,24 @@
 //!
 //! Unset flags aren't saved, because earlier releases reject a configuration file with an unknown key.
 
+use super::containers::Containers;
+use super::eviction::Evictions;
 use crate::machine::absolute;
 use anyhow::{Context as _, bail, ensure};
 use clap::{Args, ValueEnum};
+use nodeagent_server::programs::Need;
 use nodeagent_server::{
-    CgroupDriver, ExternalRuntime, LinuxHost, NodeAgentConfig, NodeResources, RuntimeHandler, SettingError,
-    Thresholds, node_labels, node_taints,
+    CgroupDriver, ExternalRuntime, LinuxHost, NetworkPlugin, NodeAgentConfig, NodeResources, RuntimeHandler,
+    SettingError, node_labels, node_taints, unsafe_sysctls,
 };
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 const REGISTRIES_FILE: &str = "/etc/trireme/registries.yaml";
+const CONTAINERD_DROP_INS: &str = "/etc/trireme/containerd.d";
 /// This directory exists if the machine was booted with systemd (see `sd_booted`).
 const SYSTEMD: &str = "/run/systemd/system";
 
@@ -46,11 +51,16 @@ pub struct AgentRuntime {
     #[arg(long, value_name = "RESOURCE=QUANTITY", value_delimiter = ',', value_parser = entry(NodeResources::parse))]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub kube_reserved: Vec<String>,
-    /// Thresholds below which pods are evicted, such as `memory.available<500Mi,nodefs.available<10%`; they replace all
-    /// default ones
-    #[arg(long, value_name = "THRESHOLD", value_delimiter = ',', value_parser = entry(Thresholds::parse))]
+    #[command(flatten)]
+    #[serde(flatten)]
+    pub evictions: Evictions,
+    #[command(flatten)]
+    #[serde(flatten)]
+    pub containers: Containers,
+    /// Sysctls that pods may set besides the safe ones, such as `net.core.somaxconn,kernel.msg*`
+    #[arg(long, value_name = "PATTERN", value_delimiter = ',', value_parser = entry(unsafe_sysctls))]
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub eviction_hard: Vec<String>,
+    pub allowed_unsafe_sysctls: Vec<String>,
     /// CRI socket of the machine's own runtime, such as `unix:///run/containerd/containerd.sock` [default: a private
     /// containerd]
     #[arg(long, value_name = "URL", value_parser = endpoint)]
@@ -100,13 +110,21 @@ impl AgentRuntime {
     /// # Errors
     /// Fails in the same cases as [`Self::apply`].
     pub fn check(&self) -> anyhow::Result<()> {
-        let address = IpAddr::V4(Ipv4Addr::LOCALHOST);
-        self.apply(&mut NodeAgentConfig::new(
-            "",
-            address,
-            PathBuf::new(),
-            PathBuf::new(),
-        ))
+        self.apply(&mut blank())
+    }
+
+    /// Returns a warning if `--max-pods` is too high for the built-in network.
+    pub fn lack_of_addresses(&self) -> Option<String> {
+        let mut config = blank();
+        config.max_pods = self.max_pods?;
+        config.lack_of_addresses()
+    }
+
+    /// Returns what a node with these flags needs programs for.
+    pub fn needs(&self) -> Vec<Need> {
+        let mut config = blank();
+        self.locate(&mut config);
+        config.needs()
     }
 
     /// Checks that the external container runtime responds, if one is configured.
@@ -132,9 +150,12 @@ impl AgentRuntime {
         config.taints = node_taints(&self.register_with_taints).context("--register-with-taints")?;
         config.max_pods = self.max_pods.unwrap_or(config.max_pods);
         config.unreserved_ports.clone_from(&self.unreserved_ports);
+        config.allowed_unsafe_sysctls =
+            unsafe_sysctls(&self.allowed_unsafe_sysctls).context("--allowed-unsafe-sysctls")?;
         config.provider_id.clone_from(&self.provider_id);
         config.has_cloud_provider = self.cloud_provider.is_some();
         self.apply_resources(config)?;
+        self.containers.apply(config)?;
         self.apply_runtime(config)?;
         self.apply_registries(config)
     }
@@ -143,6 +164,9 @@ impl AgentRuntime {
     /// [`Self::apply`], it validates nothing.
     pub fn locate(&self, config: &mut NodeAgentConfig) {
         config.external_runtime = self.external();
+        config.containerd.shared_cni = Some(NetworkPlugin::default());
+        config.containerd.shares_namespaces = true;
+        config.containerd.drop_ins = Some(CONTAINERD_DROP_INS.into());
         let driver = self.cgroup_driver.as_deref().and_then(|name| name.parse().ok());
         config.cgroup_driver = driver.unwrap_or_default();
     }
@@ -150,9 +174,7 @@ impl AgentRuntime {
     fn apply_resources(&self, config: &mut NodeAgentConfig) -> anyhow::Result<()> {
         let system = NodeResources::parse(&self.system_reserved).context("--system-reserved")?;
         config.reserved = system.plus(NodeResources::parse(&self.kube_reserved).context("--kube-reserved")?);
-        if !self.eviction_hard.is_empty() {
-            config.eviction = Thresholds::parse(&self.eviction_hard).context("--eviction-hard")?;
-        }
+        self.evictions.apply(config)?;
         if let Some(resource) = LinuxHost::capacity().exhausted_by(config.reserved, &config.eviction) {
             bail!(
                 "--system-reserved, --kube-reserved and --eviction-hard leave pods none of this machine's {resource}"
@@ -213,11 +235,34 @@ impl AgentRuntime {
     }
 }
 
+fn blank() -> NodeAgentConfig {
+    NodeAgentConfig::new(
+        "",
+        IpAddr::V4(Ipv4Addr::LOCALHOST),
+        PathBuf::new(),
+        PathBuf::new(),
+    )
+}
+
 /// Returns a parser that validates one list entry with `parse` and keeps the entry's text.
-fn entry<T: 'static>(
+pub(super) fn entry<T: 'static>(
     parse: fn(&[String]) -> Result<T, SettingError>,
 ) -> impl Fn(&str) -> Result<String, SettingError> + Clone {
     move |text| parse(&[text.to_owned()]).map(|_| text.to_owned())
+}
+
+/// Parses a duration that may be zero.
+pub(super) fn period(text: &str) -> anyhow::Result<Duration> {
+    let period = duration::parse_setting(text)?;
+    ensure!(!period.is_negative(), "the duration is negative");
+    Ok(period.unsigned_abs())
+}
+
+pub(super) fn period_text<S: Serializer>(
+    period: &Option<Duration>,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    super::milliseconds(&period.unwrap_or_default(), serializer)
 }
 
 fn handler(text: &str) -> Result<String, nodeagent_server::HandlerError> {
@@ -239,7 +284,7 @@ fn socket(endpoint: &str) -> &str {
 mod tests {
     use crate::configuration;
     use crate::saved::agent_of;
-    use nodeagent_server::NodeAgentConfig;
+    use nodeagent_server::{NodeAgentConfig, Signal, Thresholds};
 
     const AGENT: &str = "name: n\naddress: 10.0.0.2\nserver: s:1\nca: /dev/null\n";
 
@@ -265,11 +310,52 @@ mod tests {
             (reserved.cpu_milli, reserved.memory_bytes, reserved.pids),
             (100, 3 << 20, 10)
         );
-        assert_eq!(config.eviction, super::Thresholds::parse(&[""]).expect("none"));
+        assert_eq!(config.eviction, Thresholds::NONE);
         assert_eq!(config.runtime_socket().to_str(), Some("/run/x.sock"));
         assert!(config.has_cloud_provider && config.provider_id.is_some());
         let unset = yaml::to_string(&super::AgentRuntime::default()).expect("text");
         assert_eq!(unset.trim(), "{}");
+    }
+
+    #[test]
+    fn soft_evictions_and_sysctls_are_saved_and_reach_the_agent() {
+        let text = "eviction-soft: memory.available<1Ki,pid.available<0%\n\
+                    eviction-soft-grace-period: memory.available=1m30s\neviction-max-pod-grace-period: -1\n\
+                    eviction-minimum-reclaim: memory.available=0Mi,nodefs.available=50%\n\
+                    eviction-pressure-transition-period: 0s\nallowed-unsafe-sysctls: kernel.msg*,net/ipv4/conf/a.1/*\n";
+        let config = configured(text).expect("valid");
+        assert_eq!(config.eviction_soft.minimum(Signal::Memory, 9999), 1024);
+        assert_eq!(config.eviction_soft_grace[&Signal::Memory].as_secs(), 90);
+        assert_eq!(config.eviction_max_pod_grace_seconds, -1);
+        assert_eq!(
+            config.eviction_minimum_reclaim.minimum(Signal::NodeFsSpace, 10),
+            5
+        );
+        assert!(config.eviction_pressure_transition.is_zero());
+        assert_eq!(
+            config.allowed_unsafe_sysctls,
+            ["kernel.msg*", "net.ipv4.conf.a/1.*"]
+        );
+    }
+
+    #[test]
+    fn the_kubelets_zero_values_are_accepted_and_too_many_pods_cause_a_warning() {
+        let text = "shutdown-grace-period: 0s\nshutdown-grace-period-critical-pods: 0s\ncloud-provider: ''\nprovider-id: ''";
+        let config = configured(text).expect("valid");
+        assert!(
+            config.shutdown_grace.is_zero() && !config.has_cloud_provider && config.provider_id.is_none()
+        );
+        for (text, warns) in [
+            ("max-pods: 253", false),
+            ("max-pods: 254", true),
+            ("max-pods: 254\ncni: none", false),
+        ] {
+            assert_eq!(
+                configured(text).expect("valid").lack_of_addresses().is_some(),
+                warns,
+                "{text}"
+            );
+        }
     }
 
     #[test]
@@ -293,9 +379,23 @@ mod tests {
                 "register-with-taints: a:NoExecute,a:NoExecute",
                 "same key and effect",
             ),
+            ("cpu-manager-policy: static", "doesn't pin pods"),
+            ("podPidsLimit: 1", "this setting is `pod-max-pids`"),
+            ("image-gc-high-threshold: 70", "(80) must be less"),
+            ("container-log-max-size: 10MB", "a positive quantity"),
+            ("resolv-conf: /no/such", "there is no file"),
+            (
+                "image-credential-provider-config: /no/such\nimage-credential-provider-bin-dir: /bin",
+                "failed to read /no/such",
+            ),
             ("max-pods: 0", "max-pods"),
             ("kube-reserved: memory=8Ei", "none of this machine's memory"),
             ("eviction-hard: memory.available=1Gi", "expected SIGNAL<QUANTITY"),
+            ("eviction-soft: memory.available<1Gi", "needs an entry"),
+            ("eviction-soft-grace-period: memory=1m", "must be one of"),
+            ("eviction-soft-grace-period: pid.available=-1s", "negative"),
+            ("allowed-unsafe-sysctls: kernel.*", "known to be namespaced"),
+            ("allowed-unsafe-sysctls: net.*.a", "a sysctl's name"),
             ("container-runtime-endpoint: tcp://a:1", "expected a socket"),
             ("cgroup-driver: v2", "cgroupfs, systemd"),
             ("runtime-handler: a=/no/such", "/no/such isn't installed"),

@@ -2,37 +2,14 @@
 
 use super::finding::{Check, Finding};
 use super::{Node, Subject};
-use std::fmt;
-use std::path::{Path, PathBuf};
+use nodeagent_server::programs::{Need, Program, missing};
 use trireme_config::flags::Cni;
 use trireme_host::command;
 use trireme_host::output::explain;
 
+pub use nodeagent_server::programs::{Version, find};
+
 const PROGRAMS: Check = Check("programs");
-
-/// A program, and the Debian package that provides it.
-type Needed = (&'static str, &'static str);
-
-/// Programs that the agent's own containerd needs. An external runtime has its own CNI plugin directory.
-const OF_RUNTIME: [Needed; 7] = [
-    ("containerd", "containerd"),
-    ("ctr", "containerd"),
-    ("runc", "runc"),
-    ("/usr/lib/cni/bridge", "containernetworking-plugins"),
-    ("/usr/lib/cni/host-local", "containernetworking-plugins"),
-    ("/usr/lib/cni/portmap", "containernetworking-plugins"),
-    ("/usr/lib/cni/loopback", "containernetworking-plugins"),
-];
-const OF_NODES: [Needed; 3] = [("nft", "nftables"), ("iptables", "iptables"), ("ip", "iproute2")];
-const OF_LOCAL_CLUSTERS: [Needed; 5] = [
-    ("nsenter", "util-linux"),
-    ("unshare", "util-linux"),
-    ("setsid", "util-linux"),
-    ("sysctl", "procps"),
-    ("kubectl", "kubernetes-client"),
-];
-/// Directories that are in root's `PATH`, but often not in other users'.
-const OF_ROOT: [&str; 3] = ["/usr/local/sbin", "/usr/sbin", "/sbin"];
 
 const CONTAINERD: Version = Version(1, 6, 0);
 /// The minimum nft version, as for kube-proxy's nftables mode.
@@ -42,35 +19,19 @@ const KUBECTL: Version = Version(1, 32, 0);
 const GET_KUBECTL: &str =
     "install kubectl 1.36 as https://kubernetes.io/docs/tasks/tools/ describes; that of Debian 12 is 1.20";
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Version(pub u32, pub u32, pub u32);
-
-impl Version {
-    /// Parses the first version number in a program's output.
-    pub fn find(text: &str) -> Option<Self> {
-        text.split(|c: char| !c.is_ascii_digit() && c != '.')
-            .find_map(|word| {
-                let mut numbers = word.split('.').map(|number| number.parse().ok());
-                Some(Self(
-                    numbers.next()??,
-                    numbers.next()??,
-                    numbers.next().flatten().unwrap_or(0),
-                ))
-            })
-    }
-}
-
-impl fmt::Display for Version {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{}.{}", self.0, self.1, self.2)
-    }
-}
-
 pub async fn examine(subject: &Subject) -> Vec<Finding> {
     let mut findings = Vec::new();
     if let Some(node) = &subject.node {
         findings.push(of_node(node));
         findings.push(runtime(node).await);
+        if subject
+            .network
+            .as_ref()
+            .is_none_or(|network| network.cni.is_built_in())
+            && let Some(warning) = node.runtime.lack_of_addresses()
+        {
+            findings.push(Check("runtime").warning(warning, "lower --max-pods"));
+        }
         findings.push(nft(version("nft", &["--version"])));
     }
     let is_encrypted = subject
@@ -78,9 +39,7 @@ pub async fn examine(subject: &Subject) -> Vec<Finding> {
         .as_ref()
         .is_some_and(|network| network.cni == Cni::Wireguard);
     if is_encrypted && (subject.node.is_some() || !subject.listen.is_empty()) {
-        findings.push(present(&[("wg", "wireguard-tools")], |program| {
-            find(program).is_some()
-        }));
+        findings.push(judge(&missing(&[Need::Encryption])));
     }
     // Only check kubectl on servers, where administrators use it.
     if !subject.listen.is_empty() {
@@ -90,21 +49,16 @@ pub async fn examine(subject: &Subject) -> Vec<Finding> {
 }
 
 pub fn of_node(node: &Node) -> Finding {
-    let of_runtime = if node.runtime.is_external() {
-        &[][..]
-    } else {
-        &OF_RUNTIME
-    };
-    present(&[of_runtime, &OF_NODES].concat(), |program| {
-        find(program).is_some()
-    })
+    judge(&missing(&node.runtime.needs()))
 }
 
 pub fn of_local_clusters() -> Finding {
-    present(
-        &[&OF_RUNTIME[..], &OF_NODES, &OF_LOCAL_CLUSTERS].concat(),
-        |program| find(program).is_some(),
-    )
+    judge(&missing(&[
+        Need::Always,
+        Need::OwnRuntime,
+        Need::Plugin,
+        Need::LocalCluster,
+    ]))
 }
 
 async fn runtime(node: &Node) -> Finding {
@@ -135,16 +89,6 @@ pub fn kubectl() -> Finding {
     of_kubectl(version("kubectl", &args))
 }
 
-/// Finds a program in `PATH` and, for users other than root, in the `sbin` directories.
-pub fn find(program: &str) -> Option<PathBuf> {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let of_root = OF_ROOT.iter().filter(|_| !rustix::process::geteuid().is_root());
-    let directories = std::env::split_paths(&path).chain(of_root.map(PathBuf::from));
-    directories
-        .map(|directory| directory.join(Path::new(program)))
-        .find(|file| file.is_file())
-}
-
 /// Runs a program and returns its standard output, or `None` if it is missing or fails.
 pub fn output(program: &str, args: &[&str]) -> Option<String> {
     command::run(find(program)?.to_str()?, args).ok()
@@ -154,18 +98,30 @@ fn version(program: &str, args: &[&str]) -> Option<Version> {
     Version::find(&output(program, args)?)
 }
 
-fn present(needed: &[Needed], is_there: impl Fn(&str) -> bool) -> Finding {
-    let missing = needed.iter().filter(|(program, _)| !is_there(program));
-    let (programs, mut packages): (Vec<&str>, Vec<&str>) = missing.copied().unzip();
-    if programs.is_empty() {
+fn judge(missing: &[&Program]) -> Finding {
+    if missing.is_empty() {
         return PROGRAMS.ok("all that nodes need are installed");
     }
+    let names = Vec::from_iter(missing.iter().map(ToString::to_string)).join(", ");
+    let repair = repair(missing, find("apt-get").is_some());
+    match missing
+        .iter()
+        .map(|program| program.loss)
+        .collect::<Option<Vec<_>>>()
+    {
+        Some(losses) => PROGRAMS.warning(format!("missing: {names}; {}", losses.join("; ")), repair),
+        None => PROGRAMS.error(format!("missing: {names}"), repair),
+    }
+}
+
+fn repair(missing: &[&Program], has_apt: bool) -> String {
+    let mut packages = Vec::from_iter(missing.iter().map(|program| program.package));
     packages.sort_unstable();
     packages.dedup();
-    PROGRAMS.error(
-        format!("missing: {}", programs.join(", ")),
-        format!("apt-get install --no-install-recommends {}", packages.join(" ")),
-    )
+    if has_apt {
+        return format!("apt-get install --no-install-recommends {}", packages.join(" "));
+    }
+    format!("install the packages that Debian calls {}", packages.join(", "))
 }
 
 fn containerd(version: Option<Version>) -> Finding {
@@ -207,7 +163,8 @@ fn of_kubectl(version: Option<Version>) -> Finding {
 #[cfg(test)]
 mod tests {
     use super::super::finding::Verdict;
-    use super::{OF_RUNTIME, Version, containerd, nft, of_kubectl, present};
+    use super::{Need, Version, containerd, judge, nft, of_kubectl, repair};
+    use nodeagent_server::programs::PROGRAMS;
 
     #[test]
     fn versions_are_judged_as_the_programs_print_them() {
@@ -238,13 +195,19 @@ mod tests {
 
     #[test]
     fn one_command_installs_all_that_is_missing() {
-        let finding = present(&OF_RUNTIME, |program| program.starts_with('/'));
-        assert_eq!(finding.message, "missing: containerd, ctr, runc");
-        assert!(
-            finding
-                .repair
-                .expect("a repair")
-                .ends_with("recommends containerd runc")
+        let missing = Vec::from_iter(PROGRAMS.iter().filter(|program| program.need == Need::OwnRuntime));
+        let finding = judge(&missing);
+        assert_eq!(
+            (finding.verdict, &*finding.message),
+            (Verdict::Error, "missing: containerd, ctr, runc")
         );
+        assert!(repair(&missing, true).ends_with("recommends containerd runc"));
+        assert!(!repair(&missing, false).contains("apt-get"));
+    }
+
+    #[test]
+    fn a_node_without_conntrack_starts_with_a_warning() {
+        let missing = Vec::from_iter(PROGRAMS.iter().filter(|program| program.name == "conntrack"));
+        assert_eq!(judge(&missing).verdict, Verdict::Warning);
     }
 }

@@ -27,7 +27,7 @@ find /etc /opt /root /run /tmp /usr/bin /usr/local /var -maxdepth 4 \( \
     -path /var/cache -o -path /var/backups -o -path /var/lib/apt -o -path /var/lib/dpkg -o -path /var/lib/systemd -o \
     -path /run/mount -o -path /root/.kube/cache -o \
     -path /var/log/journal -o -path /run/log -o -name 'systemd-private-*' -o -name 'ufw*' -o -name 'xtables.lock' \
-    \) -prune -o -print | grep -vxE '/root/.kube|/run/containerd/s|/var/lib/cni(/results)?' | kind file
+    \) -prune -o -print | grep -vxE '/root/.kube|/run/containerd/s|/var/lib/cni(/results)?|/etc/cni(/net.d)?|/opt/cni(/bin)?|/run/netns' | kind file
 "#;
 
 pub struct Inventory(BTreeSet<String>);

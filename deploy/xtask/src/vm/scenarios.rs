@@ -26,17 +26,23 @@ pub const SCENARIOS: &[(&str, Scenario)] = &[
     ("upgrade", upgrade),
 ];
 /// What `trireme delete` leaves for other local clusters: empty mount points, locks, and root's kubeconfig.
-const LEFT_BY_DELETE: [&str; 16] = [
+const LEFT_BY_DELETE: [&str; 22] = [
     "/etc/trireme",
-    "/opt/cni",
-    "/opt/cni/bin",
     "/root/.kube/config",
+    "/run/calico",
+    "/run/cilium",
+    "/run/flannel",
+    "/run/istio-cni",
     "/run/netns",
+    "/run/nri",
     "/run/trireme",
     "/run/trireme-agent",
     "/run/trireme/ha.lock",
     "/run/trireme/trireme.lock",
+    "/run/ztunnel",
+    "/var/lib/calico",
     "/var/lib/kubelet",
+    "/var/lib/longhorn",
     "/var/lib/trireme",
     "/var/lib/trireme-agent",
     "/var/lib/trireme-server",

@@ -215,16 +215,11 @@ pub fn handler_target<'a>(
         let Some(port) = resolve_port(&http.port, container) else {
             return no_port(&http.port);
         };
-        let path = http.path.clone().unwrap_or_else(|| "/".to_owned());
         return Some(HandlerTarget::Http {
             https: http.scheme.as_deref() == Some("HTTPS"),
             host: http.host.clone().filter(|h| !h.is_empty()),
             port,
-            path: if path.starts_with('/') {
-                path
-            } else {
-                format!("/{path}")
-            },
+            path: http.path.clone().unwrap_or_default(),
             headers: http
                 .http_headers
                 .iter()

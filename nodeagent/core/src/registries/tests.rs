@@ -105,3 +105,10 @@ fn mistakes_are_named_without_passwords() {
     assert!(!read("# nothing\n", &[]).expect("valid").configure_the_runtime());
     assert_eq!(toml_string("a\"\\\n"), r#""a\"\\\n""#);
 }
+
+#[test]
+fn empty_strings_are_absent_values() {
+    let text = "configs: {r.test: {tls: {ca_file: '', cert_file: '', key_file: ''}, auth: {username: '', password: ''}}}\n\
+                proxy: {http_proxy: '', https_proxy: ''}";
+    assert!(read(text, &[]).unwrap() == read("configs: {r.test: {tls: {}}}", &[]).unwrap());
+}

@@ -1,9 +1,10 @@
-//! `--eviction-hard`: how little of a resource may be left before pods are evicted.
+//! `--eviction-hard` and `--eviction-soft`: how little of a resource may be left before pods are evicted.
 //!
 //! Follows `parseThresholdStatement` and `thresholdsMet` in `pkg/kubelet/eviction/helpers.go` (1.36).
 
 use super::{Problem, SettingError, each, pair, quantity};
 use std::collections::BTreeMap;
+use std::str::FromStr;
 
 /// The default thresholds. Upstream's 10 % for `nodefs` and 15 % for `imagefs` would evict pods from large disks that
 /// still have a lot of free space. Upstream has no threshold for PIDs.
@@ -79,6 +80,25 @@ impl Signal {
     pub fn is_of_disk(self) -> bool {
         !matches!(self, Self::Memory | Self::Pids)
     }
+
+    fn named(name: &str) -> Result<Self, Problem> {
+        let signal = Self::ALL.into_iter().find(|signal| signal.name() == name);
+        signal.ok_or_else(|| Problem::NotOneOf {
+            what: "the signal",
+            allowed: Self::ALL.map(Self::name).to_vec(),
+        })
+    }
+}
+
+impl FromStr for Signal {
+    type Err = SettingError;
+
+    fn from_str(name: &str) -> Result<Self, SettingError> {
+        Self::named(name).map_err(|problem| SettingError {
+            entry: name.to_owned(),
+            problem,
+        })
+    }
 }
 
 impl Default for Thresholds {
@@ -88,6 +108,8 @@ impl Default for Thresholds {
 }
 
 impl Thresholds {
+    pub const NONE: Self = Self(BTreeMap::new());
+
     /// Reads entries like `memory.available<500Mi` and `nodefs.available<10%`. Signals that aren't listed get no
     /// threshold.
     ///
@@ -97,15 +119,37 @@ impl Thresholds {
         let mut all = BTreeMap::new();
         each(entries, |entry| {
             let (name, value) = pair(entry, '<', "SIGNAL<QUANTITY or SIGNAL<PERCENTAGE")?;
-            let signal = Signal::ALL.into_iter().find(|signal| signal.name() == name);
-            let signal = signal.ok_or_else(|| Problem::NotOneOf {
-                what: "the signal",
-                allowed: Signal::ALL.map(Signal::name).to_vec(),
-            })?;
-            all.insert(signal, Threshold::parse(value)?);
+            all.insert(Signal::named(name)?, Threshold::parse(value)?);
             Ok(())
         })?;
         Ok(Self(all))
+    }
+
+    /// Reads the entries of `--eviction-minimum-reclaim`, like `imagefs.available=2Gi` and `nodefs.available=5%`.
+    ///
+    /// # Errors
+    /// When an entry has an unknown signal, or neither a quantity nor a percentage.
+    pub fn parse_reclaims<T: AsRef<str>>(entries: &[T]) -> Result<Self, SettingError> {
+        let mut all = BTreeMap::new();
+        each(entries, |entry| {
+            let (name, value) = pair(entry, '=', "SIGNAL=QUANTITY or SIGNAL=PERCENTAGE")?;
+            let amount = match value.strip_suffix('%') {
+                Some(number) => Threshold::percentage(number)?,
+                None => Threshold::Amount(quantity(value)?.value()),
+            };
+            all.insert(Signal::named(name)?, amount);
+            Ok(())
+        })?;
+        Ok(Self(all))
+    }
+
+    /// Returns the signals that have a threshold, without those that are turned off.
+    pub fn signals(&self) -> impl Iterator<Item = Signal> {
+        let on = self
+            .0
+            .iter()
+            .filter(|(_, threshold)| **threshold != Threshold::Share(0.0));
+        on.map(|(signal, _)| *signal)
     }
 
     /// Returns the amount of `capacity` that must stay available for a signal.
@@ -140,16 +184,20 @@ impl Threshold {
         match text.strip_suffix('%') {
             // Upstream treats 100% like 0%: both disable the signal.
             Some("100") => Ok(Self::Share(0.0)),
-            Some(number) => match number.parse::<f32>() {
-                Ok(percent) if (0.0..=100.0).contains(&percent) => Ok(Self::Share(percent / 100.0)),
-                _ => Err(Problem::Form("a percentage from 0% to 100%")),
-            },
+            Some(number) => Self::percentage(number),
             None => match quantity(text)?.value() {
                 0 => Err(Problem::Rule(
                     "the quantity must be positive; 0% turns a signal off",
                 )),
                 amount => Ok(Self::Amount(amount)),
             },
+        }
+    }
+
+    fn percentage(number: &str) -> Result<Self, Problem> {
+        match number.parse::<f32>() {
+            Ok(percent) if (0.0..=100.0).contains(&percent) => Ok(Self::Share(percent / 100.0)),
+            _ => Err(Problem::Form("a percentage from 0% to 100%")),
         }
     }
 }

@@ -4,11 +4,13 @@ pub mod handlers;
 
 pub use handlers::{HandlerError, RuntimeHandler};
 
+use crate::credential_providers::CredentialProviders;
+use crate::programs::{Need, plugin_directory};
 use crate::registries::RegistrySources;
 use ipnet::{IpNet, Ipv6Net};
 use k8s_openapi::api::core::v1::Taint;
 use kubeclient::{ClientConfig, Credentials};
-use nodeagent_core::{CgroupDriver, Family, NodeResources, Thresholds};
+use nodeagent_core::{CgroupDriver, Family, ImageGcPolicy, NodeResources, Signal, Thresholds};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -18,6 +20,8 @@ use std::time::Duration;
 use support::tls::Identity;
 
 const USER_AGENT: &str = concat!("trireme-agent/", env!("CARGO_PKG_VERSION"));
+/// The addresses of a /24, without those of the network, the bridge and broadcasts.
+const POD_ADDRESSES: u32 = 253;
 
 /// The names that agents of any release create in their data directory. Anything else there isn't the agent's.
 pub const DATA_ENTRIES: &[&str] = &[
@@ -71,6 +75,8 @@ pub struct NodeAgentConfig {
     pub logs_dir: PathBuf,
     /// `host:port` of the HTTPS endpoints.
     pub listen: String,
+    /// A second `host:port` of these endpoints. The agent does without it if it is taken.
+    pub listen_on_loopback: Option<String>,
     /// The certificate common names that may use the HTTPS endpoints without an access review.
     pub allowed_names: Vec<String>,
     /// The groups that may use the HTTPS endpoints without an access review.
@@ -97,6 +103,17 @@ pub struct NodeAgentConfig {
     /// Whether pod traffic between machines is encrypted with WireGuard.
     pub encrypts_pods: bool,
     pub max_pods: u32,
+    pub pod_max_pids: Option<i64>,
+    /// Whether containers without a seccomp profile get the runtime's default one.
+    pub seccomp_default: bool,
+    /// The file that replaces the machine's `/etc/resolv.conf`.
+    pub resolv_conf: Option<PathBuf>,
+    /// The size at which a container's log is rotated.
+    pub log_max_bytes: u64,
+    /// The number of a container's log files, including the current one.
+    pub log_max_files: usize,
+    pub image_gc: ImageGcPolicy,
+    pub credential_providers: Arc<CredentialProviders>,
     /// Labels of the node object, in addition to the well-known ones.
     pub labels: BTreeMap<String, String>,
     pub taints: Vec<Taint>,
@@ -106,7 +123,19 @@ pub struct NodeAgentConfig {
     pub provider_id: Option<String>,
     /// The total resources that are reserved for the operating system and for Trireme. Pods can't allocate them.
     pub reserved: NodeResources,
+    /// The sysctls that pods may set besides the safe ones. Dots separate their parts, and a final `*` matches any rest.
+    pub allowed_unsafe_sysctls: Vec<String>,
+    /// The hard eviction thresholds.
     pub eviction: Thresholds,
+    pub eviction_soft: Thresholds,
+    /// How long a soft threshold must be met before pods are evicted. Each soft threshold has an entry.
+    pub eviction_soft_grace: BTreeMap<Signal, Duration>,
+    /// Limits a pod's grace period in a soft eviction. A negative value leaves the pod its own.
+    pub eviction_max_pod_grace_seconds: i64,
+    /// How much must be available beyond a threshold that was met, before evictions end.
+    pub eviction_minimum_reclaim: Thresholds,
+    /// How long a pressure condition stays after its threshold was last met.
+    pub eviction_pressure_transition: Duration,
     /// How often the eviction thresholds are checked.
     pub eviction_interval: Duration,
     /// How often the node's Lease is renewed. The Lease lasts four times as long (upstream's `nodeLeaseDurationSeconds`
@@ -197,7 +226,12 @@ impl Default for NetworkPlugin {
 #[derive(Debug, Clone)]
 pub struct ContainerdConfig {
     pub program: PathBuf,
-    pub cni_bin_dir: PathBuf,
+    /// The machine's CNI directories. Without them, the built-in network's configuration is in the run directory.
+    pub shared_cni: Option<NetworkPlugin>,
+    /// Whether the network namespaces of pods are in `/run/netns`, and not in the run directory.
+    pub shares_namespaces: bool,
+    /// A directory with further configuration files.
+    pub drop_ins: Option<PathBuf>,
     /// The sandbox image, which holds a pod's namespaces. It is never pulled.
     pub pause_image: String,
     /// Additional runtime handlers besides runc.
@@ -223,6 +257,7 @@ impl NodeAgentConfig {
             run_dir,
             kubelet_dir: "/var/lib/kubelet".into(),
             listen: SocketAddr::new(node_ip, 10250).to_string(),
+            listen_on_loopback: None,
             allowed_names: vec!["kube-apiserver-kubelet-client".to_owned()],
             allowed_groups: vec!["system:masters".to_owned()],
             cluster_dns: vec!["10.96.0.10".to_owned()],
@@ -237,12 +272,25 @@ impl NodeAgentConfig {
             service_cidr_v6: None,
             encrypts_pods: false,
             max_pods: 110,
+            pod_max_pids: None,
+            seccomp_default: false,
+            resolv_conf: None,
+            log_max_bytes: 10 << 20,
+            log_max_files: 5,
+            image_gc: ImageGcPolicy::default(),
+            credential_providers: Arc::default(),
             labels: BTreeMap::new(),
             taints: Vec::new(),
             has_cloud_provider: false,
             provider_id: None,
             reserved: NodeResources::default(),
+            allowed_unsafe_sysctls: Vec::new(),
             eviction: Thresholds::default(),
+            eviction_soft: Thresholds::NONE,
+            eviction_soft_grace: BTreeMap::new(),
+            eviction_max_pod_grace_seconds: 0,
+            eviction_minimum_reclaim: Thresholds::NONE,
+            eviction_pressure_transition: Duration::from_secs(300),
             eviction_interval: Duration::from_secs(10),
             lease_renewal: Duration::from_secs(3),
             lease_renewal_adapts: true,
@@ -270,6 +318,27 @@ impl NodeAgentConfig {
             credentials,
             user_agent: USER_AGENT.to_owned(),
         }
+    }
+
+    /// Returns what this node needs programs for.
+    pub fn needs(&self) -> Vec<Need> {
+        let mut needs = vec![Need::Always];
+        if self.external_runtime.is_none() {
+            needs.extend([Need::OwnRuntime, Need::Plugin]);
+        }
+        needs.extend(self.encrypts_pods.then_some(Need::Encryption));
+        needs.extend((self.cgroup_driver == CgroupDriver::Systemd).then_some(Need::SystemdCgroups));
+        needs
+    }
+
+    /// Returns a warning if the node takes more pods than the built-in network has addresses for.
+    pub fn lack_of_addresses(&self) -> Option<String> {
+        (self.network_plugin.is_none() && self.max_pods > POD_ADDRESSES).then(|| {
+            format!(
+                "--max-pods is {}, but the built-in network has {POD_ADDRESSES} addresses for a node's pods",
+                self.max_pods
+            )
+        })
     }
 
     /// The address families of pods and Services.
@@ -300,7 +369,7 @@ impl NodeAgentConfig {
 
     /// Where the runtime finds the configuration of the pod network.
     pub fn cni_conf_dir(&self) -> PathBuf {
-        match (&self.external_runtime, &self.network_plugin) {
+        match (&self.external_runtime, self.shared_cni()) {
             (Some(runtime), _) => runtime.cni_conf_dir.clone(),
             (None, Some(plugin)) => plugin.conf_dir.clone(),
             (None, None) => self.run_dir.join("cni/net.d"),
@@ -309,10 +378,16 @@ impl NodeAgentConfig {
 
     /// Where the runtime finds CNI plugins.
     pub fn cni_bin_dir(&self) -> PathBuf {
-        match &self.network_plugin {
+        match self.shared_cni() {
             Some(plugin) => plugin.bin_dir.clone(),
-            None => self.containerd.cni_bin_dir.clone(),
+            None => plugin_directory().unwrap_or(NetworkPlugin::default().bin_dir),
         }
+    }
+
+    fn shared_cni(&self) -> Option<&NetworkPlugin> {
+        self.network_plugin
+            .as_ref()
+            .or(self.containerd.shared_cni.as_ref())
     }
 
     /// Where the runtime serves the CRI.
@@ -335,7 +410,9 @@ impl Default for ContainerdConfig {
     fn default() -> Self {
         Self {
             program: PathBuf::from("containerd"),
-            cni_bin_dir: PathBuf::from("/usr/lib/cni"),
+            shared_cni: None,
+            shares_namespaces: false,
+            drop_ins: None,
             pause_image: "localhost/trireme/pause:1".to_owned(),
             handlers: Vec::new(),
             snapshotter: None,

@@ -7,7 +7,6 @@ mod advisories;
 mod atomic_files;
 mod cgroups;
 mod checkpoints;
-pub mod command;
 mod directories;
 mod disks;
 mod empty_dir;
@@ -20,6 +19,7 @@ mod ownership;
 mod pod_dialer;
 mod sub_path;
 
+pub use crate::programs::command;
 pub use cgroups::CgroupStatistics;
 #[cfg(feature = "simulation")]
 pub use fake::FakeDisk;

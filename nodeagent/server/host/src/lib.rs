@@ -3,10 +3,12 @@
 //! As the lowest part of `nodeagent-server`, it also has the configuration, the metrics and the supervision of tasks.
 
 pub mod config;
+pub mod credential_providers;
 pub mod foreign_files;
 pub mod host;
 pub mod known_servers;
 pub mod locks;
 pub mod metrics;
+pub mod programs;
 pub mod registries;
 pub mod tasks;

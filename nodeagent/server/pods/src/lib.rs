@@ -2,7 +2,7 @@
 
 mod cdi;
 mod grpc_health;
+pub mod http_client;
 pub mod pod;
 pub mod pod_resources;
 pub mod shutdown;
-mod tls;

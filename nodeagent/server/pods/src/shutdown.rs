@@ -16,9 +16,9 @@ const POLL: Duration = Duration::from_millis(100);
 /// Extra time for the runtime to stop containers, which get at least 2 s whatever their grace period is.
 const MARGIN: Duration = Duration::from_secs(3);
 
-/// Ends the pods if the machine shuts down; otherwise leaves them alone.
+/// Ends the pods if the machine shuts down and there is a grace period; otherwise leaves them alone.
 pub async fn end_pods(context: &Context, pods: &Arc<PodManager>) {
-    if !context.host.is_shutting_down().await {
+    if context.config.shutdown_grace.is_zero() || !context.host.is_shutting_down().await {
         return;
     }
     tracing::info!("the machine is shutting down; stopping its pods");

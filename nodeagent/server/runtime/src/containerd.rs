@@ -9,6 +9,7 @@ mod builtin;
 mod configuration;
 mod images;
 mod importer;
+pub(crate) mod namespaces;
 mod predecessor;
 pub mod snapshotter;
 
@@ -19,9 +20,11 @@ use crate::runtime::{CriRuntime, Runtime as _};
 use nodeagent_core::Registries;
 use nodeagent_server_host::config::NodeAgentConfig;
 use nodeagent_server_host::foreign_files;
+use nodeagent_server_host::host::network::{cni_directories, tools};
+use nodeagent_server_host::programs::Version;
 use std::fs;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
 use support::panics;
@@ -37,11 +40,9 @@ const POLL: Duration = Duration::from_millis(20);
 /// Delay before a restart: long enough to avoid a busy loop, and short compared with the start of a pod.
 const RESTART_DELAY: Duration = Duration::from_millis(200);
 
-/// The standard CNI plugins from `github.com/containernetworking/plugins`. containerd itself needs `loopback`.
-const STANDARD_PLUGINS: [&str; 5] = ["loopback", "bridge", "host-local", "portmap", "bandwidth"];
-
 pub struct Containerd {
-    program: PathBuf,
+    config: NodeAgentConfig,
+    may_lower_scores: bool,
     config_file: PathBuf,
     /// Only an earlier release reads it, after a rollback.
     pid_file: PathBuf,
@@ -51,28 +52,32 @@ pub struct Containerd {
 }
 
 impl Containerd {
-    /// Writes containerd's configuration without starting it. `may_lower_scores` tells whether the agent may lower
-    /// OOM scores.
+    /// Prepares containerd's directories, and notes in `config` which of the machine's it uses. `may_lower_scores` tells
+    /// whether the agent may lower OOM scores.
     pub fn new(
-        config: &NodeAgentConfig,
+        config: &mut NodeAgentConfig,
         registries: watch::Receiver<Registries>,
         may_lower_scores: bool,
     ) -> io::Result<Self> {
         let config_file = config.run_dir.join("containerd.toml");
         fs::create_dir_all(&config.run_dir)?;
-        fs::create_dir_all(config.cni_conf_dir())?;
-        if let Some(plugin) = &config.network_plugin {
-            copy_standard_plugins(&config.containerd.cni_bin_dir, &plugin.bin_dir)?;
-        }
+        let previous = disk::read(&config_file)?.unwrap_or_default();
         // Earlier releases had a log file, which grew without limit on an in-memory file system.
-        if disk::read(&config_file)?.is_some_and(|old| configuration::is_of_earlier_release(&old)) {
+        if configuration::is_of_earlier_release(&previous) {
             disk::remove_file(&config.run_dir.join("containerd.log"))?;
         }
-        configuration::write(&config_file, &configuration::text(config, may_lower_scores))?;
+        // An upgraded node keeps its private places until it boots again. A local node that an earlier release has
+        // started sees the host's directories.
+        if configuration::has_private_namespaces(&previous) {
+            config.containerd.shared_cni = None;
+            config.containerd.shares_namespaces = false;
+        }
+        cni_directories::prepare(config)?;
         let pid_file = config.run_dir.join("containerd.pid");
         foreign_files::keep(&pid_file, |old| old.iter().all(u8::is_ascii_digit))?;
         Ok(Self {
-            program: config.containerd.program.clone(),
+            config: config.clone(),
+            may_lower_scores,
             config_file,
             pid_file,
             hosts_dir: configuration::hosts_dir(config),
@@ -87,7 +92,7 @@ impl Containerd {
     /// # Errors
     /// When it cannot be started at all.
     pub async fn supervise(&self, cancel: CancellationToken, ready: impl FnOnce()) -> io::Result<()> {
-        predecessor::stop(&self.program, &self.config_file, &self.socket).await?;
+        predecessor::stop(&self.config.containerd.program, &self.config_file, &self.socket).await?;
         let mut registries = self.registries.clone();
         let mut settings = registries.borrow_and_update().clone();
         configuration::write_hosts(&self.hosts_dir, &settings)?;
@@ -123,8 +128,19 @@ impl Containerd {
         }
     }
 
+    /// Writes the configuration. The installed version and the drop-in files may have changed since the last start.
+    async fn configure(&self) -> io::Result<()> {
+        let own = &self.config.containerd;
+        let printed = tools::run_command(Command::new(&own.program).arg("--version"), "").await?;
+        let version = Version::find(&printed.output).unwrap_or(configuration::OLDEST);
+        let imports = configuration::imports(own, version)?;
+        let text = configuration::text(&self.config, version, &imports, self.may_lower_scores);
+        configuration::write(&self.config_file, &text)
+    }
+
     async fn start(&self, registries: &Registries) -> io::Result<Child> {
-        let mut command = Command::new(&self.program);
+        self.configure().await?;
+        let mut command = Command::new(&self.config.containerd.program);
         for (name, value) in registries.proxy_variables() {
             command.env(name, value).env_remove(name.to_lowercase());
         }
@@ -189,22 +205,6 @@ async fn forward(log: ChildStderr) -> String {
     last
 }
 
-/// Copies the standard CNI plugins next to a third-party plugin, which expects them there. Symbolic links would be
-/// unsafe, because installers overwrite files with these names.
-fn copy_standard_plugins(from: &Path, to: &Path) -> io::Result<()> {
-    fs::create_dir_all(to)?;
-    for plugin in STANDARD_PLUGINS {
-        let (source, target) = (from.join(plugin), to.join(plugin));
-        let is_absent = target
-            .symlink_metadata()
-            .is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
-        if source.exists() && is_absent {
-            disk::write(&target, &fs::read(source)?, 0o755)?;
-        }
-    }
-    Ok(())
-}
-
 async fn stop(child: &mut Child) {
     if let Some(pid) = child.id() {
         signal(pid, rustix::process::Signal::TERM);
@@ -219,5 +219,28 @@ fn signal(pid: u32, signal: rustix::process::Signal) {
     if let Some(pid) = i32::try_from(pid).ok().and_then(rustix::process::Pid::from_raw) {
         // The process may already have exited.
         let _ = rustix::process::kill_process(pid, signal);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Containerd, NodeAgentConfig, Registries, fs, watch};
+
+    #[test]
+    fn an_upgraded_node_keeps_its_private_places_until_it_boots_again() {
+        let dir = tempfile::tempdir().unwrap();
+        let shares = || {
+            let mut config = NodeAgentConfig::new("n", [10, 0, 0, 1].into(), "/d".into(), dir.path().into());
+            config.containerd.shares_namespaces = true;
+            Containerd::new(&mut config, watch::channel(Registries::default()).1, true).unwrap();
+            config.containerd.shares_namespaces
+        };
+        assert!(shares());
+        fs::write(
+            dir.path().join("containerd.toml"),
+            "  netns_mounts_under_state_dir = true\n",
+        )
+        .unwrap();
+        assert!(!shares());
     }
 }

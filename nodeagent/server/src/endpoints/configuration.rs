@@ -11,7 +11,7 @@ pub(super) fn handle(config: &NodeAgentConfig) -> Response {
     let is_secure = config.ca_pem.is_some();
     let seconds = |time: Duration| format!("{}s", time.as_secs_f64());
     let reserved = &config.reserved;
-    response::json(&json!({"kubeletconfig": {
+    let mut fields = json!({
         "apiVersion": "kubelet.config.k8s.io/v1beta1",
         "kind": "KubeletConfiguration",
         "address": listen.map(|listen| listen.ip()),
@@ -42,5 +42,42 @@ pub(super) fn handle(config: &NodeAgentConfig) -> Response {
             "ephemeral-storage": reserved.storage_bytes.to_string(),
             "pid": reserved.pids.to_string(),
         },
-    }}))
+    });
+    let grace_periods = config
+        .eviction_soft_grace
+        .iter()
+        .map(|(signal, grace)| (signal.name(), seconds(*grace)));
+    let resolv_conf = config.resolv_conf.clone().unwrap_or("/etc/resolv.conf".into());
+    // One call of `json!` can't take all fields.
+    for (name, value) in [
+        ("allowedUnsafeSysctls", json!(config.allowed_unsafe_sysctls)),
+        ("containerLogMaxFiles", config.log_max_files.into()),
+        ("containerLogMaxSize", config.log_max_bytes.to_string().into()),
+        (
+            "evictionMaxPodGracePeriod",
+            config.eviction_max_pod_grace_seconds.into(),
+        ),
+        (
+            "evictionMinimumReclaim",
+            json!(config.eviction_minimum_reclaim.texts()),
+        ),
+        (
+            "evictionPressureTransitionPeriod",
+            seconds(config.eviction_pressure_transition).into(),
+        ),
+        ("evictionSoft", json!(config.eviction_soft.texts())),
+        ("evictionSoftGracePeriod", grace_periods.collect()),
+        ("imageGCHighThresholdPercent", config.image_gc.high_percent.into()),
+        ("imageGCLowThresholdPercent", config.image_gc.low_percent.into()),
+        (
+            "imageMinimumGCAge",
+            seconds(config.image_gc.min_age.unsigned_abs()).into(),
+        ),
+        ("podPidsLimit", config.pod_max_pids.unwrap_or(-1).into()),
+        ("resolvConf", resolv_conf.to_string_lossy().into()),
+        ("seccompDefault", config.seccomp_default.into()),
+    ] {
+        fields[name] = value;
+    }
+    response::json(&json!({"kubeletconfig": fields}))
 }

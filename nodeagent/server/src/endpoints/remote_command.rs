@@ -7,20 +7,17 @@ use super::Endpoints;
 use super::response::{self, Response};
 use super::router::Query;
 use super::upgrade::{must_upgrade, no_common_protocol};
-use http::{Request, StatusCode};
+use http::{HeaderMap, HeaderValue, Request, StatusCode};
 use hyper::body::Incoming;
 use kubestream::remote_command::{SPDY_PROTOCOL, SUBPROTOCOLS, Streams, translate};
 use kubestream::upgrade::{self, UpgradeRequest};
 use kubestream::{Subprotocol, relay};
+use nodeagent_server_pods::http_client::{self, Url};
 use nodeagent_server_runtime::context::Context;
 use nodeagent_server_runtime::runtime::StreamOptions;
 use std::io;
 use std::sync::Arc;
 use support::BoxedIo;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-
-/// The maximum size of the header of the runtime's upgrade response.
-const MAX_HEAD: usize = 16 << 10;
 
 pub(super) struct Target<'a> {
     pub namespace: &'a str,
@@ -91,34 +88,18 @@ pub(super) async fn handle(
 
 /// Upgrades a connection to the runtime's streaming server.
 async fn dial(context: &Context, url: &str) -> io::Result<BoxedIo> {
-    let bad = || {
-        io::Error::new(
-            io::ErrorKind::InvalidData,
-            format!("the runtime returned an invalid streaming URL {url:?}"),
-        )
-    };
-    let rest = url.strip_prefix("http://").ok_or_else(bad)?;
-    let (address, path) = rest.split_once('/').ok_or_else(bad)?;
-    let mut io = context.env.net.connect(address).await?;
-    let head = format!(
-        "POST /{path} HTTP/1.1\r\nHost: {address}\r\nConnection: Upgrade\r\nUpgrade: SPDY/3.1\r\n\
-         X-Stream-Protocol-Version: {SPDY_PROTOCOL}\r\nContent-Length: 0\r\n\r\n"
+    let url = Url::parse(url).map_err(io::Error::other)?;
+    if url.is_https {
+        return Err(io::Error::other(
+            "the runtime's streaming server must use plain HTTP",
+        ));
+    }
+    let stream = context.env.net.connect(&url.address()).await?;
+    let mut headers = HeaderMap::new();
+    headers.insert(
+        "x-stream-protocol-version",
+        HeaderValue::from_static(SPDY_PROTOCOL),
     );
-    io.write_all(head.as_bytes()).await?;
-    let mut response = Vec::new();
-    // Read byte by byte, because everything after the header belongs to the SPDY session.
-    while !response.ends_with(b"\r\n\r\n") {
-        response.push(io.read_u8().await?);
-        if response.len() > MAX_HEAD {
-            return Err(io::Error::other("the runtime's upgrade response is too long"));
-        }
-    }
-    if !response.starts_with(b"HTTP/1.1 101") {
-        let text = String::from_utf8_lossy(&response);
-        let first = text.lines().next().unwrap_or_default();
-        return Err(io::Error::other(format!(
-            "the runtime rejected the upgrade to SPDY: {first}"
-        )));
-    }
-    Ok(io)
+    let upgraded = http_client::upgrade(stream, &url, "SPDY/3.1", headers).await;
+    upgraded.map_err(io::Error::other)
 }

@@ -25,10 +25,11 @@ const RESPITE_CHECKS: u32 = 3;
 /// Runs garbage collection and eviction until dropped.
 pub(crate) async fn run_housekeeping(context: Arc<Context>, pods: Arc<PodManager>) {
     let period = context.config.eviction_interval;
+    let images = ImageHistory::new(context.config.image_gc);
     let mut housekeeper = Housekeeper {
         context,
         pods,
-        images: ImageHistory::default(),
+        images,
         evicted_at: None,
     };
     let mut thorough_at = Instant::now() + period * THOROUGH_CHECKS;

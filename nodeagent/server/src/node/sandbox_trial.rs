@@ -8,6 +8,7 @@ use k8s_openapi::api::core::v1::{Node, Pod, PodSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kuberules::status::node_readiness;
 use nodeagent_core::{LinuxResources, PodCgroups, PodModel, QosClass, TrialOutcome, cpu_shares};
+use nodeagent_server_host::host::network::cni;
 use nodeagent_server_pods::pod::{sandbox_of, without_ids};
 use nodeagent_server_runtime::containerd::Preload;
 use nodeagent_server_runtime::context::Context;
@@ -113,7 +114,7 @@ async fn start(context: &Context) -> Result<(), TrialError> {
     context.preloaded(Preload::BuiltIn).await;
     remove_sandboxes(context).await?;
     // Third-party plugins look the pod up in the API, and their own pods must start before there is a network.
-    let host_network = context.config.network_plugin.is_some();
+    let host_network = cni::has_third_party(&context.config, context.host.as_ref()).await;
     let model = pod(host_network);
     let host = &context.host;
     host.create_directory(&context.log_dir(&model))

@@ -7,6 +7,7 @@ mod layouts;
 mod limits;
 mod privacy;
 mod runtimes;
+mod stock_node;
 
 use crate::node::wait::eventually;
 use crate::node::{image, registry, streams};

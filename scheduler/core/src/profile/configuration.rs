@@ -1,6 +1,7 @@
 //! Reads a `KubeSchedulerConfiguration`. A setting that would change decisions in a way that this scheduler can't
 //! follow is refused by name. Follows `pkg/scheduler/apis/config/{v1,validation}` (1.36).
 
+use super::defaults::{UNWEIGHTED, are_default_arguments, remove_empty};
 use super::{DEFAULT_SCHEDULER, Profile, Profiles, Resource, SCORES, Strategy};
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -126,6 +127,7 @@ struct Weighted {
 #[serde(deny_unknown_fields)]
 struct PluginConfig {
     name: String,
+    #[serde(default)]
     args: Value,
 }
 
@@ -172,7 +174,9 @@ impl Configuration {
     /// # Errors
     /// When the document is invalid, or has a setting that isn't supported. The error names the setting.
     pub fn read(document: &Value) -> Result<Self, ConfigurationError> {
-        let given: Document = parse(document, KIND)?;
+        let mut document = document.clone();
+        remove_empty(&mut document);
+        let given: Document = parse(&document, KIND)?;
         if given.api_version != API_VERSION || given.kind != KIND {
             return Err(ConfigurationError::Kind);
         }
@@ -203,7 +207,7 @@ impl Configuration {
         let (election, default) = (given.leader_election, Self::default());
         if election
             .resource_namespace
-            .is_some_and(|namespace| namespace != "kube-system")
+            .is_some_and(|namespace| !namespace.is_empty() && namespace != "kube-system")
         {
             return refused(
                 "leaderElection.resourceNamespace".to_owned(),
@@ -255,7 +259,7 @@ impl GivenProfile {
             ..Profile::default()
         };
         let ExtensionPoints {
-            multi_point,
+            mut multi_point,
             pre_score,
             score,
         } = self.plugins;
@@ -268,6 +272,9 @@ impl GivenProfile {
                 );
             }
         }
+        multi_point
+            .enabled
+            .retain(|plugin| !UNWEIGHTED.contains(&plugin.name.as_str()));
         multi_point.apply(&mut profile.weights, &format!("{place}.plugins.multiPoint"))?;
         score.apply(&mut profile.weights, &format!("{place}.plugins.score"))?;
         // PreScore only prepares Score, so it may be disabled together with it.
@@ -283,10 +290,24 @@ impl GivenProfile {
         }
         for (index, config) in self.plugin_config.iter().enumerate() {
             let place = format!("{place}.pluginConfig: {}", config.name);
-            if config.name != "NodeResourcesFit" || index > 0 {
-                return refused(place, "only NodeResourcesFit can be configured, and only once");
+            if self.plugin_config[..index]
+                .iter()
+                .any(|other| other.name == config.name)
+            {
+                return refused(place, "the plugin is configured twice");
             }
-            if let Some(strategy) = parse::<FitArgs>(&config.args, &place)?.scoring_strategy {
+            if are_default_arguments(&config.name, &config.args) {
+                continue;
+            }
+            if config.name != "NodeResourcesFit" {
+                return refused(
+                    place,
+                    "only NodeResourcesFit can have other arguments than its default ones",
+                );
+            }
+            if !config.args.is_null()
+                && let Some(strategy) = parse::<FitArgs>(&config.args, &place)?.scoring_strategy
+            {
                 strategy.apply(&mut profile, &format!("{place}: scoringStrategy"))?;
             }
         }

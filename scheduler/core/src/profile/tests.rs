@@ -144,11 +144,11 @@ fn what_cannot_be_honoured_is_refused_by_name() {
             "preScore",
         ),
         (
-            json!([{"pluginConfig": [{"name": "PodTopologySpread", "args": {}}]}]),
+            json!([{"pluginConfig": [{"name": "PodTopologySpread", "args": {"defaultingType": "List"}}]}]),
             "PodTopologySpread",
         ),
         (
-            json!([{"pluginConfig": [{"name": "NodeResourcesFit", "args": {"ignoredResources": []}}]}]),
+            json!([{"pluginConfig": [{"name": "NodeResourcesFit", "args": {"ignoredResources": ["a.io/b"]}}]}]),
             "ignoredResources",
         ),
         (
@@ -165,5 +165,20 @@ fn what_cannot_be_honoured_is_refused_by_name() {
     ] {
         let error = read(&profiles).expect_err(name);
         assert!(error.contains(name), "{error}");
+    }
+}
+
+#[test]
+fn empty_fields_and_spelled_out_defaults_change_nothing() {
+    let enabled = json!([{"name": "PrioritySort", "weight": 0}, {"name": "TaintToleration", "weight": 3}]);
+    let configured = json!([
+        {"name": "VolumeBinding", "args": {"kind": "VolumeBindingArgs", "bindTimeoutSeconds": 600}},
+        {"name": "NodeResourcesFit", "args": {"ignoredResources": []}},
+    ]);
+    for profile in [
+        json!({"plugins": {"score": {"disabled": null}, "bind": {}, "filter": {"enabled": []}}}),
+        json!({"plugins": {"multiPoint": {"enabled": enabled}}, "pluginConfig": configured}),
+    ] {
+        assert_eq!(read(&json!([profile])), read(&json!([])));
     }
 }

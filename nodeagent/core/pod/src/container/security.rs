@@ -99,9 +99,7 @@ pub(super) fn security_context(
         .into_iter()
         .chain(also_masked.iter().map(String::as_str))
         .collect();
-    let profile = own
-        .and_then(|c| c.seccomp_profile.as_ref())
-        .or(pod.and_then(|p| p.seccomp_profile.as_ref()));
+    let profile = given_seccomp(model, container);
     let lacks_file =
         |p: &ApiSeccomp| p.type_ == "Localhost" && p.localhost_profile.as_deref().is_none_or(str::is_empty);
     if !privileged && profile.is_some_and(lacks_file) {
@@ -133,6 +131,29 @@ pub(super) fn security_context(
         app_armor: app_armor(&model.pod, &container.spec)?,
         masked_paths: paths(&masked),
         readonly_paths: paths(&READ_ONLY),
+    })
+}
+
+impl SecurityContext {
+    /// Applies `--seccomp-default`: a container that names no profile gets the runtime's, unless it is privileged.
+    pub fn default_seccomp(&mut self, model: &PodModel, container: &PodContainer) {
+        if !self.privileged && given_seccomp(model, container).is_none() {
+            self.seccomp = SecurityProfile::RuntimeDefault;
+        }
+    }
+}
+
+fn given_seccomp<'a>(model: &'a PodModel, container: &'a PodContainer) -> Option<&'a ApiSeccomp> {
+    let own = || container.spec.security_context.as_ref()?.seccomp_profile.as_ref();
+    own().or_else(|| {
+        model
+            .pod
+            .spec
+            .as_ref()?
+            .security_context
+            .as_ref()?
+            .seccomp_profile
+            .as_ref()
     })
 }
 

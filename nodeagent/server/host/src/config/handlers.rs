@@ -1,7 +1,6 @@
 //! Additional runtime handlers of the agent's containerd, which RuntimeClasses refer to.
 
 use kuberules::names::is_dns1123_label;
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
@@ -53,14 +52,7 @@ impl FromStr for RuntimeHandler {
 impl RuntimeHandler {
     /// Checks that the handler's program is installed.
     pub fn check(&self) -> Result<(), HandlerError> {
-        let is_executable = |path: PathBuf| {
-            let found = path.metadata();
-            found.is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0)
-        };
-        let dirs = std::env::var_os("PATH").unwrap_or_default();
-        // If the program's path is absolute, `join` ignores the directory.
-        let mut paths = std::env::split_paths(&dirs).map(|dir| dir.join(&self.program));
-        if paths.any(is_executable) {
+        if crate::programs::find(&self.program.to_string_lossy()).is_some() {
             return Ok(());
         }
         Err(HandlerError::Missing(self.program.clone()))

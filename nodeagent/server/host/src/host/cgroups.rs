@@ -38,8 +38,14 @@ struct Limits {
 }
 
 impl Cgroups {
-    pub fn create(self, cgroups: &PodCgroups, resources: &LinuxResources) -> io::Result<()> {
+    pub fn create(
+        self,
+        cgroups: &PodCgroups,
+        resources: &LinuxResources,
+        pids: Option<i64>,
+    ) -> io::Result<()> {
         let limits = Limits {
+            pids,
             cpu_shares: Some(resources.cpu_shares),
             cpu_quota: positive(resources.cpu_quota_us).map(|quota| (quota, resources.cpu_period_us)),
             memory_bytes: positive(resources.memory_limit_bytes),

@@ -35,6 +35,7 @@ pub struct LinuxHost {
     runtime_dir: PathBuf,
     cgroups: Cgroups,
     network: PodNetworkFiles,
+    pod_max_pids: Option<i64>,
     env: Env,
     /// One lock for each file that is replaced. It is held until the replacement ends, even if the caller is cancelled.
     replacing: NamedLocks,
@@ -53,11 +54,8 @@ impl LinuxHost {
             ),
             runtime_dir: config.runtime_dir(),
             cgroups: Cgroups(config.cgroup_driver),
-            network: PodNetworkFiles {
-                node_name: config.node_name.clone(),
-                conf_dir: config.cni_conf_dir(),
-                leases_dir: config.run_dir.join("cni/leases"),
-            },
+            network: PodNetworkFiles::new(config),
+            pod_max_pids: config.pod_max_pids,
             env: env.clone(),
             replacing: NamedLocks::default(),
         }
@@ -451,7 +449,8 @@ impl NodeHost for LinuxHost {
 
     async fn create_pod_cgroup(&self, cgroups: &PodCgroups, resources: &LinuxResources) -> io::Result<()> {
         let (all, cgroups, resources) = (self.cgroups, cgroups.clone(), resources.clone());
-        blocking(move || all.create(&cgroups, &resources)).await
+        let pids = self.pod_max_pids;
+        blocking(move || all.create(&cgroups, &resources, pids)).await
     }
 
     async fn set_cpu_shares(&self, cgroup_root: &str, shares: ClassShares) -> io::Result<()> {

@@ -3,6 +3,7 @@
 pub mod addresses;
 pub mod cni;
 pub mod cni_cache;
+pub mod cni_directories;
 pub mod firewall;
 mod grants;
 pub mod notifications;

@@ -101,7 +101,11 @@ impl RulesetSink for Nft {
         let end = |side: &'static str| async move {
             let outcome = tools::run(&format!("conntrack -D {side} {address}"), "").await?;
             // `conntrack` exits with an error if there was nothing to delete, which counts as success here.
-            if outcome.errors.contains(" 0 flow entries") {
+            if !outcome.success
+                && tools::read(&format!("conntrack -L {side} {address}"))
+                    .await?
+                    .is_empty()
+            {
                 return Ok(());
             }
             outcome.checked().map(drop)

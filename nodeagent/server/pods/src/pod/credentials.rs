@@ -52,7 +52,8 @@ pub(super) async fn of_pod(context: &Context, model: &PodModel, image: &str) -> 
     found.map(credentials).collect()
 }
 
-/// Returns the node's credentials for an image: those in `registries.yaml`, then those in the kubelet's `config.json`.
+/// Returns the node's credentials for an image: those in `registries.yaml`, in the kubelet's `config.json`, and from
+/// credential providers.
 pub(super) async fn of_node(context: &Context, image: &str) -> Vec<RegistryAuth> {
     let mut keyring = Keyring::default();
     for (name, format) in NODE_FILES {
@@ -69,6 +70,7 @@ pub(super) async fn of_node(context: &Context, image: &str) -> Vec<RegistryAuth>
     }
     let mut all = context.registries.borrow().credentials(image);
     all.extend(keyring.lookup(image).into_iter().map(|(auth, ())| auth.clone()));
+    all.extend(context.config.credential_providers.lookup(image).await);
     all
 }
 

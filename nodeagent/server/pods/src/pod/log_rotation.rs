@@ -1,5 +1,4 @@
-//! Keeps container logs from filling the disk: 10 MiB per file and five files per container (upstream's defaults).
-//! `kubectl logs` reads the newest file, as upstream's does.
+//! Keeps container logs from filling the disk. `kubectl logs` reads the newest file, as upstream's does.
 
 use super::manager::PodManager;
 use futures::future::BoxFuture;
@@ -10,12 +9,11 @@ use std::time::Duration;
 use tokio::time::{MissedTickBehavior, interval};
 
 const CHECK: Duration = Duration::from_secs(10);
-const MAX_BYTES: u64 = 10 << 20;
-const MAX_FILES: usize = 5;
 
 /// Rotates logs until dropped.
 pub fn rotate_logs(context: Arc<Context>, pods: Arc<PodManager>) -> BoxFuture<'static, ()> {
     Box::pin(async move {
+        let (max_bytes, max_files) = (context.config.log_max_bytes, context.config.log_max_files);
         let mut ticks = interval(CHECK * context.config.recheck_slowdown);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -25,7 +23,7 @@ pub fn rotate_logs(context: Arc<Context>, pods: Arc<PodManager>) -> BoxFuture<'s
                 for container in containers.filter(|c| c.state == ContainerState::Running) {
                     let path =
                         super::log_files::file(&context, &view.model, &container.name, container.attempt);
-                    match context.host.rotate_file(&path, MAX_BYTES, MAX_FILES).await {
+                    match context.host.rotate_file(&path, max_bytes, max_files).await {
                         Ok(false) => continue,
                         Ok(true) => {}
                         Err(error) => {

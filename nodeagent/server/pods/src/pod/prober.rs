@@ -159,7 +159,7 @@ impl Probe {
             ProbeOutcome::Success => return,
             ProbeOutcome::Warning(text) => ("ProbeWarning", "warning", text),
             ProbeOutcome::Failure(text) => ("Unhealthy", "failed", text),
-            ProbeOutcome::Unknown(text) => ("Unhealthy", "errored", text),
+            ProbeOutcome::Unknown(text) => ("Unhealthy", "errored and resulted in unknown state", text),
         };
         let text = format!("{} probe {verb}: {text}", self.kind.title());
         self.context

@@ -152,6 +152,9 @@ async fn create(
     let facts = context.node_info();
     let mut config = container_config(model, container, target.attempt, &sources, &paths, &facts)
         .map_err(|error| config_error(&error))?;
+    if context.config.seccomp_default {
+        config.security.default_seccomp(model, container);
+    }
     add_devices(context, model, container, &mut config)
         .await
         .map_err(|error| config_error(&error))?;
@@ -291,7 +294,7 @@ async fn post_start(
         return Ok(());
     };
     let ips = sources::pod_ips(context, model, observed);
-    let result = handlers::run_hook(context, id, &ips, &target, POST_START_LIMIT).await;
+    let result = handlers::run_hook(context, model, id, &ips, &target, POST_START_LIMIT).await;
     let Err(error) = result else { return Ok(()) };
     let text = format!("PostStartHook failed: {error:#}");
     let name = Some(container.name());

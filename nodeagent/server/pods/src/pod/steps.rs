@@ -430,7 +430,7 @@ pub(super) async fn run_pre_stop(
     };
     let ips = sources::pod_ips(context, model, observed);
     let timeout = Duration::from_secs(u64::try_from(grace_seconds).unwrap_or(0));
-    if let Err(error) = handlers::run_hook(context, id, &ips, &target, timeout).await {
+    if let Err(error) = handlers::run_hook(context, model, id, &ips, &target, timeout).await {
         let text = format!("PreStopHook failed: {error:#}");
         context.warn(model, Some(name), "FailedPreStopHook", &text);
     }

@@ -1,9 +1,10 @@
-//! containerd's configuration files (version 2, for containerd 1.6).
+//! containerd's configuration files: version 2 for containerd 1, and version 3 for containerd 2.
 
 use nodeagent_core::{CgroupDriver, Registries, toml_string};
-use nodeagent_server_host::config::NodeAgentConfig;
 use nodeagent_server_host::config::handlers::{DEFAULT, RuntimeHandler};
+use nodeagent_server_host::config::{ContainerdConfig, NodeAgentConfig};
 use nodeagent_server_host::foreign_files;
+use nodeagent_server_host::programs::Version;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -11,17 +12,43 @@ use std::path::{Path, PathBuf};
 /// The first line of each file, by which the agent knows it as its own.
 const HEADER: &str = "# Trireme's agent generates this file.\n";
 const HOSTS: &str = "hosts.toml";
-const RUNTIMES: &str = r#"plugins."io.containerd.grpc.v1.cri".containerd.runtimes"#;
+/// The CRI plugin. containerd 2 has moved most of its settings to the two others.
+const CRI: &str = "io.containerd.grpc.v1.cri";
+const CRI_RUNTIME: &str = "io.containerd.cri.v1.runtime";
+const CRI_IMAGES: &str = "io.containerd.cri.v1.images";
+const PRIVATE_NAMESPACES: &str = "netns_mounts_under_state_dir";
+
+/// All later versions can read this one's configuration.
+pub(super) const OLDEST: Version = Version(1, 6, 0);
+const SECOND: Version = Version(2, 0, 0);
+const WITH_BIN_DIRS: Version = Version(2, 1, 0);
 
 /// Generates containerd's configuration. `may_lower_scores` tells whether the agent may lower OOM scores.
-pub(super) fn text(config: &NodeAgentConfig, may_lower_scores: bool) -> String {
+pub(super) fn text(
+    config: &NodeAgentConfig,
+    version: Version,
+    imports: &[String],
+    may_lower_scores: bool,
+) -> String {
     let run = &config.run_dir;
     let own = &config.containerd;
     let default = DEFAULT.parse().expect("a valid handler");
     let is_replaced = own.handlers.iter().any(|handler| handler.name == DEFAULT);
     let handlers = own.handlers.iter().chain((!is_replaced).then_some(&default));
+    let (format, runtime, images) = if version < SECOND {
+        (2, CRI, CRI)
+    } else {
+        (3, CRI_RUNTIME, CRI_IMAGES)
+    };
+    let cni_bin = quoted(&config.cni_bin_dir());
+    let cni_bin = if version < WITH_BIN_DIRS {
+        format!("bin_dir = {cni_bin}")
+    } else {
+        format!("bin_dirs = [{cni_bin}]")
+    };
     format!(
-        r#"version = 2
+        r#"version = {format}
+imports = [{imports}]
 root = {root}
 state = {state}
 disabled_plugins = [
@@ -41,51 +68,119 @@ disabled_plugins = [
 [plugins."io.containerd.internal.v1.opt"]
   path = {opt}
 
-[plugins."io.containerd.grpc.v1.cri"]
-  sandbox_image = {pause}
+# Its socket would be that of the machine's containerd.
+[plugins."io.containerd.nri.v1.nri"]
+  disable = true
+
+[plugins."{CRI}"]
   stream_server_address = "127.0.0.1"
   stream_server_port = "0"
-  enable_selinux = false
-  # Without CAP_SYS_RESOURCE the score cannot be lowered, and every pod would fail.
-  restrict_oom_score_adj = {restrict}
-  netns_mounts_under_state_dir = true
-  tolerate_missing_hugetlb_controller = true
   disable_tcp_service = true
-  max_container_log_line_size = 16384
-  # Both known since containerd 1.7.
-  enable_cdi = true
-  image_pull_with_sync_fs = true
-
-[plugins."io.containerd.grpc.v1.cri".cni]
-  bin_dir = {cni_bin}
+{cri}
+  default_runtime_name = "{DEFAULT}"
+{handlers}
+[plugins."{runtime}".cni]
+  {cni_bin}
   conf_dir = {cni_conf}
   max_conf_num = 1
 
-[plugins."io.containerd.grpc.v1.cri".containerd]
-  snapshotter = "{snapshotter}"
-  default_runtime_name = "{DEFAULT}"
-{handlers}
-[plugins."io.containerd.grpc.v1.cri".registry]
+[plugins."{images}".registry]
   config_path = {certs}
 "#,
         root = quoted(&config.runtime_dir()),
         state = quoted(&run.join("containerd")),
         socket = quoted(&config.runtime_socket()),
         opt = quoted(&config.data_dir.join("containerd-opt")),
-        pause = toml_string(&own.pause_image),
-        snapshotter = own.snapshotter.unwrap_or(super::snapshotter::DEFAULT),
-        restrict = !may_lower_scores,
-        cni_bin = quoted(&config.cni_bin_dir()),
+        imports = imports.join(", "),
+        cri = cri_settings(own, version, may_lower_scores),
         cni_conf = quoted(&config.cni_conf_dir()),
-        handlers = handlers.map(|h| handler(config, h)).collect::<String>(),
+        handlers = handlers.map(|h| handler(config, runtime, h)).collect::<String>(),
         certs = quoted(&hosts_dir(config)),
     )
 }
 
-fn handler(config: &NodeAgentConfig, handler: &RuntimeHandler) -> String {
+/// Returns the settings whose tables depend on the version. They begin in the table of [`CRI`], and end in the table
+/// `containerd`.
+fn cri_settings(own: &ContainerdConfig, version: Version, may_lower_scores: bool) -> String {
+    let pause = toml_string(&own.pause_image);
+    let snapshotter = own.snapshotter.unwrap_or(super::snapshotter::DEFAULT);
+    let of_runtime = format!(
+        "  enable_selinux = false
+  # Without CAP_SYS_RESOURCE the score cannot be lowered, and every pod would fail.
+  restrict_oom_score_adj = {}
+  {PRIVATE_NAMESPACES} = {}
+  tolerate_missing_hugetlb_controller = true
+  max_container_log_line_size = 16384
+  enable_unprivileged_ports = true
+  enable_unprivileged_icmp = true",
+        !may_lower_scores, !own.shares_namespaces
+    );
+    if version < SECOND {
+        return format!(
+            r#"{of_runtime}
+  sandbox_image = {pause}
+  # Both known since containerd 1.7.
+  enable_cdi = true
+  image_pull_with_sync_fs = true
+
+[plugins."{CRI}".containerd]
+  snapshotter = "{snapshotter}""#
+        );
+    }
+    format!(
+        r#"
+[plugins."{CRI_IMAGES}"]
+  snapshotter = "{snapshotter}"
+  image_pull_with_sync_fs = true
+  pinned_images.sandbox = {pause}
+
+[plugins."{CRI_RUNTIME}"]
+{of_runtime}
+
+[plugins."{CRI_RUNTIME}".containerd]"#
+    )
+}
+
+/// Returns the quoted paths of the drop-in files, in the order of their names.
+///
+/// containerd 1 doesn't merge a plugin's settings. So there, a file for the CRI must be a copy of the agent's settings.
+pub(super) fn imports(own: &ContainerdConfig, version: Version) -> io::Result<Vec<String>> {
+    let entries = match own.drop_ins.as_ref().map(fs::read_dir) {
+        None => return Ok(Vec::new()),
+        Some(Err(error)) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        Some(entries) => entries?,
+    };
+    let drops_settings = |text: String| text.contains(CRI) && !text.contains(&own.pause_image);
+    let mut imports = Vec::new();
+    for entry in entries {
+        let path = entry?.path();
+        if path.extension().is_none_or(|extension| extension != "toml") {
+            continue;
+        }
+        // containerd itself reports a file that it can't read.
+        if version < SECOND && fs::read_to_string(&path).is_ok_and(drops_settings) {
+            tracing::error!(
+                "failed to import {}: with containerd {version}, it must repeat all of the agent's settings for {CRI}",
+                path.display()
+            );
+            continue;
+        }
+        imports.push(quoted(&path));
+    }
+    imports.sort();
+    Ok(imports)
+}
+
+/// Whether this `containerd.toml` keeps the network namespaces in the run directory, as those of earlier releases do.
+pub(super) fn has_private_namespaces(content: &[u8]) -> bool {
+    String::from_utf8_lossy(content).contains(&format!("{PRIVATE_NAMESPACES} = true"))
+}
+
+fn handler(config: &NodeAgentConfig, plugin: &str, handler: &RuntimeHandler) -> String {
+    let runtimes = format!(r#"plugins."{plugin}".containerd.runtimes"#);
     let (name, program) = (&handler.name, quoted(handler.program()));
     if let Some(kind) = handler.shim_type() {
-        let mut text = format!("\n[{RUNTIMES}.{name}]\n  runtime_type = {}\n", toml_string(&kind));
+        let mut text = format!("\n[{runtimes}.{name}]\n  runtime_type = {}\n", toml_string(&kind));
         if handler.program().is_absolute() {
             text += &format!("  runtime_path = {program}\n");
         }
@@ -98,10 +193,10 @@ fn handler(config: &NodeAgentConfig, handler: &RuntimeHandler) -> String {
     };
     format!(
         r#"
-[{RUNTIMES}.{name}]
+[{runtimes}.{name}]
   runtime_type = "io.containerd.runc.v2"
 
-[{RUNTIMES}.{name}.options]
+[{runtimes}.{name}.options]
   BinaryName = {program}
   SystemdCgroup = {systemd}
   Root = {root}
@@ -172,7 +267,44 @@ fn quoted(path: &Path) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{HEADER, NodeAgentConfig, Registries, RuntimeHandler, fs, text, write_hosts};
+    use super::{
+        CRI, HEADER, NodeAgentConfig, OLDEST, Registries, RuntimeHandler, SECOND, WITH_BIN_DIRS, fs, imports,
+        text, write_hosts,
+    };
+
+    #[test]
+    fn each_version_gets_its_own_keys_and_the_drop_ins_that_it_can_merge() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let mut config = NodeAgentConfig::new("n", [10, 0, 0, 1].into(), "/d".into(), "/r".into());
+        config.containerd.drop_ins = Some(dir.path().into());
+        let copy = text(&config, OLDEST, &[], true);
+        for (name, text) in [
+            ("c.toml", ""),
+            ("b.toml", CRI),
+            ("a.toml", &copy),
+            ("d.toml~", ""),
+        ] {
+            fs::write(dir.path().join(name), text).expect("a file");
+        }
+        for (version, format, files, key) in [
+            (OLDEST, 2, r#""/a.toml", "/c.toml""#, "bin_dir ="),
+            (SECOND, 3, r#""/a.toml", "/b.toml", "/c.toml""#, "bin_dir ="),
+            (
+                WITH_BIN_DIRS,
+                3,
+                r#""/a.toml", "/b.toml", "/c.toml""#,
+                "bin_dirs = [",
+            ),
+        ] {
+            let imports = imports(&config.containerd, version).expect("readable");
+            let text = text(&config, version, &imports, true).replace(&*dir.path().to_string_lossy(), "");
+            assert!(
+                text.starts_with(&format!("version = {format}\nimports = [{files}]")),
+                "{text}"
+            );
+            assert!(text.contains(key), "{text}");
+        }
+    }
 
     #[test]
     fn only_hosts_files_that_some_release_has_generated_are_removed() {
@@ -208,7 +340,7 @@ mod tests {
         let mut config = NodeAgentConfig::new("n", [10, 0, 0, 1].into(), "/d".into(), "/r".into());
         let handlers = ["runc=crun", "gvisor=/opt/containerd-shim-runsc-v1"];
         config.containerd.handlers = handlers.map(|text| text.parse().expect("valid")).into();
-        let text = text(&config, true);
+        let text = text(&config, OLDEST, &[], true);
         assert_eq!(text.matches("runtimes.runc]").count(), 1);
         for line in [
             "BinaryName = \"crun\"",

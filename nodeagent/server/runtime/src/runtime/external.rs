@@ -10,7 +10,10 @@ use anyhow::Context as _;
 use futures::future::BoxFuture;
 use nodeagent_core::CgroupDriver;
 use nodeagent_server_host::config::{ExternalRuntime, NodeAgentConfig};
-use nodeagent_server_host::host::network::cni::{CNI_FILE, remove_configuration};
+use nodeagent_server_host::host::network::cni::{
+    ActiveNetwork, CNI_FILE, active_network, remove_configuration,
+};
+use nodeagent_server_host::host::network::cni_directories;
 use nodeagent_server_host::host::{Cgroups, NodeHost};
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -23,7 +26,6 @@ const POLL: Duration = Duration::from_millis(500);
 const WARN_EVERY: Duration = Duration::from_secs(30);
 /// How long to wait for killed processes to exit when the pods' slice is stopped.
 const SLICE_STOP: Duration = Duration::from_secs(30);
-const CNI_EXTENSIONS: [&str; 3] = [".conf", ".conflist", ".json"];
 
 /// The settings that a runtime reports about itself.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -110,28 +112,25 @@ pub async fn adopt(runtime: &CriRuntime, config: &mut NodeAgentConfig) -> String
 /// Returns a message if another CNI configuration would be used instead of the agent's. Runtimes use the configuration
 /// whose file name sorts first.
 pub async fn network_problem(config: &NodeAgentConfig, host: &dyn NodeHost) -> Option<String> {
-    let external = config.external_runtime.as_ref();
-    let dir = &external.filter(|_| config.network_plugin.is_none())?.cni_conf_dir;
-    let names = match host.list_directory(dir).await {
-        Ok(names) => names,
-        Err(error) => return Some(format!("failed to read {}: {error}", dir.display())),
-    };
-    let is_configuration = |name: &&String| CNI_EXTENSIONS.iter().any(|end| name.ends_with(end));
-    match names.iter().filter(is_configuration).min() {
-        Some(first) if first == CNI_FILE => None,
-        Some(first) if first.as_str() < CNI_FILE => Some(format!(
-            "the runtime gives pods the network of {} instead of the cluster's; move that file away",
-            dir.join(first).display()
-        )),
-        _ => Some(format!(
-            "the pod network isn't configured in {} yet",
-            dir.display()
-        )),
+    if config.network_plugin.is_some() {
+        return None;
     }
+    let dir = config.cni_conf_dir();
+    Some(match active_network(config, host).await {
+        Ok(ActiveNetwork::BuiltIn | ActiveNetwork::Extended) => return None,
+        Ok(ActiveNetwork::Foreign(file)) => format!(
+            "the runtime gives pods the network of {} instead of the cluster's; move that file away",
+            file.display()
+        ),
+        Ok(ActiveNetwork::Unconfigured) => {
+            format!("the pod network isn't configured in {} yet", dir.display())
+        }
+        Err(error) => format!("failed to read {}: {error}", dir.display()),
+    })
 }
 
-/// Removes what a stopped agent has put into the machine's runtime and into systemd: its sandboxes, its CNI
-/// configuration and its slices. Images stay. This function is idempotent.
+/// Removes what a stopped agent has put outside its own directories: sandboxes in the machine's runtime, network
+/// namespaces, CNI files and slices. Images stay. This function is idempotent.
 ///
 /// # Errors
 /// When the runtime doesn't respond, or something can't be removed.
@@ -149,6 +148,11 @@ pub fn remove_pods(config: &NodeAgentConfig) -> BoxFuture<'_, anyhow::Result<()>
             let dir = config.cni_conf_dir();
             remove_configuration(&dir, &config.node_name)
                 .with_context(|| format!("failed to remove {}", dir.join(CNI_FILE).display()))?;
+        } else if let Some(shared) = &config.containerd.shared_cni {
+            let removed = crate::containerd::namespaces::remove(&config.runtime_dir()).await;
+            removed.context("failed to remove the network namespaces of the node's pods")?;
+            cni_directories::clear(shared, &config.node_name)
+                .context("failed to remove the node's CNI files")?;
         }
         if config.cgroup_driver == CgroupDriver::Cgroupfs {
             return Ok(());

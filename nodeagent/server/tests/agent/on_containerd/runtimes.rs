@@ -2,7 +2,7 @@
 
 use super::{World, eventually, image, is_ready, ran_in_a_namespace, registry, streams};
 use nodeagent_core::SandboxConfig;
-use nodeagent_server::{CriRuntime, ExternalRuntime, Runtime as _, remove_pods};
+use nodeagent_server::{CredentialProviders, CriRuntime, ExternalRuntime, Runtime as _, remove_pods};
 use serde_json::{Value, json};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -258,6 +258,14 @@ async fn the_node_pulls_with_the_ca_certificate_passwords_and_proxy_in_its_files
     let (plain, _) = registry::serve(&path("image.tar")).await;
     let secure = registry::behind_tls(&plain, directory.path()).await;
     world.config.registries.file = Some(path("registries.yaml"));
+    let version = "credentialprovider.kubelet.k8s.io/v1";
+    let response = json!({"apiVersion": version, "kind": "CredentialProviderResponse", "cacheKeyType": "Image",
+        "auth": {"c.test": {"username": "user", "password": "password"}}});
+    let providers = json!({"apiVersion": "kubelet.config.k8s.io/v1", "kind": "CredentialProviderConfig", "providers": [{
+        "name": "echo", "args": [response.to_string()], "apiVersion": version, "matchImages": ["c.test"], "defaultCacheDuration": "1h"}]});
+    std::fs::write(path("providers.json"), providers.to_string()).expect("a file");
+    let providers = CredentialProviders::load(&path("providers.json"), "/bin".as_ref());
+    world.config.credential_providers = providers.expect("valid").into();
     let mirror = json!({"mirrors": {"a.test": {"endpoint": [format!("https://{secure}")]}}});
     std::fs::write(path("registries.yaml"), mirror.to_string()).expect("a file");
     let agent = world.start();
@@ -270,7 +278,8 @@ async fn the_node_pulls_with_the_ca_certificate_passwords_and_proxy_in_its_files
 
     // The registry takes requests for any host, so it can stand in for a proxy too.
     let settings = json!({
-        "mirrors": {"a.test": mirror["mirrors"]["a.test"], "eu.b.test": {"endpoint": ["http://eu.b.test"]}},
+        "mirrors": {"a.test": mirror["mirrors"]["a.test"], "eu.b.test": {"endpoint": ["http://eu.b.test"]},
+            "c.test": {"endpoint": ["http://c.test"]}},
         "configs": {&secure: {"auth": {"auth": registry::AUTH},
             "tls": {"ca_file": path("ca.pem"), "cert_file": path("cert.pem"), "key_file": path("key.pem")}}},
         "proxy": {"http_proxy": plain}});
@@ -291,6 +300,9 @@ async fn the_node_pulls_with_the_ca_certificate_passwords_and_proxy_in_its_files
     pull(&world, "eu.b.test/private:1")
         .await
         .expect("through the proxy");
+    pull(&world, "c.test/private:1")
+        .await
+        .expect("with the provider's password");
     world.cancel.cancel();
     agent.await.expect("a task").expect("a clean end");
 }

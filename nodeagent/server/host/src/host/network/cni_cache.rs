@@ -26,9 +26,36 @@ pub(super) async fn entries_of_network(network: &str) -> io::Result<Vec<(PathBuf
     entries(|name| is_of_network(name, network)).await
 }
 
+/// Returns the devices that the plugin `bandwidth` has created for the sandboxes in a network.
+pub(super) async fn shapers_of_network(network: &str) -> io::Result<Vec<String>> {
+    let mut shapers = Vec::new();
+    for (_, entry) in entries_of_network(network).await? {
+        let entry: serde_json::Value = serde_json::from_slice(&entry).unwrap_or_default();
+        let interfaces = entry["result"]["interfaces"].as_array().into_iter().flatten();
+        let names = interfaces.filter_map(|interface| interface["name"].as_str());
+        shapers.extend(names.filter(|name| name.starts_with("bwp")).map(str::to_owned));
+    }
+    Ok(shapers)
+}
+
+/// Removes the result for the loopback device of a network namespace.
+pub async fn forget_loopback(namespace: &Path) -> io::Result<()> {
+    for (file, entry) in loopback_entries().await? {
+        let entry: serde_json::Value = serde_json::from_slice(&entry).unwrap_or_default();
+        if entry["result"]["interfaces"][0]["sandbox"]
+            .as_str()
+            .map(Path::new)
+            == Some(namespace)
+        {
+            tokio::fs::remove_file(file).await?;
+        }
+    }
+    Ok(())
+}
+
 pub(super) async fn forget_network(network: &str, run_dir: &Path) -> io::Result<()> {
     let own = files(|name| is_of_network(name, network)).await?;
-    for (file, entry) in entries(|name| name.starts_with("cni-loopback-")).await? {
+    for (file, entry) in loopback_entries().await? {
         if is_own_loopback(&entry, &own, run_dir) {
             tokio::fs::remove_file(file).await?;
         }
@@ -37,6 +64,10 @@ pub(super) async fn forget_network(network: &str, run_dir: &Path) -> io::Result<
         tokio::fs::remove_file(file).await?;
     }
     Ok(())
+}
+
+async fn loopback_entries() -> io::Result<Vec<(PathBuf, Vec<u8>)>> {
+    entries(|name| name.starts_with("cni-loopback-")).await
 }
 
 /// Whether the cached CNI result for a sandbox's loopback device is this node's. All users of containerd share the loopback

@@ -7,6 +7,8 @@ use std::io;
 /// The command that edits firewalld's trusted zone. Pod CIDRs are added to that zone, as is usual with k3s and Docker.
 /// The change lasts until firewalld is reloaded.
 const FIREWALLD: &str = "firewall-cmd --zone=trusted";
+/// An exit code of iptables. Wrong arguments, missing permissions and a held lock have other ones.
+const OTHER_PROBLEM: i32 = 1;
 
 /// Opens the nftables-based firewalls for pod traffic. Returns the names of those that were changed.
 pub async fn open_nftables(allowed_traffic: &AllowedTraffic) -> io::Result<Vec<&'static str>> {
@@ -89,11 +91,11 @@ async fn open_iptables(family: Family, backend: &str, allowed_traffic: &AllowedT
     };
     // If only one iptables backend is installed, its program may have no `-legacy` or `-nft` suffix.
     for program in [format!("{plain}{backend}"), plain.to_owned()] {
-        let listing = match read(&format!("{program} --wait 5 --list-rules")).await {
-            Ok(listing) => listing,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+        let listing = match run(&format!("{program} --wait 5 --list-rules"), "").await {
             // The table was written with nft, and iptables doesn't understand it.
-            Err(error) if error.to_string().contains("incompatible") => return Ok(false),
+            Ok(outcome) if backend == "-nft" && outcome.code == Some(OTHER_PROBLEM) => return Ok(false),
+            Ok(outcome) => outcome.checked()?,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             Err(error) => return Err(error),
         };
         let Some(changes) = firewall_changes(&listing, family, allowed_traffic) else {

@@ -7,12 +7,9 @@ use std::io;
 use std::path::PathBuf;
 use tokio::process::Command;
 
-/// The directories into which Linux distributions and the upstream release archive install the CNI plugins.
-const PLUGIN_DIRECTORIES: [&str; 3] = ["/opt/cni/bin", "/usr/lib/cni", "/usr/libexec/cni"];
-
 pub struct HostPortRules {
     network: String,
-    /// Searched before [`PLUGIN_DIRECTORIES`].
+    /// Searched before the directory of the standard plugins.
     plugin_directory: PathBuf,
     /// The sandboxes whose rules were restored, with their cache files. They are tracked because a sandbox that the
     /// runtime was removing during the restore leaves its restored rules behind.
@@ -74,7 +71,7 @@ impl HostPortRules {
     async fn portmap(&self, verb: &str, mappings: &PortMappings) -> io::Result<()> {
         let mut directories = [self.plugin_directory.clone()]
             .into_iter()
-            .chain(PLUGIN_DIRECTORIES.map(PathBuf::from));
+            .chain(crate::programs::plugin_directory());
         let directory = directories
             .find(|directory| directory.join("portmap").exists())
             .ok_or_else(|| {

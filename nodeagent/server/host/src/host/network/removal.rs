@@ -21,8 +21,10 @@ pub fn remove_network<'a>(node_name: Option<&'a str>, run_dir: &'a Path) -> BoxF
             remove_host_ports(&network).await?;
             // Delete the pods' bridge ports explicitly, because the kernel removes a namespace's devices only after a
             // delay.
-            for port in cni_cache::ports_of_network(&network).await? {
-                run(&format!("ip link del {port}"), "").await?;
+            let mut devices = cni_cache::ports_of_network(&network).await?;
+            devices.extend(cni_cache::shapers_of_network(&network).await?);
+            for device in devices {
+                run(&format!("ip link del {device}"), "").await?;
             }
             cni_cache::forget_network(&network, run_dir).await?;
         }

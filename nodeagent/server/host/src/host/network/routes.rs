@@ -7,10 +7,12 @@ use super::{RouteTable, RoutesSet, sysctls, wireguard};
 use async_trait::async_trait;
 use ipnet::IpNet;
 use nodeagent_core::{
-    Held, OVERLAY, PodRoutes, ROUTE_PROTOCOL, RouteOrigin, TUNNEL, TUNNEL_TABLE, TunnelState, Uplink,
-    device_changes, harmful_routes_removal, held, may_affect_routes, neighbour_changes, route_changes,
+    Held, OVERLAY, PodRoutes, ROUTE_PROTOCOL, RouteChanges, RouteOrigin, TUNNEL, TUNNEL_TABLE, TunnelState,
+    Uplink, device_changes, harmful_routes_removal, held, may_affect_routes, neighbour_changes,
+    route_changes,
 };
-use std::collections::BTreeMap;
+use rustix::thread::{CapabilitySet, capabilities};
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
@@ -178,11 +180,7 @@ pub(super) async fn set_routes(
     origin: &RouteOrigin,
     plan: &PodRoutes,
 ) -> io::Result<BTreeMap<String, String>> {
-    // Failure is ignored, because the kernel may not support policy routing.
-    let rules = run(&format!("ip -4 rule show table {TUNNEL_TABLE}"), "")
-        .await?
-        .output;
-    let changes = route_changes(origin, plan, &listing().await?, &rules);
+    let changes = pending_changes(origin, plan).await?;
     let mut rejected = BTreeMap::new();
     if changes.is_empty() {
         return Ok(rejected);
@@ -191,20 +189,37 @@ pub(super) async fn set_routes(
         .iter()
         .map(|(command, _)| format!("{command}\n"))
         .collect();
-    for (line, text) in run("ip -force -batch -", &input).await?.rejections() {
-        let Some((command, node)) = changes.get(line.saturating_sub(1)) else {
-            continue;
-        };
+    let outcome = run("ip -force -batch -", &input).await?;
+    if outcome.success {
+        return Ok(rejected);
+    }
+    let is_permitted = capabilities(None)?.effective.contains(CapabilitySet::NET_ADMIN);
+    // A change also fails if the other process on this machine has just made it. So ask the kernel what is left.
+    let left = pending_changes(origin, plan).await?;
+    let left: BTreeSet<String> = left.into_iter().map(|(command, _)| command).collect();
+    let messages = outcome.rejections();
+    for (line, (command, node)) in (1..)
+        .zip(&changes)
+        .filter(|(_, (command, _))| left.contains(command))
+    {
+        let message = messages.iter().find(|(at, _)| *at == line);
+        let text = message
+            .map_or("the kernel hasn't made the change", |(_, text)| text)
+            .to_owned();
         // A missing policy routing rule is an error, because pod traffic to other machines would then be unencrypted.
-        let is_rule_missing = command.starts_with("rule add") && !text.contains("exists");
-        if is_rule_missing || text.contains("not permitted") {
+        if command.starts_with("rule add") || !is_permitted {
             return Err(io::Error::other(format!("ip {command}: {text}")));
         }
-        // The very same route exists if the other process on this machine has just added it.
-        match node.as_ref().filter(|_| !text.contains("File exists")) {
+        match node {
             Some(node) => rejected.extend([(node.clone(), text)]),
             None => tracing::debug!(command, error = text, "failed to change a route"),
         }
     }
     Ok(rejected)
+}
+
+async fn pending_changes(origin: &RouteOrigin, plan: &PodRoutes) -> io::Result<RouteChanges> {
+    // Failure is ignored, because the kernel may not support policy routing.
+    let rules = run(&format!("ip -4 rule show table {TUNNEL_TABLE}"), "").await?;
+    Ok(route_changes(origin, plan, &listing().await?, &rules.output))
 }

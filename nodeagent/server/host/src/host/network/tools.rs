@@ -19,7 +19,7 @@ pub async fn run(command: &str, input: &str) -> io::Result<Outcome> {
 }
 
 /// Like [`run`], but takes a `Command` that the caller has built.
-pub(super) async fn run_command(command: &mut Command, input: &str) -> io::Result<Outcome> {
+pub async fn run_command(command: &mut Command, input: &str) -> io::Result<Outcome> {
     let ended = timeout(TIMEOUT, command::run(command, input.as_bytes())).await;
     let program = command.as_std().get_program().display();
     ended.map_err(|_| io::Error::new(io::ErrorKind::TimedOut, format!("{program} timed out")))?

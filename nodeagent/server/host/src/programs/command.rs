@@ -9,6 +9,8 @@ use tokio::process::Command;
 pub struct Outcome {
     pub program: String,
     pub success: bool,
+    /// The exit code, unless a signal has ended the program.
+    pub code: Option<i32>,
     pub output: String,
     pub errors: String,
 }
@@ -62,6 +64,7 @@ pub async fn run(command: &mut Command, input: &[u8]) -> io::Result<Outcome> {
     Ok(Outcome {
         program,
         success: output.status.success(),
+        code: output.status.code(),
         output: String::from_utf8_lossy(&output.stdout).into_owned(),
         errors: String::from_utf8_lossy(&output.stderr).into_owned(),
     })
@@ -76,6 +79,7 @@ mod tests {
         let outcome = Outcome {
             program: String::new(),
             success: false,
+ code: Some(1),
             output: String::new(),
             errors: "Error: Nexthop has invalid gateway.\nCommand failed -:2\nRTNETLINK answers: File exists\nCommand failed -:5\n".to_owned(),
         };

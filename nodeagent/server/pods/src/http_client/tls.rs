@@ -1,8 +1,9 @@
 //! TLS without certificate verification, for HTTPS probes. Upstream doesn't verify their certificates either.
 
+use super::HttpError;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, ring};
-use rustls::{ClientConfig, DigitallySignedStruct, SignatureScheme};
+use rustls::{ClientConfig, DigitallySignedStruct, InvalidMessage, SignatureScheme};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use std::io;
 use std::sync::Arc;
@@ -43,12 +44,24 @@ impl ServerCertVerifier for AnyServer {
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.signature_verification_algorithms.supported_schemes()
+        let mut schemes = self.0.signature_verification_algorithms.supported_schemes();
+        // No signature is verified, so the provider needn't know this one.
+        schemes.push(SignatureScheme::ECDSA_NISTP521_SHA512);
+        schemes
     }
 }
 
-/// A TLS connection that accepts any certificate. For probes only.
-pub(crate) async fn connect_unverified(host: &str, stream: BoxedIo) -> io::Result<BoxedIo> {
+/// Opens a TLS connection that accepts any certificate.
+pub(super) async fn connect_unverified(host: &str, stream: BoxedIo) -> Result<BoxedIo, HttpError> {
+    handshake(host, stream).await.map_err(|error| {
+        match error.get_ref().and_then(|cause| cause.downcast_ref()) {
+            Some(rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType)) => HttpError::NotTls,
+            _ => HttpError::Tls(error),
+        }
+    })
+}
+
+async fn handshake(host: &str, stream: BoxedIo) -> io::Result<BoxedIo> {
     let provider = Arc::new(ring::default_provider());
     let config = ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_safe_default_protocol_versions()
