@@ -53,7 +53,9 @@ fn a_full_disk_heals_by_itself() {
     });
     assert!(said.contains("low on resource: ephemeral-storage"), "{said}");
     let path = "jsonpath={.items[0].status.conditions[?(@.type==\"DiskPressure\")].status}";
-    world.kubectl_until(&["get", "nodes", "-o", path], |status| status == "False");
-    world.kubectl(&["run", "after", "--image=trireme/hello:1"]);
+    world.kubectl_until(&["get", "nodes", "-o", path], |status| status == "True");
+    // The condition stays for five more minutes, in which the node takes only critical pods.
+    let critical = r#"--overrides={"spec": {"priorityClassName": "system-node-critical", "tolerations": [{"operator": "Exists"}]}}"#;
+    world.kubectl(&["run", "after", "--image=trireme/hello:1", critical]);
     world.kubectl(&["wait", "pod/after", "--for=condition=Ready", "--timeout=120s"]);
 }

@@ -9,6 +9,7 @@
 
 pub mod folder_volumes;
 pub mod hash;
+pub mod host_ports;
 pub mod names;
 pub mod node_affinity;
 pub mod qos;

@@ -3,10 +3,14 @@
 //! Follows kubelet `pkg/kubelet/eviction` of Kubernetes 1.36: first the pods that use more than they requested, then
 //! by priority, then by how far they exceed their requests. Critical pods are never evicted.
 
+mod tracker;
+
+pub use tracker::{EvictionPolicy, Level, PressureTracker, Shortage};
+
 use crate::settings::Signal;
 use k8s_openapi::api::core::v1::{Container, Pod};
-use kuberules::resources::{Options, requests};
-use nodeagent_pod_core::{is_critical, priority, saturating_sum};
+use kuberules::resources::{self, Options, PodResources as _, Side, requests};
+use nodeagent_pod_core::{binary_quantity, is_critical, priority};
 use quantity::{Quantity, whole};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -18,21 +22,53 @@ pub struct Candidate<'a> {
     pub used: i64,
 }
 
-/// Selects the pod to evict, and returns it with the message for its status.
-pub fn victim<'a>(candidates: &[Candidate<'a>], scarce: Signal) -> Option<(&'a Pod, String)> {
-    let resource = scarce.resource();
-    let above = |c: &Candidate<'_>| c.used.saturating_sub(request(c.pod, resource));
-    let chosen = candidates
+/// Returns the index of the pod to evict. A pod that uses none of the resource stays, because its end wouldn't help.
+pub fn victim(candidates: &[Candidate<'_>], scarce: Signal) -> Option<usize> {
+    let above = |c: &Candidate<'_>| c.used.saturating_sub(request(c.pod, scarce.resource()));
+    let (index, _) = candidates
         .iter()
-        .filter(|c| !is_critical(c.pod) && c.used > 0)
-        .min_by_key(|c| (above(c) <= 0, priority(c.pod), Reverse(above(c))))?;
-    let (used, request) = (chosen.used, request(chosen.pod, resource));
-    let usage = match scarce {
-        Signal::NodeFsInodes | Signal::ImageFsInodes | Signal::Pids => used.to_string(),
-        _ => format!("{}Ki, request is {}Ki", used >> 10, request >> 10),
-    };
-    let message = format!("The node was low on resource: {resource}. Pod was using {usage}.");
-    Some((chosen.pod, message))
+        .enumerate()
+        .filter(|(_, c)| !is_critical(c.pod) && c.used > 0)
+        .min_by_key(|(_, c)| (above(c) <= 0, priority(c.pod), Reverse(above(c))))?;
+    Some(index)
+}
+
+impl Candidate<'_> {
+    /// Returns the message for the evicted pod's status. `containers` has the bytes that each container uses.
+    pub fn message(&self, shortage: &Shortage, containers: &BTreeMap<String, i64>) -> String {
+        let resource = shortage.signal.resource();
+        let [threshold, available] = [shortage.threshold, shortage.available].map(|amount| match resource {
+            "inodes" | "pids" => Quantity::from_int(amount).to_string(),
+            _ => binary_quantity(amount),
+        });
+        let mut message = format!(
+            "The node was low on resource: {resource}. Threshold quantity: {threshold}, available: {available}. "
+        );
+        let mut blame = |kind: &str, name: &str, used: i64, request: Quantity| {
+            let used = binary_quantity(used);
+            message += &format!(
+                "{kind} {name} was using {used}, request is {request}, has larger consumption of {resource}. "
+            );
+        };
+        if let Some(request) = self.pod.pod_level(Side::Requests).remove(resource) {
+            blame(
+                "Pod",
+                self.pod.metadata.name.as_deref().unwrap_or_default(),
+                self.used,
+                request,
+            );
+        }
+        for container in self.pod.containers(Side::Requests) {
+            let request = container.amounts.get(resource).copied().unwrap_or_default();
+            if let Some(used) = containers
+                .get(container.name)
+                .filter(|used| **used > request.value())
+            {
+                blame("Container", container.name, *used, request);
+            }
+        }
+        message
+    }
 }
 
 /// A pod's usage of ephemeral storage, in bytes.
@@ -65,22 +101,18 @@ pub fn over_limit(pod: &Pod, used: &PodDiskUse) -> Option<(&'static str, String)
             ));
         }
     }
-    let limits = || {
-        let limits = spec.containers.iter();
-        limits.filter_map(|c| Some((&c.name, limit(c, "ephemeral-storage")?)))
-    };
-    let total = saturating_sum(limits().map(|(_, limit)| limit));
-    if total > 0 && used.total > total {
+    if let Some(total) = total_limit(pod).filter(|total| used.total > total.value()) {
         return Some((
             "ephemeralpodfs.limit",
             format!("Pod ephemeral local storage usage exceeds the total limit of containers {total}. "),
         ));
     }
-    let mut over = limits().filter(|(name, limit)| {
-        let used = used.containers.get(*name);
-        *limit > 0 && used.is_some_and(|used| used > limit)
-    });
-    let (name, limit) = over.next()?;
+    let (name, limit) = spec.containers.iter().find_map(|container| {
+        let (limit, used) = (limit(container)?, used.containers.get(&container.name)?);
+        (1..*used)
+            .contains(&whole(limit))
+            .then_some((&container.name, limit))
+    })?;
     Some((
         "ephemeralcontainerfs.limit",
         format!("Container {name} exceeded its local ephemeral storage limit \"{limit}\". "),
@@ -91,16 +123,25 @@ pub fn over_limit(pod: &Pod, used: &PodDiskUse) -> Option<(&'static str, String)
 pub fn has_disk_limit(pod: &Pod) -> bool {
     let Some(spec) = &pod.spec else { return false };
     let mut volumes = spec.volumes.iter().flatten().filter_map(|v| v.empty_dir.as_ref());
-    volumes.any(|empty| empty.size_limit.is_some())
-        || spec
-            .containers
-            .iter()
-            .any(|c| limit(c, "ephemeral-storage").is_some())
+    volumes.any(|empty| empty.size_limit.is_some()) || total_limit(pod).is_some()
 }
 
-fn limit(container: &Container, resource: &str) -> Option<i64> {
-    let limits = container.resources.as_ref()?.limits.as_ref()?;
-    Some(whole(&limits.get(resource)?.0))
+fn total_limit(pod: &Pod) -> Option<Quantity> {
+    resources::limits(pod, Options::default())
+        .remove("ephemeral-storage")
+        .filter(|limit| !limit.is_zero())
+}
+
+fn limit(container: &Container) -> Option<&str> {
+    Some(
+        &container
+            .resources
+            .as_ref()?
+            .limits
+            .as_ref()?
+            .get("ephemeral-storage")?
+            .0,
+    )
 }
 
 /// Returns the pod's total request. Overhead counts only if the pod requests the resource (`GetResourceRequestQuantity`).
@@ -117,7 +158,7 @@ fn request(pod: &Pod, resource: &str) -> i64 {
 
 #[cfg(test)]
 mod tests {
-    use super::{Candidate, PodDiskUse, Signal, over_limit, victim};
+    use super::{Candidate, Level, PodDiskUse, Shortage, Signal, over_limit, victim};
     use k8s_openapi::api::core::v1::Pod;
     use serde_json::json;
 
@@ -142,10 +183,8 @@ mod tests {
             .map(|(pod, used)| Candidate { pod, used: *used })
             .collect();
         let mut order = Vec::new();
-        while let Some((chosen, _)) = victim(&left, Signal::Memory) {
-            let name = chosen.metadata.name.clone().expect("a name");
-            left.retain(|c| c.pod.metadata.name.as_ref() != Some(&name));
-            order.push(name);
+        while let Some(index) = victim(&left, Signal::Memory) {
+            order.push(left.remove(index).pod.metadata.name.clone().expect("a name"));
         }
         assert_eq!(order, ["greedier", "greedy", "important", "modest"]);
     }
@@ -160,10 +199,44 @@ mod tests {
         ];
         let candidates = pods.iter().zip([2, 50, 900]);
         let candidates: Vec<_> = candidates.map(|(pod, used)| Candidate { pod, used }).collect();
-        for (signal, name) in [(Signal::Pids, "pids"), (Signal::NodeFsInodes, "inodes")] {
-            let message = format!("The node was low on resource: {name}. Pod was using 50.");
-            assert_eq!(victim(&candidates, signal), Some((&pods[1], message)));
+        for signal in [Signal::Pids, Signal::NodeFsInodes] {
+            assert_eq!(victim(&candidates, signal), Some(1));
         }
+    }
+
+    #[test]
+    fn the_message_names_the_threshold_and_the_containers_above_their_requests() {
+        let shortage = Shortage {
+            signal: Signal::Memory,
+            level: Level::Hard,
+            threshold: 100 << 20,
+            available: 5 << 10,
+        };
+        let pod = &pod("p", 0, "1Mi");
+        let message = |used| Candidate { pod, used }.message(&shortage, &[("c".to_owned(), used)].into());
+        let low = "The node was low on resource: memory. Threshold quantity: 100Mi, available: 5Ki. ";
+        assert_eq!(message(1 << 20), low);
+        let blame = "Container c was using 3Mi, request is 1Mi, has larger consumption of memory. ";
+        assert_eq!(message(3 << 20), [low, blame].concat());
+    }
+
+    #[test]
+    fn a_sidecars_disk_limit_adds_to_that_of_the_pod() {
+        let resources = json!({"limits": {"ephemeral-storage": "2Mi"}});
+        let spec = json!({"containers": [{"resources": resources}],
+            "initContainers": [{"restartPolicy": "Always", "resources": resources}]});
+        let pod: Pod = serde_json::from_value(json!({"spec": spec})).expect("a pod");
+        let over = |total| {
+            over_limit(
+                &pod,
+                &PodDiskUse {
+                    total,
+                    ..PodDiskUse::default()
+                },
+            )
+        };
+        assert_eq!(over(3 << 20), None);
+        assert!(over(5 << 20).is_some_and(|(_, text)| text.ends_with("containers 4Mi. ")));
     }
 
     #[test]

@@ -35,7 +35,10 @@ pub use device_plugins::{
     AllocatedDevices, DeviceChoice, DeviceChoiceError, DeviceEdits, DeviceRequest, DeviceTable,
     device_requests,
 };
-pub use eviction::{Candidate, PodDiskUse, has_disk_limit, over_limit, victim};
+pub use eviction::{
+    Candidate, EvictionPolicy, Level, PodDiskUse, PressureTracker, Shortage, has_disk_limit, over_limit,
+    victim,
+};
 pub use host_firewall::{
     AllowedTraffic, BaseChain, accepts_nothing_new, firewall_changes, host_ports_removal,
 };
@@ -58,19 +61,18 @@ pub use nodeagent_network_core::{
     unreachable_ranges,
 };
 pub use nodeagent_pod_core::{
-    Action, Budget, CapabilitySet, CgroupDriver, ClassShares, ConfigError, ContainerConfig, ContainerKind,
-    ContainerState, CrashBackoff, Device, DnsSettings, EnvironmentSources, HandlerTarget, LinuxResources,
-    MAX_GRACE_SECONDS, Mount, MountPropagation, NamespaceMode, Namespaces, NodeInfo, ObservedContainer,
-    ObservedSandbox, Plan, PodCgroups, PodContainer, PodModel, PodObservation, PodState, PortMapping,
-    ProbeKind, ProbeOutcome, ProbeSettings, ProbeTracker, QosClass, References, ResizePending, ResolvConf,
-    RestartPolicy, SHUT_DOWN, SandboxConfig, SecurityContext, SecurityProfile, StatusInputs, StopCause,
-    TerminationCause, TooLarge, TrackedContainer, UserRange, VolumePaths, VolumeReferences, WHOLE_POD,
-    Waiting, annotation, cgroup_resources, class_shares, container_config, cpu_shares, environment,
-    environment_files, expand, field_value, handler_target, has_files, has_same_requests,
-    has_se_linux_options, has_strict_groups, hostname, hosts_file, is_critical, is_own_condition,
-    is_read_only, label, linux_resources, os_mismatch, plan, pod_resources, probe_settings, qos_class,
-    references, rejection, resize_pending, resolv_conf, resolve_port, sandbox_config, service_environment,
-    volume_references,
+    Action, Budget, CONFIG_SOURCE, CapabilitySet, CgroupDriver, ClassShares, ConfigError, ContainerConfig,
+    ContainerKind, ContainerState, CrashBackoff, Device, DnsSettings, EnvironmentSources, HandlerTarget,
+    HugePages, LinuxResources, MAX_GRACE_SECONDS, Mount, MountPropagation, NamespaceMode, Namespaces,
+    NodeInfo, ObservedContainer, ObservedSandbox, Plan, PodCgroups, PodContainer, PodModel, PodObservation,
+    PodState, PortMapping, ProbeKind, ProbeOutcome, ProbeSettings, ProbeTracker, QosClass, References,
+    ResizePending, ResolvConf, RestartPolicy, SHUT_DOWN, SandboxConfig, SecurityContext, SecurityProfile,
+    StatusInputs, StopCause, TerminationCause, TooLarge, TrackedContainer, UserRange, VolumePaths,
+    VolumeReferences, WHOLE_POD, Waiting, admission, annotation, cgroup_resources, class_shares,
+    container_config, cpu_shares, environment, environment_files, expand, field_value, handler_target,
+    has_files, has_se_linux_options, has_strict_groups, hostname, hosts_file, is_critical, is_own_condition,
+    is_read_only, is_static, label, linux_resources, plan, pod_resources, probe_settings, qos_class,
+    references, resolv_conf, resolve_port, sandbox_config, service_environment, volume_references,
 };
 pub use nodeagent_services_core::{
     ClientMap, DnsCache, DnsOutcome, DnsZone, Forwarding, ForwardingError, HealthCheck, MAX_UDP_MESSAGE,

@@ -22,7 +22,7 @@ use nodeagent_server_pods::pod_resources;
 use nodeagent_server_pods::shutdown;
 use nodeagent_server_runtime::connections::{ClientLayer, Connections};
 use nodeagent_server_runtime::containerd::Preload;
-use nodeagent_server_runtime::context::{Context, PARALLEL_PULLS};
+use nodeagent_server_runtime::context::{Context, OwnNode, PARALLEL_PULLS};
 use nodeagent_server_runtime::csi::CsiDrivers;
 use nodeagent_server_runtime::device_claims::DeviceClaims;
 use nodeagent_server_runtime::device_plugins::DevicePlugins;
@@ -202,6 +202,7 @@ impl NodeAgent {
             connections: Arc::clone(&connections),
             services: services.store().clone(),
             host_facts: host.facts().await,
+            own_node: OwnNode::load(host.as_ref()).await,
             dns: watch::Sender::new(DnsSettings {
                 cluster_servers: config.cluster_dns.clone(),
                 cluster_domain: config.cluster_domain.clone(),

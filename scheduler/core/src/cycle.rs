@@ -147,6 +147,9 @@ fn decide(
         diagnosis.reject(reason, count);
     }
     diagnosis.reject(Reason::Preselected("NodeAffinity"), others);
+    if diagnosis.has_selector_error() {
+        return Err(rejected(diagnosis));
+    }
     match feasible.as_slice() {
         [] => {
             // Preemption must not depend on where the search began.

@@ -82,6 +82,8 @@ pub enum Reason {
     NoDevices,
     /// Device allocation failed with this error message.
     Devices(String),
+    /// A device selector failed with this error message. The pod then gets no other node, which would hide the mistake.
+    DeviceSelector(String),
     /// The named plugin excluded the node before any node was examined.
     Preselected(&'static str),
 }
@@ -100,7 +102,9 @@ impl Reason {
             Self::VolumeNodeAffinity | Self::VolumeZone | Self::NoVolume => Plugins::VOLUME_BINDING,
             Self::ClaimInUse => Plugins::VOLUME_RESTRICTIONS,
             Self::VolumeLimit => Plugins::NODE_VOLUME_LIMITS,
-            Self::ClaimElsewhere | Self::NoDevices | Self::Devices(_) => Plugins::DYNAMIC_RESOURCES,
+            Self::ClaimElsewhere | Self::NoDevices | Self::Devices(_) | Self::DeviceSelector(_) => {
+                Plugins::DYNAMIC_RESOURCES
+            }
         }
     }
 
@@ -157,7 +161,7 @@ impl Reason {
             Self::NoVolume => "node(s) didn't find available persistent volumes to bind",
             Self::ClaimElsewhere => "resourceclaim not available on the node",
             Self::NoDevices => "cannot allocate all claims",
-            Self::Devices(text) => text,
+            Self::Devices(text) | Self::DeviceSelector(text) => text,
             Self::Preselected(plugin) => {
                 into.push(format!("node(s) didn't satisfy plugin(s) [{plugin}]"));
                 return;
@@ -194,6 +198,12 @@ impl Diagnosis {
             plugins: plugin,
             ..Self::default()
         }
+    }
+
+    pub(crate) fn has_selector_error(&self) -> bool {
+        self.rejections
+            .keys()
+            .any(|reason| matches!(reason, Reason::DeviceSelector(_)))
     }
 
     pub(crate) fn reject(&mut self, reason: Reason, count: usize) {

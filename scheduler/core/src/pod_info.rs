@@ -12,6 +12,7 @@ use crate::profile::DEFAULT_SCHEDULER;
 use crate::resources::pod_requests;
 use crate::taints::Tolerations;
 use k8s_openapi::api::core::v1::{Pod, PodCondition, PodSpec, PodStatus};
+use kuberules::host_ports::host_ports;
 use kuberules::node_affinity::{NodeTerm, NodeTerms};
 use kuberules::selector::{Labels, Selector};
 use kuberules::status::is_terminal_phase;
@@ -80,29 +81,6 @@ impl DeviceClaim {
             Self::Named(name) | Self::Generated(name) => Some(name),
             Self::Missing => None,
         }
-    }
-}
-
-/// A container's `hostPort`, with its protocol and `hostIP`.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct HostPort {
-    pub port: i32,
-    pub protocol: String,
-    /// The host IP; `0.0.0.0` means all addresses.
-    pub ip: String,
-}
-
-impl HostPort {
-    /// Whether this port conflicts with one in `sorted` (upstream: `framework.HostPortInfo.CheckConflict`).
-    pub fn conflicts(&self, sorted: &[Self]) -> bool {
-        const ANY: &str = "0.0.0.0";
-        let order = |other: &Self| (other.port, &other.protocol).cmp(&(self.port, &self.protocol));
-        let has = |ip: &str| {
-            sorted
-                .binary_search_by(|other| order(other).then(other.ip.as_str().cmp(ip)))
-                .is_ok()
-        };
-        sorted.binary_search_by(order).is_ok() && (self.ip == ANY || has(&self.ip) || has(ANY))
     }
 }
 
@@ -264,35 +242,6 @@ fn device_claims(spec: &PodSpec, status: Option<&PodStatus>) -> Vec<DeviceClaim>
         })
         .filter(|claim| seen.insert(claim.name().map(str::to_owned)))
         .collect()
-}
-
-fn host_ports(spec: &PodSpec) -> Vec<HostPort> {
-    let sidecars = spec
-        .init_containers
-        .iter()
-        .flatten()
-        .filter(|container| container.restart_policy.as_deref() == Some("Always"));
-    let mut ports: BTreeSet<HostPort> = BTreeSet::new();
-    for port in spec
-        .containers
-        .iter()
-        .chain(sidecars)
-        .flat_map(|container| container.ports.iter().flatten())
-    {
-        let Some(number) = port.host_port.filter(|&number| number > 0) else {
-            continue;
-        };
-        ports.insert(HostPort {
-            ip: port
-                .host_ip
-                .clone()
-                .filter(|ip| !ip.is_empty())
-                .unwrap_or_else(|| "0.0.0.0".to_owned()),
-            protocol: port.protocol.clone().unwrap_or_else(|| "TCP".to_owned()),
-            port: number,
-        });
-    }
-    ports.into_iter().collect()
 }
 
 /// Adds `:latest` to an image name without a tag, to match how nodes list images (upstream:

@@ -79,6 +79,10 @@ pub fn wrong_clock(server: &Machine, worker: &mut Machine, workload: &Workload) 
 /// Fills the disk to the last block until the node reports it, and then frees the space.
 pub fn fill_disk(machine: &Machine, workload: &Workload) -> anyhow::Result<()> {
     machine.run(
+        "sudo sed -i -e '$a eviction-pressure-transition-period: 10s' -e '/^eviction-pressure-transition/d' \
+         /etc/trireme/agent.yaml && sudo systemctl restart trireme-agent",
+    )?;
+    machine.run(
         "sudo fallocate --length $(( $(stat -f -c '%f * %S' /) - 64 * 1024 * 1024 )) /var/filler; \
          sudo sh -c 'cat /dev/zero >> /var/filler' || df --human-readable /",
     )?;

@@ -6,9 +6,10 @@
 //! - An action isn't planned again while it is in progress ([`PodState`] records this).
 //! - A container that runs as desired is never touched.
 
-mod admission;
+pub mod admission;
 mod cgroup_driver;
 mod container;
+mod huge_pages;
 mod lifecycle;
 mod limits;
 mod name_resolution;
@@ -19,7 +20,7 @@ mod probe;
 mod runtime_spec;
 mod status;
 
-pub use admission::{ResizePending, has_same_requests, os_mismatch, rejection, resize_pending};
+pub use admission::ResizePending;
 pub use cgroup_driver::CgroupDriver;
 pub use container::{
     ClassShares, ConfigError, EnvironmentSources, NodeInfo, PodCgroups, QosClass, References, VolumePaths,
@@ -28,12 +29,14 @@ pub use container::{
     pod_resources, qos_class, references, resource_value, sandbox_config, saturating_sum,
     service_environment, volume_references,
 };
+pub use huge_pages::{HugePages, binary_quantity};
 pub use lifecycle::{Action, Plan, StopCause, plan};
 pub use limits::{Budget, MAX_GRACE_SECONDS, TooLarge};
 pub use name_resolution::{DnsSettings, ResolvConf, hostname, hosts_file, resolv_conf};
 pub use observation::{ContainerState, ObservedContainer, ObservedSandbox, PodObservation};
 pub use pod_model::{
-    ContainerKind, PodContainer, PodModel, RestartPolicy, has_files, is_critical, is_read_only, priority,
+    CONFIG_SOURCE, ContainerKind, PodContainer, PodModel, RestartPolicy, has_files, is_critical,
+    is_read_only, is_static, priority,
 };
 pub use pod_state::{
     CrashBackoff, PodState, SHUT_DOWN, TerminationCause, TrackedContainer, WHOLE_POD, Waiting,

@@ -14,6 +14,9 @@ use std::sync::Arc;
 /// The priority of `system-cluster-critical`. Pods at or above it are critical.
 const CRITICAL_PRIORITY: i32 = 2_000_000_000;
 
+/// The annotation that says where a static pod comes from.
+pub const CONFIG_SOURCE: &str = "kubernetes.io/config.source";
+
 /// The action of a restart rule that restarts all containers of the pod.
 const RESTART_ALL: &str = "RestartAllContainers";
 
@@ -122,7 +125,7 @@ impl PodModel {
         Self::build(Arc::clone(&pod), pod)
     }
 
-    /// Creates the model of a pod whose resize is pending. It keeps the resources of its earlier version `granted`
+    /// Creates the model of a pod with the resources of its version `granted`, which differ while a resize is pending
     /// (`UpdatePodFromAllocation` in `pkg/kubelet/allocation`).
     pub fn with_resources_of(pod: Arc<Pod>, granted: &Pod) -> Self {
         let mut allocated = Pod::clone(&pod);
@@ -142,6 +145,9 @@ impl PodModel {
             for (container, granted) in all.zip(granted) {
                 container.resources.clone_from(&granted.resources);
             }
+        }
+        if allocated.spec == pod.spec {
+            return Self::new(pod);
         }
         Self::build(pod, Arc::new(allocated))
     }
@@ -272,9 +278,17 @@ pub fn priority(pod: &Pod) -> i32 {
     pod.spec.as_ref().and_then(|s| s.priority).unwrap_or(0)
 }
 
-/// Whether the pod has a critical priority, which exempts it from eviction.
+/// Whether the pod comes from one of this node's manifests. Unlike pods from the API server, it has no resource
+/// version.
+pub fn is_static(pod: &Pod) -> bool {
+    let annotations = pod.metadata.annotations.as_ref();
+    pod.metadata.resource_version.is_none()
+        && annotations.is_some_and(|annotations| annotations.contains_key(CONFIG_SOURCE))
+}
+
+/// Whether the pod is static or has a critical priority. Such a pod isn't evicted, and may preempt others.
 pub fn is_critical(pod: &Pod) -> bool {
-    priority(pod) >= CRITICAL_PRIORITY
+    priority(pod) >= CRITICAL_PRIORITY || is_static(pod)
 }
 
 /// Whether the volume's files come from objects of the API.

@@ -4,18 +4,21 @@ mod backoff;
 
 pub use backoff::CrashBackoff;
 
-use crate::admission::ResizePending;
+use crate::admission::{ResizePending, actuated};
 use crate::container::pod_resources;
 use crate::observation::{ContainerState, ObservedContainer, PodObservation};
 use crate::pod_model::{ContainerKind, PodContainer, PodModel, RestartPolicy};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{ContainerStatus, ResourceRequirements, ResourceStatus};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// The key that stands for the whole pod in collections that are otherwise keyed by container ID.
 pub const WHOLE_POD: &str = "pod";
 /// The status reason of a pod that was terminated by a node shutdown.
 pub const SHUT_DOWN: &str = "Terminated";
+/// The status reason of a pod that has made room for a critical pod.
+const PREEMPTING: &str = "Preempting";
 /// The termination reason of a container whose end nobody has seen.
 pub(crate) const STATUS_UNKNOWN: &str = "ContainerStatusUnknown";
 /// The exit code that is reported for such a container, which is that of SIGKILL.
@@ -58,6 +61,25 @@ pub struct TerminationCause {
     pub grace_seconds: Option<i64>,
 }
 
+impl TerminationCause {
+    pub fn preemption() -> Self {
+        Self {
+            reason: PREEMPTING.to_owned(),
+            message: "Preempted in order to admit critical pod".to_owned(),
+            is_disruption: true,
+            grace_seconds: None,
+        }
+    }
+
+    /// Returns the message of the pod's `DisruptionTarget` condition.
+    pub(crate) fn disruption(&self) -> Option<&str> {
+        self.is_disruption.then_some(match self.reason.as_str() {
+            PREEMPTING => "Pod was preempted by Kubelet to accommodate a critical pod.",
+            _ => &self.message,
+        })
+    }
+}
+
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct PodState {
     pub containers: BTreeMap<String, TrackedContainer>,
@@ -70,6 +92,8 @@ pub struct PodState {
     /// Runtime IDs of the sandboxes and containers that are being removed or stopped. It also holds `"sandbox"` while
     /// a sandbox is being created.
     pub busy: BTreeSet<String>,
+    /// Runtime IDs of the sandboxes that were stopped. One that has died by itself still has its address and host ports.
+    pub stopped_sandboxes: BTreeSet<String>,
     /// The last failure to set up the volumes or to create the sandbox.
     pub sandbox_waiting: Option<Waiting>,
     pub cause: Option<TerminationCause>,
@@ -82,8 +106,7 @@ pub struct PodState {
     pub terminating_since: Option<Timestamp>,
     pub start_time: Option<Timestamp>,
     pub finalizing: bool,
-    /// The actual resources of running containers, by runtime ID. A newly observed container is assumed to match its
-    /// spec.
+    /// The actual resources of running containers, by runtime ID. A new container is assumed to match its spec.
     pub resources: BTreeMap<String, Option<ResourceRequirements>>,
     /// The pod's total resources that are applied to its cgroup. `None` while no container runs.
     pub pod_resources: Option<ResourceRequirements>,
@@ -104,16 +127,26 @@ impl PodState {
         self.containers.entry(name.to_owned()).or_default()
     }
 
-    /// Handles a change of the pod. A container with a new image doesn't wait out the back-off of the old one.
+    /// Handles a change of the pod. A container with a new image or new resources doesn't wait out its back-off.
     pub fn respecify(&mut self, old: &PodModel, new: &PodModel) {
         for container in &new.containers {
-            if old
-                .container(container.name())
-                .is_some_and(|old| old.spec.image != container.spec.image)
-            {
+            let Some(old) = old.container(container.name()) else {
+                continue;
+            };
+            if old.spec.image != container.spec.image {
                 self.container(container.name()).waiting = None;
             }
+            if old.spec.resources != container.spec.resources {
+                self.container(container.name()).crash.reset();
+            }
         }
+    }
+
+    /// Terminates the pod permanently. The first cause stays, but a later one can shorten the grace period.
+    pub fn terminate(&mut self, cause: TerminationCause) {
+        let grace = cause.grace_seconds;
+        let first = self.cause.get_or_insert(cause);
+        first.grace_seconds = first.grace_seconds.into_iter().chain(grace).min();
     }
 
     /// Handles a node shutdown. A pod with `restartPolicy: Always` restarts after the next boot; any other pod is
@@ -179,12 +212,17 @@ impl PodState {
                 .and_then(|s| s.start_time.as_ref())
                 .map(|t| t.0);
             self.start_time = Some(known.unwrap_or(now));
+            self.resume(model, observed);
         }
         for container in &model.containers {
             if let Some(latest) = observed.latest(container.name()) {
                 let name = container.name().to_owned();
                 let state = self.containers.entry(name).or_default();
-                state.crash.note(latest);
+                if latest.spec_hash == container.hash() {
+                    state.crash.note(latest);
+                } else {
+                    state.crash.start_over(latest);
+                }
                 // The attempts of a container are removed in any order, so the latest one may go first.
                 state.last_attempt = state.last_attempt.max(Some(latest.attempt));
                 if latest.is_running() {
@@ -211,6 +249,8 @@ impl PodState {
         self.resources.retain(|id, _| alive.contains(id.as_str()));
         self.resize_waiting
             .retain(|id, _| id == WHOLE_POD || alive.contains(id.as_str()));
+        self.stopped_sandboxes
+            .retain(|id| observed.sandboxes.iter().any(|s| s.id == *id));
         self.hooks.retain(|id, _| alive.contains(id.as_str()));
         if observed.containers.iter().any(ObservedContainer::is_running) {
             self.pod_resources
@@ -229,6 +269,30 @@ impl PodState {
             .retain(|id, _| observed.containers.iter().any(|c| c.id == *id && c.is_running()));
         if self.terminating_since.is_none() && self.must_terminate(model, observed, now) {
             self.terminating_since = Some(now);
+        }
+    }
+
+    /// Takes over from an earlier agent what only the pod's status tells.
+    fn resume(&mut self, model: &PodModel, observed: &PodObservation) {
+        if model.api_phase_is_terminal() {
+            // Otherwise each start of the agent would call the network plugin for every pod that has ever ended.
+            self.stopped_sandboxes.extend(
+                observed
+                    .sandboxes
+                    .iter()
+                    .filter(|s| !s.ready)
+                    .map(|s| s.id.clone()),
+            );
+        }
+        let Some(actual) = actuated(&model.pod) else {
+            return;
+        };
+        self.pod_resources = Some(pod_resources(&actual));
+        for container in PodModel::new(Arc::new(actual)).containers {
+            let status = reported_status(model, |status| status.name == container.name());
+            if let Some((_, id)) = status.and_then(|status| status.container_id.as_ref()?.split_once("://")) {
+                self.resources.insert(id.to_owned(), container.spec.resources);
+            }
         }
     }
 

@@ -207,6 +207,8 @@ pub struct LinuxResources {
     pub oom_score_adj: i64,
     /// Whether the OOM killer kills all processes of the container (`memory.oom.group`) instead of only one.
     pub oom_kills_all: bool,
+    /// The bytes of huge pages by the kernel's name of their size, such as `2MB`. Here, zero allows none.
+    pub huge_pages: Vec<(String, i64)>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

@@ -84,11 +84,7 @@ pub(crate) fn pod_status(
             resizing: resizing(model, observed, state).filter(|_| state.resize_pending.is_none()),
             restarting,
             resize_pending: state.resize_pending.as_ref(),
-            disruption: state
-                .cause
-                .as_ref()
-                .filter(|cause| cause.is_disruption)
-                .map(|cause| cause.message.as_str()),
+            disruption: state.cause.as_ref().and_then(|cause| cause.disruption()),
             sandbox_ready: observed.ready_sandbox().is_some() && !ips.is_empty(),
         },
         api.conditions.as_deref().unwrap_or_default(),

@@ -3,6 +3,7 @@
 //! Follows `NewAllowlist` in `pkg/kubelet/sysctl` and `component-helpers/node/util/sysctl` (1.36).
 
 use super::{Problem, SettingError, each};
+use nodeagent_pod_core::admission::sysctl_name;
 
 const MAX_LENGTH: usize = 253;
 const NAMESPACED_PREFIXES: [&str; 2] = ["net.", "fs.mqueue."];
@@ -26,7 +27,7 @@ const NAMESPACED_NAMES: [&str; 10] = [
 pub fn unsafe_sysctls<T: AsRef<str>>(entries: &[T]) -> Result<Vec<String>, SettingError> {
     let mut patterns = Vec::new();
     each(entries, |entry| {
-        let pattern = with_dots(entry);
+        let pattern = sysctl_name(entry);
         let name = pattern.strip_suffix('*').unwrap_or(&pattern);
         let is_plain = |c: char| matches!(c, 'a'..='z' | '0'..='9' | '-' | '_' | '.' | '/');
         let has_gap = pattern.split(['.', '/']).any(str::is_empty);
@@ -43,15 +44,4 @@ pub fn unsafe_sysctls<T: AsRef<str>>(entries: &[T]) -> Result<Vec<String>, Setti
         Ok(())
     })?;
     Ok(patterns)
-}
-
-/// If the first separator is a slash, dots are part of names, so the two are swapped (see sysctl.d(5)).
-fn with_dots(name: &str) -> String {
-    let is_path = name.chars().find(|c| matches!(c, '.' | '/')) == Some('/');
-    let swapped = name.chars().map(|c| match c {
-        '/' if is_path => '.',
-        '.' if is_path => '/',
-        other => other,
-    });
-    swapped.collect()
 }

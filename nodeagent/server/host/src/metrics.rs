@@ -37,6 +37,7 @@ pub struct Metrics {
     pub storage_operations: HistogramVec,
     pub terminated_containers: IntCounterVec,
     pub evictions: IntCounterVec,
+    pub preemptions: IntCounterVec,
     pub client_renewal_errors: IntCounter,
     pub server_renewal_errors: IntCounter,
     pub proxy_syncs: HistogramVec,
@@ -124,6 +125,11 @@ impl Metrics {
                 "kubelet_evictions",
                 "Pods that the node has evicted.",
                 &["eviction_signal"],
+            ),
+            preemptions: counters(
+                "kubelet_preemptions",
+                "Pods that the node has ended to admit a critical pod.",
+                &["preemption_signal"],
             ),
             client_renewal_errors: counter(
                 "kubelet_certificate_manager_client_expiration_renew_errors",

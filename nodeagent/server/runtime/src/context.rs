@@ -1,5 +1,9 @@
 //! The state that all parts of the agent share.
 
+mod own_node;
+
+pub use own_node::OwnNode;
+
 use crate::connections::Connections;
 use crate::containerd::Preload;
 use crate::csi::CsiDrivers;
@@ -49,6 +53,7 @@ pub struct Context {
     /// All Services, trimmed by `nodeagent_core::trim_service`.
     pub services: Store<Service>,
     pub host_facts: HostFacts,
+    pub own_node: OwnNode,
     /// The DNS settings, which are updated when the machine's name servers change.
     pub dns: watch::Sender<DnsSettings>,
     pub runtime_name: String,
@@ -113,6 +118,7 @@ impl Context {
     pub fn node_info(&self) -> NodeInfo {
         NodeInfo {
             memory_bytes: self.host_facts.memory_bytes,
+            huge_pages: self.own_node.huge_pages.clone(),
             cgroup_root: self.config.cgroup_root.clone(),
             cgroup_driver: self.config.cgroup_driver,
             has_cgroup_v2: self.host_facts.has_cgroup_v2,
@@ -132,20 +138,21 @@ impl Context {
     pub fn allocatable(&self) -> BTreeMap<String, Quantity> {
         let (capacity, config) = (self.host_facts.capacity(), &self.config);
         let left = capacity.allocatable(config.reserved, &config.eviction);
-        BTreeMap::from([
+        let huge_pages = &self.own_node.huge_pages;
+        let memory_bytes = left.memory_bytes.saturating_sub(huge_pages.total_bytes()).max(0);
+        let mut all = BTreeMap::from([
             ("cpu".to_owned(), cpu_quantity(left.cpu_milli)),
-            (
-                "memory".to_owned(),
-                Quantity(format!("{}Ki", left.memory_bytes >> 10)),
-            ),
+            ("memory".to_owned(), Quantity(format!("{}Ki", memory_bytes >> 10))),
             (
                 "ephemeral-storage".to_owned(),
                 Quantity(left.storage_bytes.to_string()),
             ),
             ("pods".to_owned(), Quantity(self.config.max_pods.to_string())),
-            ("hugepages-2Mi".to_owned(), Quantity("0".to_owned())),
-            ("hugepages-1Gi".to_owned(), Quantity("0".to_owned())),
-        ])
+        ]);
+        for (name, amount) in huge_pages.resources() {
+            all.insert(name, Quantity(amount));
+        }
+        all
     }
 
     pub fn capacity(&self) -> BTreeMap<String, Quantity> {

@@ -120,8 +120,16 @@ impl DeviceClaims {
         let drivers = drivers_for(found, claim, &model.pod)?;
         let uid = found.metadata.uid.as_deref().unwrap_or_default();
         let _guard = self.locks.lock(uid).await;
-        let begin = |table: &mut ClaimTable| table.begin(found, drivers, &model.uid);
-        for name in self.with_table(begin).await? {
+        let begin = |table: &mut ClaimTable| {
+            // Only its drivers can end a recorded claim. With one that never comes, the pod couldn't be deleted.
+            if table.get(uid).is_none()
+                && let Some(absent) = drivers.iter().find(|name| !self.has(name))
+            {
+                return Err(DraError::NoDriver(absent.to_string()));
+            }
+            Ok(table.begin(found, drivers, &model.uid))
+        };
+        for name in self.with_table(begin).await?? {
             let devices = self
                 .driver(&name)?
                 .prepare(&model.namespace, &claim.claim, uid)

@@ -6,6 +6,7 @@ mod cpu_rates;
 mod disks;
 mod resource;
 mod summary;
+mod system;
 
 pub(super) use agent::{metrics, probe_metrics};
 pub(super) use cadvisor::container_metrics;

@@ -1,11 +1,13 @@
 //! Keeps the node from running out of memory, disk space, inodes and process IDs: first removes unused containers and
-//! images, then evicts pods.
+//! images, then evicts pods. Follows `pkg/kubelet/eviction/eviction_manager.go` (1.36).
 
 mod usage;
 
 use super::pressure::Pressure;
+use kubeclient::EventKind;
 use nodeagent_core::{
-    Candidate, DiskUse, ImageHistory, Signal, StoredImage, has_disk_limit, over_limit, victim,
+    Candidate, DiskUse, ImageHistory, Level, Shortage, StoredImage, TerminationCause, has_disk_limit,
+    over_limit, victim,
 };
 use nodeagent_server_host::host::HostLoad;
 use nodeagent_server_host::metrics::METRICS;
@@ -13,14 +15,17 @@ use nodeagent_server_pods::pod::{PodManager, PodView, remove_logs};
 use nodeagent_server_runtime::context::Context;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
 use usage::PodFiles;
 
 /// The number of rounds between checks of images and of pods' disk limits. Both checks are too expensive for each
 /// round.
 const THOROUGH_CHECKS: u32 = 6;
-/// The number of rounds to wait after an eviction, so that the evicted pod can free its resources.
-const RESPITE_CHECKS: u32 = 3;
+/// How long an evicted pod may take beyond its grace period to free its resources, before evictions go on.
+const CLEANUP: Duration = Duration::from_secs(30);
+/// The grace period for a hard threshold or an exceeded limit.
+const IMMEDIATE_SECONDS: i64 = 1;
 
 /// Runs garbage collection and eviction until dropped.
 pub(crate) async fn run_housekeeping(context: Arc<Context>, pods: Arc<PodManager>) {
@@ -30,30 +35,22 @@ pub(crate) async fn run_housekeeping(context: Arc<Context>, pods: Arc<PodManager
         context,
         pods,
         images,
-        evicted_at: None,
+        victims: Vec::new(),
     };
     let mut thorough_at = Instant::now() + period * THOROUGH_CHECKS;
-    let mut ticks = interval(period);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        ticks.tick().await;
-        let pressure = Pressure::measure(&housekeeper.context).await;
-        let is_disk_short = pressure.is_on_disk();
-        let is_thorough = Instant::now() >= thorough_at;
-        if is_thorough {
+        if Instant::now() >= thorough_at {
             thorough_at = Instant::now() + period * THOROUGH_CHECKS;
             housekeeper.enforce_limits().await;
+            housekeeper.clean_images(false).await;
         }
-        if is_disk_short {
-            housekeeper.remove_ended_containers().await;
-        }
-        if is_thorough || is_disk_short {
-            housekeeper.clean_images(pressure.is_on_image_disk()).await;
-        }
-        let pressure = Pressure::measure(&housekeeper.context).await;
-        for signal in pressure.short {
-            housekeeper.evict(signal, &pressure.load).await;
-        }
+        housekeeper.relieve().await;
+        sleep(if housekeeper.victims.is_empty() {
+            period
+        } else {
+            period / 10
+        })
+        .await;
     }
 }
 
@@ -61,10 +58,57 @@ struct Housekeeper {
     context: Arc<Context>,
     pods: Arc<PodManager>,
     images: ImageHistory,
-    evicted_at: Option<Instant>,
+    victims: Vec<Victim>,
+}
+
+/// An evicted pod that hasn't freed its resources yet.
+struct Victim {
+    uid: String,
+    level: Level,
+    deadline: Instant,
 }
 
 impl Housekeeper {
+    /// Evicts at most one pod, if a threshold is due and nothing else helps.
+    async fn relieve(&mut self) {
+        // This comes before the measurement, which must not count what a forgotten victim had.
+        self.victims.retain(|victim| {
+            let is_left = |view: PodView| !(view.is_released && is_reported_as_ended(&view));
+            Instant::now() < victim.deadline && self.pods.view(&victim.uid).is_some_and(is_left)
+        });
+        let mut pressure = Pressure::measure(&self.context).await;
+        let mut has_reclaimed = false;
+        for Shortage { signal, level, .. } in pressure.short.clone() {
+            // A hard threshold doesn't wait out the grace period of a soft eviction.
+            if self
+                .victims
+                .iter()
+                .any(|victim| victim.level == Level::Hard || level == Level::Soft)
+            {
+                return;
+            }
+            let text = format!("Attempting to reclaim {}", signal.resource());
+            self.context
+                .node_event(EventKind::Warning, "EvictionThresholdMet", text);
+            if signal.is_of_disk() && !std::mem::replace(&mut has_reclaimed, true) {
+                self.remove_ended_containers().await;
+                let is_image_disk_short = pressure
+                    .short
+                    .iter()
+                    .any(|short| pressure.is_of_image_disk(short.signal));
+                self.clean_images(is_image_disk_short).await;
+                pressure = Pressure::measure(&self.context).await;
+            }
+            if let Some(still) = pressure
+                .short
+                .iter()
+                .find(|short| (short.signal, short.level) == (signal, level))
+            {
+                self.evict(still, &pressure.load).await;
+            }
+        }
+    }
+
     /// Removes the containers and logs of terminated pods. Those of an evicted pod are often the cause of disk
     /// pressure.
     async fn remove_ended_containers(&self) {
@@ -129,12 +173,8 @@ impl Housekeeper {
         }
     }
 
-    async fn evict(&mut self, scarce: Signal, load: &HostLoad) {
-        let context = &self.context;
-        let respite = context.config.eviction_interval * RESPITE_CHECKS;
-        if self.evicted_at.is_some_and(|at| at.elapsed() < respite) {
-            return;
-        }
+    async fn evict(&mut self, shortage: &Shortage, load: &HostLoad) {
+        let (context, scarce) = (&self.context, shortage.signal);
         // Query the runtime only under disk pressure. Under memory or PID pressure, the runtime may not respond.
         let mut containers = Vec::new();
         if scarce.is_of_disk() {
@@ -147,17 +187,15 @@ impl Housekeeper {
         let mut candidates = Vec::new();
         for view in &active {
             candidates.push(Candidate {
-                pod: &view.model.pod,
+                pod: &view.model.allocated,
                 used: usage::measure(context, view, &containers, scarce, load).await,
             });
         }
-        if let Some((pod, message)) = victim(&candidates, scarce) {
-            let uid = pod.metadata.uid.clone().unwrap_or_default();
-            if let Some(view) = active.iter().find(|view| view.model.uid == uid) {
-                self.evicted_at = Some(Instant::now());
-                METRICS.evictions.with_label_values(&[scarce.name()]).inc();
-                self.end(view, message, true).await;
-            }
+        if let Some(index) = victim(&candidates, scarce) {
+            let used = usage::of_containers(context, &active[index], &containers, scarce).await;
+            let message = candidates[index].message(shortage, &used);
+            METRICS.evictions.with_label_values(&[scarce.name()]).inc();
+            self.end(&active[index], message, Some(shortage.level)).await;
         }
     }
 
@@ -174,18 +212,37 @@ impl Housekeeper {
             let used = PodFiles::measure(&self.context, view, &usage).await.bytes();
             if let Some((signal, message)) = over_limit(&view.model.pod, &used) {
                 METRICS.evictions.with_label_values(&[signal]).inc();
-                self.end(view, message, false).await;
+                self.end(view, message, None).await;
             }
         }
     }
 
-    /// Evicts a pod. `is_disruption` is true if the cause is node pressure, and not the pod's own limits.
-    async fn end(&self, view: &PodView, message: String, is_disruption: bool) {
+    /// Evicts a pod. `threshold` is `None` if the cause is one of the pod's own limits.
+    async fn end(&mut self, view: &PodView, message: String, threshold: Option<Level>) {
         tracing::warn!(pod = %view.model.name, namespace = %view.model.namespace, message, "evicting a pod");
         self.context.warn(&view.model, None, "Evicted", &message);
-        self.pods
-            .evict(&view.model.uid, "Evicted", message, is_disruption)
-            .await;
+        let (level, own) = (
+            threshold.unwrap_or(Level::Hard),
+            view.model.grace_period_seconds(),
+        );
+        let grace = match (level, self.context.config.eviction_max_pod_grace_seconds) {
+            (Level::Hard, _) => IMMEDIATE_SECONDS,
+            (Level::Soft, ..0) => own,
+            (Level::Soft, most) => own.min(most),
+        };
+        let cause = TerminationCause {
+            reason: "Evicted".to_owned(),
+            message,
+            is_disruption: threshold.is_some(),
+            grace_seconds: Some(grace),
+        };
+        self.pods.evict(&view.model.uid, cause).await;
+        let deadline = Instant::now() + Duration::from_secs(grace.unsigned_abs()) + CLEANUP;
+        self.victims.push(Victim {
+            uid: view.model.uid.clone(),
+            level,
+            deadline,
+        });
     }
 
     /// Returns the pods that haven't terminated. This includes pods that wait for a restart or are being deleted,

@@ -90,7 +90,7 @@ pub(crate) async fn try_sandboxes(context: Arc<Context>) {
 
 /// Records a bad outcome, unless pods may have caused it. The node's pressure conditions report that.
 async fn blame(context: &Context, outcome: TrialOutcome) {
-    if !context.trials.state().sandbox.has_passed() || Pressure::measure(context).await.short.is_empty() {
+    if !context.trials.state().sandbox.has_passed() || !Pressure::measure(context).await.is_hard() {
         context.trials.record_sandbox(outcome);
     }
 }

@@ -14,7 +14,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::api::{Api, PostParams};
 use kubeclient::{EventKind, Store};
 use kuberules::status::reports_ready;
-use nodeagent_core::Signal;
+use nodeagent_core::admission::PressureCondition;
 use nodeagent_server_pods::pod::volumes_in_use;
 use nodeagent_server_runtime::context::Context;
 use nodeagent_server_runtime::runtime::{self, HandlerFeatures, RuntimeError, RuntimeHealth, external};
@@ -44,6 +44,9 @@ const MAX_IMAGES: usize = 50;
 
 /// Reports the node's status until dropped. `nodes` is the informer cache of the stored Nodes.
 pub(crate) async fn report_status(context: Arc<Context>, nodes: Store<Node>) {
+    // New pods wait for the Node, so none is admitted before the pressure is known.
+    Pressure::measure(&context).await;
+    context.own_node.cache.get_or_init(|| nodes.clone());
     context.rule_states.attempted().await;
     let mut last: Option<(NodeStatus, Instant)> = None;
     let mut ready = None;
@@ -393,8 +396,7 @@ async fn machine_problem(context: &Context) -> Option<String> {
 
 /// Returns the conditions that the agent owns. The node is ready unless there is a `problem`.
 fn conditions(pressure: &Pressure, problem: Option<&str>, now: &Time) -> Vec<NodeCondition> {
-    let (memory, disk) = (pressure.short.contains(&Signal::Memory), pressure.is_on_disk());
-    let pids = pressure.short.contains(&Signal::Pids);
+    let [memory, disk, pids] = PressureCondition::ALL.map(|one| pressure.conditions.contains(&one));
     let pressure = |type_: &str, under: bool, [bad, good]: [&str; 2], what: &str| {
         let (reason, prefix) = if under { (bad, "in") } else { (good, "") };
         let message = format!("kubelet has {prefix}sufficient {what} available");

@@ -59,12 +59,18 @@ async fn a_claim_is_prepared_for_its_pods_and_given_back_after_the_last() {
         })
     };
 
-    reserve(&api, &["a"]);
-    start_pod(&api, "a");
+    reserve(&api, &["early", "a"]);
+    start_pod(&api, "early");
     eventually("an event about the missing driver", || {
         has_event("DRA driver gpu.example.com is not registered")
     })
     .await;
+    api.delete_pod("default", "early", 1);
+    eventually("a pod without a driver to go", || {
+        api.get("pods", "default", "early").is_none()
+    })
+    .await;
+    start_pod(&api, "a");
     let registry = dir.path().join("plugins_registry");
     std::fs::create_dir(&registry).expect("a directory");
     let socket = registry.join("gpu-reg.sock");
@@ -95,18 +101,27 @@ async fn a_claim_is_prepared_for_its_pods_and_given_back_after_the_last() {
     reserve(&api, &["a", "b"]);
     eventually("the second pod", || runs("b")).await;
     assert_eq!(devices(&node, "b"), wanted);
+
+    // A rolling update: the old instance goes after the new one has come. A third driver shows that this was seen.
+    let (successor, third) = (
+        DeviceDriver::new("gpu.example.com"),
+        DeviceDriver::new("nic.example.com"),
+    );
+    for (instance, name) in [(&successor, "gpu-next.sock"), (&third, "nic.sock")] {
+        let path = registry.join(name);
+        instance.serve(&path);
+        node.host.write_file(&path, b"", 0o600).await.expect("seen");
+        eventually(name, || !instance.calls().is_empty()).await;
+        node.host.remove_tree(&socket).await.expect("removed");
+    }
     for pod in ["a", "b"] {
         api.delete_pod("default", pod, 1);
         eventually("it to go", || api.get("pods", "default", pod).is_none()).await;
     }
     assert_eq!(
         driver.calls(),
-        [
-            "registered true",
-            "prepare shared",
-            "registered true",
-            "unprepare shared"
-        ]
+        ["registered true", "prepare shared", "registered true"]
     );
+    assert_eq!(successor.calls(), ["registered true", "unprepare shared"]);
     node.stop().await;
 }

@@ -1,5 +1,6 @@
 //! The whole agent against an API server in memory, a runtime in memory and a machine in memory.
 
+mod admission;
 mod advisories;
 mod damage;
 mod gate;

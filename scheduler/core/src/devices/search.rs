@@ -241,7 +241,9 @@ impl<'a> Search<'a> {
                         }
                         None => format!("claim {}", self.pending[at.claim].key),
                     };
-                    return Err(Reason::Devices(format!("{whose}: selector #{index}: {error}")));
+                    return Err(Reason::DeviceSelector(format!(
+                        "{whose}: selector #{index}: {error}"
+                    )));
                 }
             }
         }

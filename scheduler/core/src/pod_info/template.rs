@@ -1,9 +1,10 @@
 //! What the pods of one template have in common. They share one copy of it.
 
-use super::{HostPort, PodAffinity, SpreadConstraint};
+use super::{PodAffinity, SpreadConstraint};
 use crate::resources::{Amounts, Scalars};
 use crate::taints::Tolerations;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
+use kuberules::host_ports::HostPort;
 use kuberules::node_affinity::NodeTerm;
 use kuberules::selector::{Labels, Selector};
 use std::collections::BTreeMap;

@@ -569,3 +569,19 @@ fn costly_selectors_are_evaluated_over_several_attempts() {
     );
     assert!(devices(&mut cluster, &["c"]).is_ok());
 }
+
+#[test]
+fn a_selector_that_fails_on_one_node_keeps_the_pod_off_all() {
+    let mut cluster = cluster(&["n1", "n2"]);
+    offer(
+        &mut cluster,
+        "n1",
+        on("n1"),
+        json!([{"name": "a", "attributes": {"fast": {"bool": true}}}]),
+    );
+    let selector = json!({"cel": {"expression": format!("device.attributes['{GPU}'].fast")}});
+    ask(&mut cluster, "c", exactly(json!({"selectors": [selector]})));
+    assert!(devices(&mut cluster, &["c"]).is_ok());
+    offer(&mut cluster, "n2", on("n2"), plain(&["b"]));
+    assert!(devices(&mut cluster, &["c"]).is_err_and(|why| why.contains("CEL runtime error")));
+}

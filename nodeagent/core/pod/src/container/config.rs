@@ -7,7 +7,9 @@ use super::resources::{PodCgroups, container_resources, qos_class};
 use super::security::{ImageUser, has_strict_groups, seccomp, security_context};
 use super::variables::{MAX_PROCESS_BYTES, expand};
 use super::{ConfigError, QosClass};
+use crate::admission::sysctl_name;
 use crate::cgroup_driver::CgroupDriver;
+use crate::huge_pages::HugePages;
 use crate::limits::{Budget, TooLarge};
 use crate::name_resolution::{ResolvConf, hostname};
 use crate::pod_model::{ContainerKind, PodContainer, PodModel, RestartPolicy, is_critical, is_read_only};
@@ -22,6 +24,7 @@ use std::collections::BTreeMap;
 #[derive(Debug, Clone, Default)]
 pub struct NodeInfo {
     pub memory_bytes: i64,
+    pub huge_pages: HugePages,
     /// The absolute path of the node's root cgroup, such as `/node1`; see `PodCgroups`.
     pub cgroup_root: String,
     pub cgroup_driver: CgroupDriver,
@@ -115,7 +118,7 @@ pub fn sandbox_config(
             .sysctls
             .iter()
             .flatten()
-            .map(|s| (s.name.replace('/', "."), s.value.clone()))
+            .map(|s| (sysctl_name(&s.name), s.value.clone()))
             .collect(),
         namespaces: namespaces(model, None),
         privileged,
@@ -200,6 +203,9 @@ pub fn linux_resources(model: &PodModel, container: &PodContainer, facts: &NodeI
     LinuxResources {
         // cgroup v1 has no `memory.oom.group`, and the runtime rejects the setting there.
         oom_kills_all: facts.has_cgroup_v2,
+        huge_pages: facts
+            .huge_pages
+            .container_limits(&model.allocated, &container.spec),
         ..container_resources(
             &model.allocated,
             &container.spec,

@@ -73,6 +73,7 @@ pub(super) fn container_resources(
             }
         },
         oom_kills_all: false,
+        huge_pages: Vec::new(),
     }
 }
 
@@ -146,6 +147,7 @@ pub fn cgroup_resources(pod: &Pod) -> LinuxResources {
         memory_limit_bytes: limit("memory").map_or(0, Quantity::value),
         oom_score_adj: 0,
         oom_kills_all: false,
+        huge_pages: Vec::new(),
     }
 }
 

@@ -43,7 +43,7 @@ pub(super) fn plan(
     step.remove_leftovers();
 }
 
-/// Stops the containers of a lost sandbox, then creates a new sandbox.
+/// Stops the containers of a lost sandbox and the sandbox itself, then creates a new one.
 fn replace_sandbox(
     model: &PodModel,
     observed: &PodObservation,
@@ -60,6 +60,9 @@ fn replace_sandbox(
     if running || state.busy.contains("sandbox") || !state.starting.is_empty() {
         return;
     }
+    if !stop_sandboxes(observed, state, actions) {
+        return;
+    }
     if let Some(waiting) = &state.sandbox_waiting
         && waiting.retry_at > now
     {
@@ -69,6 +72,26 @@ fn replace_sandbox(
     let attempt = observed.latest_sandbox().map_or(0, |s| s.attempt + 1);
     state.busy.insert("sandbox".to_owned());
     actions.push(Action::CreateSandbox { attempt });
+}
+
+/// Stops all sandboxes, which frees their addresses and host ports. Returns true when that is done.
+pub(super) fn stop_sandboxes(
+    observed: &PodObservation,
+    state: &mut PodState,
+    actions: &mut Vec<Action>,
+) -> bool {
+    let mut is_done = true;
+    for sandbox in &observed.sandboxes {
+        if sandbox.ready || !state.stopped_sandboxes.contains(&sandbox.id) {
+            is_done = false;
+            if state.busy.insert(sandbox.id.clone()) {
+                actions.push(Action::StopSandbox {
+                    id: sandbox.id.clone(),
+                });
+            }
+        }
+    }
+    is_done
 }
 
 struct Step<'a> {

@@ -1,7 +1,7 @@
 //! Plans the termination of a pod: containers first, then sidecars in reverse order, then sandboxes. If the pod was
 //! deleted, everything else is removed afterwards.
 
-use super::starting::stop_within;
+use super::starting::{stop_sandboxes, stop_within};
 use super::{Action, StopCause};
 use crate::observation::{ObservedContainer, PodObservation};
 use crate::pod_model::{ContainerKind, PodModel};
@@ -25,15 +25,9 @@ pub(super) fn plan(
     if !state.starting.is_empty() || state.busy.contains("sandbox") {
         return false;
     }
-    let mut stopped = true;
-    for sandbox in observed.sandboxes.iter().filter(|s| s.ready) {
-        stopped = false;
-        if state.busy.insert(sandbox.id.clone()) {
-            actions.push(Action::StopSandbox {
-                id: sandbox.id.clone(),
-            });
-        }
-    }
+    stop_sandboxes(observed, state, actions);
+    // The volumes don't wait for the network's teardown, which may need the space that they take.
+    let stopped = observed.sandboxes.iter().all(|sandbox| !sandbox.ready);
     if stopped && (model.is_deleted() || state.removed) {
         // Until the API server has the pod's end, its containers are the only record of their exit codes.
         if state.removed || model.api_phase_is_terminal() {

@@ -15,7 +15,7 @@ const RESET_AFTER: SignedDuration = SignedDuration::from_mins(10);
 pub struct CrashBackoff {
     counted: Option<String>,
     level: u32,
-    /// Whether the whole pod was restarted after the last counted attempt.
+    /// Whether the back-off was reset after the last counted attempt.
     is_new: bool,
 }
 
@@ -39,9 +39,14 @@ impl CrashBackoff {
         self.counted = Some(container.id.clone());
     }
 
-    /// Resets the back-off because the whole pod restarts. The container's next exit counts as its first.
+    /// Resets the back-off and doesn't count this attempt, because the whole pod restarts or the image has changed.
     pub fn start_over(&mut self, container: &ObservedContainer) {
         self.counted = Some(container.id.clone());
+        self.reset();
+    }
+
+    /// Ends the delay. The container's next exit counts as its first.
+    pub fn reset(&mut self) {
         self.level = 0;
         self.is_new = true;
     }

@@ -1,6 +1,7 @@
 //! Scenarios for the pod state machine: a pod, a fake runtime that executes every action, and the actions that are
 //! planned.
 
+mod fields;
 mod resizing;
 mod restarts;
 mod starting;
@@ -155,6 +156,7 @@ impl Story {
                 format!("resize {id}")
             }
             Action::StopSandbox { id } => {
+                self.state.stopped_sandboxes.insert(id.clone());
                 self.state.busy.remove(&id);
                 for sandbox in self.observed.sandboxes.iter_mut().filter(|s| s.id == id) {
                     sandbox.ready = false;

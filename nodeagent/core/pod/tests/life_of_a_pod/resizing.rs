@@ -3,6 +3,7 @@
 use super::{Story, one};
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::{Pod, ResourceRequirements};
+use nodeagent_pod_core::admission::{allocated, has_same_requests};
 use nodeagent_pod_core::{ResizePending, Waiting};
 use serde_json::{Value, json};
 
@@ -99,4 +100,38 @@ fn a_resize_without_room_waits() {
     (story.state.resize_pending, story.granted) = (None, None);
     assert_eq!(story.settle(), ["resize c-1", "resize pod"]);
     assert_eq!(story.condition("PodResizePending"), "absent");
+}
+
+#[test]
+fn a_new_agent_applies_the_resize_that_its_predecessor_has_missed_and_no_other() {
+    let both = |memory: &str| json!({"requests": {"memory": memory}, "limits": {"memory": memory}});
+    let mut story = Story::new(
+        json!({"resources": both("200Mi"), "overhead": {"memory": "1Mi", "cpu": "5m"}, "containers": [
+        {"name": "free", "image": "b"}, {"name": "own", "image": "b", "resources": both("50Mi")},
+        {"name": "half", "image": "b", "resources": {"limits": {"cpu": "0.5"}}}]}),
+    );
+    story.pod["metadata"]["generation"] = json!(2);
+    story.settle();
+    story.state = Default::default();
+    assert!(story.settle().is_empty());
+    story.state = Default::default();
+    story.pod["spec"]["containers"][1]["resources"] = both("60Mi");
+    assert_eq!(story.settle(), ["resize own-0"]);
+    story.state = Default::default();
+    story.pod["spec"]["resources"] = both("300Mi");
+    assert_eq!(story.settle(), ["resize free-0", "resize half-0", "resize pod"]);
+}
+
+#[test]
+fn the_status_tells_what_was_granted_even_before_a_container_exists() {
+    let mut story = Story::new(one(json!({"initContainers": [{"name": "i", "image": "b"}]})));
+    story.pod["spec"]["containers"][0]["resources"] = json!({"requests": {"cpu": "1"}});
+    story.settle();
+    let granted = story.model().pod;
+    story.pod["metadata"]["generation"] = json!(2);
+    story.pod["spec"]["containers"][0]["resources"] = json!({"requests": {"cpu": "8", "memory": "1Gi"}});
+    assert!(has_same_requests(
+        &allocated(&story.model().pod).expect("a status"),
+        &granted
+    ));
 }

@@ -77,7 +77,14 @@ fn a_lost_sandbox_is_replaced_and_everything_starts_again_in_it() {
     story.settle();
     story.observed.sandboxes[0].ready = false;
     story.exit("c-0", 255);
-    assert_eq!(story.settle(), ["sandbox 1", "start i 1"]);
+    // The old sandbox has the host ports until it is stopped, which fails the first time.
+    assert_eq!(
+        story.step().actions,
+        [Action::StopSandbox { id: "s0".to_owned() }]
+    );
+    assert!(story.step().actions.is_empty());
+    story.state.busy.clear();
+    assert_eq!(story.settle(), ["stop sandbox s0", "sandbox 1", "start i 1"]);
     story.exit("i-1", 0);
     let said = story.settle();
     assert!(said.contains(&"start c 1".to_owned()), "{said:?}");
@@ -255,4 +262,46 @@ fn a_restart_of_all_containers_leaves_a_last_state_even_if_no_status_was_written
     story.step();
     let reason = story.reported("/containerStatuses/1/lastState/terminated/reason");
     assert_eq!(reason, "RestartingAllContainers");
+}
+
+#[test]
+fn a_pod_that_ends_with_its_sandbox_gives_up_its_network() {
+    let mut story = Story::new(one(json!({"restartPolicy": "Never"})));
+    story.settle();
+    story.observed.sandboxes[0].ready = false;
+    story.exit("c-0", 255);
+    assert_eq!(story.settle(), ["stop sandbox s0", "release volumes"]);
+    story.state = Default::default();
+    assert_eq!(
+        story.settle(),
+        ["release volumes"],
+        "a later agent doesn't repeat it"
+    );
+}
+
+#[test]
+fn a_new_image_or_new_resources_reset_the_back_off() {
+    for (field, value) in [
+        ("image", json!("busybox:2")),
+        ("resources", json!({"limits": {"memory": "1Gi"}})),
+    ] {
+        let mut story = Story::new(one(json!({})));
+        let starts = |story: &mut Story| story.settle().iter().any(|said| said.starts_with("start c"));
+        for attempt in 0..4 {
+            story.pass(300);
+            assert!(starts(&mut story));
+            story.exit(&format!("c-{attempt}"), 1);
+        }
+        assert!(!starts(&mut story));
+        let old = story.model();
+        story.pod["spec"]["containers"][0][field] = value;
+        story.state.respecify(&old, &story.model());
+        for id in ["c-4", "c-5"] {
+            assert!(starts(&mut story), "{field}: {id}");
+            story.exit(id, 1);
+        }
+        assert!(!starts(&mut story));
+        story.pass(10);
+        assert!(starts(&mut story), "{field}");
+    }
 }

@@ -51,7 +51,12 @@ impl Cgroups {
             memory_bytes: positive(resources.memory_limit_bytes),
             ..Limits::default()
         };
-        self.set(&cgroups.pod, &limits)
+        self.set(&cgroups.pod, &limits)?;
+        limit_huge_pages(
+            Path::new(ROOT),
+            &self.relative(&cgroups.pod),
+            &resources.huge_pages,
+        )
     }
 
     /// Creates the cgroups of the Burstable and BestEffort QoS classes, and sets their CPU shares.
@@ -209,6 +214,31 @@ fn set_v2(dir: &Path, limits: &Limits) -> io::Result<()> {
     write(dir, "pids.max", limits.pids)
 }
 
+/// Writes the files with either driver, because systemd doesn't manage `hugetlb`. A kernel may lack that controller.
+fn limit_huge_pages(root: &Path, group: &str, limits: &[(String, i64)]) -> io::Result<()> {
+    if limits.is_empty() {
+        return Ok(());
+    }
+    let (dir, suffix) = if is_v2(root) {
+        (make_v2(root, group)?, "max")
+    } else if root.join("hugetlb").is_dir() {
+        (root.join("hugetlb").join(group), "limit_in_bytes")
+    } else {
+        return Ok(());
+    };
+    fs::create_dir_all(&dir)?;
+    for (size, bytes) in limits {
+        // With a limit on reservations, `mmap` fails. Without it, the program gets SIGBUS when it touches a page.
+        for file in [
+            format!("hugetlb.{size}.{suffix}"),
+            format!("hugetlb.{size}.rsvd.{suffix}"),
+        ] {
+            write(&dir, &file, dir.join(&file).exists().then_some(*bytes))?;
+        }
+    }
+    Ok(())
+}
+
 /// Creates a v2 cgroup, and enables all available controllers for it.
 fn make_v2(root: &Path, group: &str) -> io::Result<PathBuf> {
     let mut path = root.to_owned();
@@ -263,4 +293,40 @@ fn is_v2(root: &Path) -> bool {
 
 fn write(directory: &Path, file: &str, value: Option<i64>) -> io::Result<()> {
     value.map_or(Ok(()), |value| fs::write(directory.join(file), value.to_string()))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    #[test]
+    fn huge_pages_are_limited_in_the_files_that_the_kernel_has() {
+        for (marker, dir, files) in [
+            (
+                "cgroup.controllers",
+                "pod",
+                ["hugetlb.2MB.max", "hugetlb.1GB.rsvd.max"],
+            ),
+            (
+                "tasks",
+                "hugetlb/pod",
+                ["hugetlb.2MB.limit_in_bytes", "hugetlb.1GB.limit_in_bytes"],
+            ),
+        ] {
+            let root = tempfile::tempdir().unwrap();
+            let dir = root.path().join(dir);
+            fs::create_dir_all(&dir).unwrap();
+            let files = files.map(|file| dir.join(file));
+            for file in files.iter().chain([&root.path().join(marker)]) {
+                fs::write(file, "max").unwrap();
+            }
+            let limits = [("2MB".to_owned(), 4 << 20), ("1GB".to_owned(), 0)];
+            super::limit_huge_pages(root.path(), "pod", &limits).unwrap();
+            assert_eq!(
+                files.map(|file| fs::read_to_string(file).unwrap()),
+                ["4194304", "0"]
+            );
+            assert_eq!(fs::read_dir(dir).unwrap().count(), 2);
+        }
+    }
 }

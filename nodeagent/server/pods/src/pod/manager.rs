@@ -1,20 +1,22 @@
 //! Manages the workers, one for each pod.
 //!
-//! Each pod that is bound to this node gets a worker. So does each orphan, which is a leftover in the runtime whose pod
-//! no longer exists and which the worker removes. Orphans can only be recognized after the first complete list of pods.
+//! Each pod that is bound to this node gets a worker once it is admitted or rejected. So does each orphan, which is a
+//! leftover in the runtime whose pod no longer exists and which the worker removes.
+//! Orphans can only be recognized after the first complete list of pods.
+
+mod admission;
+mod resizing;
 
 use super::directory;
 use super::mirrors::is_mirror;
 use super::worker::{Command, PodView, Worker};
+use admission::Arrivals;
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::{Pod, PodSpec, Service};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kubeclient::{Change, Informer, Store, object_key};
-use kuberules::status::is_terminal_phase;
-use nodeagent_core::{
-    ClassShares, PodModel, ResizePending, class_shares, has_same_requests, os_mismatch, rejection,
-    resize_pending,
-};
+use kuberules::status::is_terminal;
+use nodeagent_core::{ClassShares, ResizePending, TerminationCause, class_shares};
 use nodeagent_server_host::metrics::METRICS;
 use nodeagent_server_runtime::context::Context;
 use nodeagent_server_runtime::runtime::PodSummary;
@@ -44,14 +46,52 @@ struct Handle {
     /// The pod with the resources that are allocated to it. They differ from its current requests while a resize is
     /// pending.
     pod: Arc<Pod>,
-    resize_pending: bool,
+    resize: Option<Resize>,
+    standing: Standing,
     commands: mpsc::Sender<Command>,
     view: watch::Receiver<Option<PodView>>,
+}
+
+/// A resize that hasn't been granted.
+struct Resize {
+    desired: Arc<Pod>,
+    /// What the worker was told about this version of the pod.
+    told: Option<ResizePending>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Standing {
+    Staying,
+    /// The pod was preempted or is gone from the API, so its resources will be free.
+    Leaving,
+    Rejected,
+}
+
+/// A worker that has yet to be spawned. It ends with its pod's UID.
+type WorkerTask = BoxFuture<'static, String>;
+
+impl Handle {
+    fn holds_resources(&self) -> bool {
+        let view = self.view.borrow();
+        let status = view
+            .as_ref()
+            .map(|view| &view.status)
+            .or(self.pod.status.as_ref());
+        // A pod that is gone from the API gets no final status.
+        let has_stopped = |view: &PodView| view.observed.is_empty();
+        !status.is_some_and(is_terminal)
+            && match self.standing {
+                Standing::Staying => true,
+                Standing::Leaving => !view.as_ref().is_some_and(has_stopped),
+                Standing::Rejected => false,
+            }
+    }
 }
 
 pub struct PodManager {
     context: Arc<Context>,
     workers: Mutex<BTreeMap<String, Handle>>,
+    arrivals: Mutex<Arrivals>,
     /// When the containers were last listed.
     listed_at: Mutex<Option<Instant>>,
 }
@@ -61,6 +101,7 @@ impl PodManager {
         Self {
             context,
             workers: Mutex::new(BTreeMap::new()),
+            arrivals: Mutex::default(),
             listed_at: Mutex::new(None),
         }
     }
@@ -87,11 +128,13 @@ impl PodManager {
         workers.values().filter_map(|h| h.view.borrow().clone()).collect()
     }
 
-    /// Terminates a pod permanently. `is_disruption` is true if the node causes the eviction, and false if the pod
-    /// itself does.
-    pub async fn evict(&self, uid: &str, reason: &str, message: String, is_disruption: bool) {
-        self.send(uid, Command::evict(reason.to_owned(), message, is_disruption))
-            .await;
+    pub fn view(&self, uid: &str) -> Option<PodView> {
+        self.workers.lock().get(uid)?.view.borrow().clone()
+    }
+
+    /// Terminates a pod permanently.
+    pub async fn evict(&self, uid: &str, cause: TerminationCause) {
+        self.send(uid, Command::Evict(cause)).await;
     }
 
     /// Stops a pod within `grace_seconds` for a node shutdown.
@@ -111,7 +154,8 @@ impl PodManager {
         Box::pin(async move {
             // If an earlier run panicked, its workers have ended with it.
             self.workers.lock().clear();
-            let mut knows_services = false;
+            *self.arrivals.lock() = Arrivals::default();
+            let mut knows_cluster = false;
             let mut tasks: JoinSet<String> = JoinSet::new();
             let mut changes = pods.subscribe();
             let mut static_changes = statics.subscribe();
@@ -124,16 +168,19 @@ impl PodManager {
                 tokio::select! {
                     biased;
                     () = cancel.cancelled() => return,
-                    () = services.synced(), if !knows_services => knows_services = true,
-                    change = changes.recv(), if knows_services => {
-                        self.apply(change, &mut tasks).await;
+                    // Admission must count all pods that already run.
+                    _ = async { (services.synced().await, pods.synced().await) }, if !knows_cluster => knows_cluster = true,
+                    change = changes.recv(), if knows_cluster => {
+                        self.apply(change).await;
                         while let Some(change) = changes.try_recv() {
-                            self.apply(change, &mut tasks).await;
+                            self.apply(change).await;
                         }
+                        self.allocate(&mut tasks).await;
                         self.set_cpu_shares(&mut shares).await;
                     }
                     change = static_changes.recv() => {
-                        self.apply(change, &mut tasks).await;
+                        self.apply(change).await;
+                        self.allocate(&mut tasks).await;
                         self.set_cpu_shares(&mut shares).await;
                     }
                     Some(ended) = tasks.join_next(), if !tasks.is_empty() => {
@@ -143,7 +190,7 @@ impl PodManager {
                     }
                     _ = ticks.tick() => {
                         // Orphans can only be recognized when all pods are known.
-                        let complete = knows_services && pods.store().is_synced() && statics.is_synced();
+                        let complete = knows_cluster && statics.is_synced();
                         let began = Instant::now();
                         if let Some(last) = self.listed_at.lock().replace(began) {
                             METRICS.relist_interval.observe((began - last).as_secs_f64());
@@ -154,96 +201,51 @@ impl PodManager {
                             sweep_at = Instant::now() + SWEEP * self.context.config.recheck_slowdown;
                             self.sweep(&mut tasks).await;
                         }
-                        self.retry_resizes(&mut tasks).await;
+                        if self.allocate(&mut tasks).await {
+                            self.set_cpu_shares(&mut shares).await;
+                        }
                     }
                 }
             }
         })
     }
 
-    async fn apply(&self, change: Change<Pod>, tasks: &mut JoinSet<String>) {
-        let uid = |pod: &Arc<Pod>| pod.metadata.uid.clone().unwrap_or_default();
+    async fn apply(&self, change: Change<Pod>) {
         let runs = |pod: &Arc<Pod>| !is_mirror(pod);
-        let change_new = change.new.filter(runs);
-        let old = change.old.filter(runs).as_ref().map(uid);
-        let new = change_new.as_ref().map(uid);
-        if let Some(old) = old.filter(|old| Some(old) != new.as_ref()) {
-            self.send(&old, Command::Gone).await;
+        let new = change.new.filter(runs);
+        if let Some(old) = change.old.filter(runs)
+            && new.as_deref().map(uid) != Some(uid(&old))
+        {
+            self.arrivals.lock().remove(uid(&old));
+            self.dismiss(uid(&old), Command::Gone).await;
         }
-        if let Some(pod) = change_new {
-            self.update(pod, tasks).await;
+        if let Some(pod) = new
+            && !self.update(&pod).await
+        {
+            self.forget(uid(&pod));
+            self.arrivals.lock().put(pod);
         }
     }
 
-    async fn update(&self, pod: Arc<Pod>, tasks: &mut JoinSet<String>) {
-        let uid = pod.metadata.uid.clone().unwrap_or_default();
-        let resize_pending =
-            panics::contain(ADMISSION, || self.allocate(&uid, &pod)).unwrap_or_else(|panic| {
-                Some(ResizePending {
-                    infeasible: true,
-                    message: panic.to_string(),
-                })
-            });
-        let granted = self
-            .workers
-            .lock()
-            .get(&uid)
-            .map(|handle| Arc::clone(&handle.pod));
-        let command = Command::Pod {
-            pod: Arc::clone(&pod),
-            resize_pending: resize_pending.zip(granted),
-        };
-        if self.send(&uid, command).await {
-            return;
+    /// Decides on new pods and on resizes. Returns whether an allocation has changed.
+    async fn allocate(&self, tasks: &mut JoinSet<String>) -> bool {
+        let round = self.admit().await;
+        let has_changed = self.grant_resizes(&round.reserved).await || !round.workers.is_empty();
+        // The workers start last, because that of a running pod must first be told of its pending resize.
+        for worker in round.workers {
+            tasks.spawn(worker);
         }
-        let admission_failure =
-            panics::contain(ADMISSION, || self.admission_failure(&pod)).unwrap_or_else(|panic| {
-                Some((
-                    "UnexpectedAdmissionError".to_owned(),
-                    format!("Pod was rejected: {panic}"),
-                ))
-            });
-        let eviction = admission_failure.map(|(reason, message)| {
-            let model = PodModel::new(Arc::clone(&pod));
-            self.context.warn(&model, None, &reason, &message);
-            Command::evict(reason, message, false)
-        });
-        self.spawn(uid, pod, eviction, tasks);
+        has_changed
     }
 
-    /// Allocates resources for a pod's current requests. Returns the reason if they don't fit.
-    fn allocate(&self, uid: &str, pod: &Arc<Pod>) -> Option<ResizePending> {
-        let others = self.active().into_iter();
-        let others: Vec<Arc<Pod>> = others
-            .filter(|other| other.metadata.uid.as_deref() != Some(uid))
-            .collect();
-        let mut workers = self.workers.lock();
-        let handle = workers.get_mut(uid)?;
-        if has_same_requests(&handle.pod, pod) {
-            handle.resize_pending = false;
-            handle.pod = Arc::clone(pod);
-            return None;
+    /// Sends a command that ends a pod. New pods may wait for its resources.
+    async fn dismiss(&self, uid: &str, command: Command) {
+        if let Some(handle) = self.workers.lock().get_mut(uid)
+            && handle.standing == Standing::Staying
+        {
+            handle.standing = Standing::Leaving;
         }
-        let others = others.iter().map(AsRef::as_ref);
-        let pending = resize_pending(pod, others, &self.context.allocatable());
-        handle.resize_pending = pending.is_some();
-        if pending.is_none() {
-            handle.pod = Arc::clone(pod);
-        }
-        pending
-    }
-
-    /// Retries the resizes that are waiting for free resources.
-    async fn retry_resizes(&self, tasks: &mut JoinSet<String>) {
-        let waiting: Vec<Arc<Pod>> = {
-            let workers = self.workers.lock();
-            let waiting = workers.values().filter(|handle| handle.resize_pending);
-            let views = waiting.filter_map(|handle| handle.view.borrow().clone());
-            views.map(|view| Arc::clone(&view.model.pod)).collect()
-        };
-        for pod in waiting {
-            self.update(pod, tasks).await;
-        }
+        self.send(uid, command).await;
     }
 
     /// Updates the CPU shares of the QoS classes if they have changed.
@@ -269,32 +271,18 @@ impl PodManager {
     /// Returns the pods that haven't terminated.
     fn active(&self) -> Vec<Arc<Pod>> {
         let workers = self.workers.lock();
-        let active = workers.values().filter(|handle| {
-            let view = handle.view.borrow();
-            let ended = view.as_ref().and_then(|v| v.status.phase.clone());
-            let ended = ended.or_else(|| phase(&handle.pod));
-            !ended.as_deref().is_some_and(is_terminal_phase)
-        });
+        let active = workers.values().filter(|handle| handle.holds_resources());
         active.map(|handle| Arc::clone(&handle.pod)).collect()
     }
 
-    /// Runs the node's admission checks. Returns the reason and message if the pod is rejected.
-    fn admission_failure(&self, pod: &Pod) -> Option<(String, String)> {
-        match phase(pod).as_deref() {
-            Some(phase) if is_terminal_phase(phase) => return None,
-            None | Some("Pending") if pod.metadata.deletion_timestamp.is_none() => {}
-            // A running or terminating pod skips admission. Only its OS is checked, because a false `spec.os` could
-            // have let it bypass Pod Security.
-            _ => return os_mismatch(pod),
-        }
-        let others = self.active();
-        let (allocatable, facts) = (self.context.allocatable(), &self.context.host_facts);
-        let others = others.iter().map(AsRef::as_ref);
-        rejection(pod, others, &allocatable, facts.has_app_armor)
+    /// Whether the pod has a worker or waits for one.
+    fn is_known(&self, uid: &str) -> bool {
+        self.arrivals.lock().contains(uid) || self.workers.lock().contains_key(uid)
     }
 
-    /// Starts a worker for a pod. It handles the command `first` before it plans anything.
-    fn spawn(&self, uid: String, pod: Arc<Pod>, first: Option<Command>, tasks: &mut JoinSet<String>) {
+    /// Creates the worker for a pod. It handles the command `first` before it plans anything.
+    fn add_worker(&self, pod: Arc<Pod>, standing: Standing, first: Option<Command>) -> WorkerTask {
+        let uid = uid(&pod).to_owned();
         let (commands, receiver) = mpsc::channel(COMMAND_BACKLOG);
         let (view, views) = watch::channel(None);
         let span = tracing::error_span!(parent: None, "worker", pod = object_key(&*pod));
@@ -309,17 +297,18 @@ impl PodManager {
         }
         let handle = Handle {
             pod,
-            resize_pending: false,
+            resize: None,
+            standing,
             commands,
             view: views,
         };
         self.workers.lock().insert(uid.clone(), handle);
-        tasks.spawn(async move {
+        Box::pin(async move {
             let _logged = panics::contained("pod worker", worker.run(receiver))
                 .instrument(span)
                 .await;
             uid
-        });
+        })
     }
 
     /// Starts a worker that removes an orphan. Its Pod is a placeholder with the name from `summary`.
@@ -334,12 +323,16 @@ impl PodManager {
             spec: Some(PodSpec::default()),
             ..Pod::default()
         };
-        self.spawn(uid.to_owned(), Arc::new(pod), Some(Command::Gone), tasks);
+        tasks.spawn(self.add_worker(Arc::new(pod), Standing::Leaving, Some(Command::Gone)));
     }
 
+    /// Forgets a worker that has ended. A static pod that has returned may already have a new one.
     fn forget(&self, uid: &str) {
-        self.context.probes.forget(uid);
-        self.workers.lock().remove(uid);
+        let mut workers = self.workers.lock();
+        if workers.get(uid).is_some_and(|handle| handle.commands.is_closed()) {
+            self.context.probes.forget(uid);
+            workers.remove(uid);
+        }
     }
 
     /// Sends a command to a pod's worker. Returns false if there is no such worker.
@@ -369,7 +362,7 @@ impl PodManager {
             if overview.get(uid) == Some(summary) {
                 continue;
             }
-            if !self.send(uid, Command::Observe).await && complete {
+            if !self.send(uid, Command::Observe).await && complete && !self.arrivals.lock().contains(uid) {
                 tracing::info!(pod = %summary.name, namespace = %summary.namespace, %uid, "removing a pod that no longer exists");
                 self.remove_orphan(uid, summary, tasks);
             }
@@ -382,6 +375,8 @@ impl PodManager {
         }
         if complete {
             *overview = present;
+            // Such a pod becomes an orphan if it is deleted before it gets a worker.
+            overview.retain(|uid, _| !self.arrivals.lock().contains(uid));
             self.release_orphaned_devices(tasks).await;
         }
     }
@@ -393,15 +388,11 @@ impl PodManager {
         let mut uids = host.pod_cgroups(&config.cgroup_root).await;
         uids.remove(TRIAL_UID);
         for name in host.list_directory(&config.pods_dir()).await.unwrap_or_default() {
-            let has_worker = self.workers.lock().contains_key(&name);
-            if !has_worker && directory::is_own(&self.context, &name).await {
+            if !self.is_known(&name) && directory::is_own(&self.context, &name).await {
                 uids.insert(name);
             }
         }
-        {
-            let workers = self.workers.lock();
-            uids.retain(|uid| directory::is_uid(uid) && !workers.contains_key(uid));
-        }
+        uids.retain(|uid| directory::is_uid(uid) && !self.is_known(uid));
         if uids.is_empty() {
             return;
         }
@@ -428,7 +419,7 @@ impl PodManager {
     /// Releases the devices of pods that were deleted while no agent ran. Such pods may have no containers left, so the
     /// search for orphans in the runtime would miss them.
     async fn release_orphaned_devices(&self, tasks: &mut JoinSet<String>) {
-        let is_known = |uid: &str| self.workers.lock().contains_key(uid);
+        let is_known = |uid: &str| self.is_known(uid);
         let context = &self.context;
         context.device_plugins.tidy(is_known).await;
         for uid in context.device_claims.pods().await {
@@ -439,6 +430,6 @@ impl PodManager {
     }
 }
 
-fn phase(pod: &Pod) -> Option<String> {
-    pod.status.as_ref().and_then(|s| s.phase.clone())
+fn uid(pod: &Pod) -> &str {
+    pod.metadata.uid.as_deref().unwrap_or_default()
 }

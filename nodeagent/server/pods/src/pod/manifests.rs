@@ -12,6 +12,7 @@ use anyhow::{Context as _, ensure};
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::{Pod, PodStatus, Toleration};
 use kubeclient::{Writer, object_key};
+use nodeagent_core::CONFIG_SOURCE;
 use nodeagent_server_runtime::context::Context;
 use serde::Deserialize;
 use sha2::{Digest as _, Sha256};
@@ -25,7 +26,6 @@ use tokio::time::{MissedTickBehavior, interval, sleep};
 
 /// How often the directory is read.
 const CHECK: Duration = Duration::from_secs(1);
-const SOURCE: &str = "kubernetes.io/config.source";
 const HASH: &str = "kubernetes.io/config.hash";
 /// The priority of static pods. It equals `system-node-critical`, because a static pod can't move to another node.
 const PRIORITY: i32 = 2_000_001_000;
@@ -204,7 +204,7 @@ fn pod(
         meta.namespace = Some("default".to_owned());
     }
     let annotations = meta.annotations.get_or_insert_default();
-    annotations.insert(SOURCE.to_owned(), "file".to_owned());
+    annotations.insert(CONFIG_SOURCE.to_owned(), "file".to_owned());
     annotations.insert(HASH.to_owned(), uid.clone());
     meta.uid = Some(uid);
     meta.resource_version = None;
@@ -224,17 +224,10 @@ fn pod(
     Ok(manifest)
 }
 
-/// Whether the pod comes from one of this node's manifests. Unlike pods from the API server, it has no resource
-/// version.
-pub(super) fn is_static(pod: &Pod) -> bool {
-    let annotations = pod.metadata.annotations.as_ref();
-    pod.metadata.resource_version.is_none()
-        && annotations.is_some_and(|annotations| annotations.contains_key(SOURCE))
-}
-
 #[cfg(test)]
 mod tests {
-    use super::{is_static, pod};
+    use super::pod;
+    use nodeagent_core::is_static;
     use std::collections::BTreeSet;
     use std::path::Path;
 

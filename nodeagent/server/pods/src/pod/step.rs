@@ -107,10 +107,7 @@ impl Step {
                 resources: Some(pod_resources(&model.allocated)),
                 id: WHOLE_POD.to_owned(),
             },
-            Action::StopSandbox { id } => {
-                let stopped = context.runtime.stop_sandbox(&id).await;
-                steps::free(id, stopped, &shared, "stop a sandbox").await
-            }
+            Action::StopSandbox { id } => steps::stop_sandbox(&context, &model, &shared, id).await,
             Action::RemoveContainer { id } => {
                 let removed = context.runtime.remove_container(&id).await;
                 if removed.is_ok()

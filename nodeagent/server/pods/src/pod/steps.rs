@@ -94,6 +94,9 @@ pub(super) enum ActionResult {
     Hooked {
         id: String,
     },
+    SandboxStopped {
+        id: String,
+    },
     Free {
         id: String,
     },
@@ -172,6 +175,22 @@ pub(super) async fn free(
     ActionResult::Free { id }
 }
 
+pub(super) async fn stop_sandbox(
+    context: &Context,
+    model: &PodModel,
+    shared: &ActionState,
+    id: String,
+) -> ActionResult {
+    let Err(error) = context.runtime.stop_sandbox(&id).await else {
+        shared.succeeded(&id);
+        return ActionResult::SandboxStopped { id };
+    };
+    context.trials.doubt();
+    let text = format!("error killing pod: {}", without_ids(&error.to_string()));
+    context.warn(model, None, "FailedKillPod", &text);
+    free(id, Err(error), shared, "stop a sandbox").await
+}
+
 pub fn sandbox_of(context: &Context, model: &PodModel, attempt: u32) -> SandboxConfig {
     sandbox_config(
         model,
@@ -225,8 +244,10 @@ pub(super) async fn create_sandbox(
     let cgroups = PodCgroups::new(&context.config.cgroup_root, qos_class(&model.pod), &model.uid);
     let made = async {
         host.create_directory(&context.log_dir(model)).await?;
-        host.create_pod_cgroup(&cgroups, &cgroup_resources(&model.allocated))
-            .await
+        let mut limits = cgroup_resources(&model.allocated);
+        // Huge pages can't be resized, and a limit that is set later could kill a running program.
+        limits.huge_pages = context.own_node.huge_pages.pod_limits(&model.allocated);
+        host.create_pod_cgroup(&cgroups, &limits).await
     };
     if let Err(error) = made.await {
         context.trials.doubt();
@@ -325,7 +346,9 @@ pub(super) async fn resize(
     let Some(container) = model.container(name) else {
         return Ok(());
     };
-    let wanted = linux_resources(model, container, &context.node_info());
+    let mut wanted = linux_resources(model, container, &context.node_info());
+    // A container of an earlier release may use huge pages without a limit.
+    wanted.huge_pages.clear();
     let resized = async {
         let usage = context.runtime.usage().await?;
         let used = usage.iter().find(|usage| usage.container_id == id);

@@ -6,7 +6,6 @@
 
 mod recovery;
 
-use super::manifests::is_static;
 use super::prober::Probers;
 use super::status_writer::{self, StatusWrite};
 use super::step::Step;
@@ -16,7 +15,7 @@ use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use kuberules::status::is_terminal;
 use nodeagent_core::{
     Action, ContainerKind, ContainerState, ObservedContainer, Plan, PodModel, PodObservation, PodState,
-    ProbeKind, ResizePending, TerminationCause, WHOLE_POD, plan,
+    ProbeKind, ResizePending, TerminationCause, WHOLE_POD, is_static, plan,
 };
 use nodeagent_server_host::metrics::METRICS;
 use nodeagent_server_runtime::context::Context;
@@ -43,8 +42,9 @@ const UNIT: &str = "pod worker";
 pub(crate) enum Command {
     Pod {
         pod: Arc<Pod>,
-        /// Set if the pod's new resource requests don't fit on the node, with the last version that did.
-        resize_pending: Option<(ResizePending, Arc<Pod>)>,
+        /// The last version of the pod whose resources fit on the node.
+        granted: Arc<Pod>,
+        resize_pending: Option<ResizePending>,
     },
     /// The object is gone from the API server.
     Gone,
@@ -63,11 +63,11 @@ pub(crate) enum Command {
 }
 
 impl Command {
-    pub fn evict(reason: String, message: String, is_disruption: bool) -> Self {
+    pub fn reject(reason: String, message: String) -> Self {
         Self::Evict(TerminationCause {
             reason,
             message,
-            is_disruption,
+            is_disruption: false,
             grace_seconds: Some(0),
         })
     }
@@ -79,6 +79,8 @@ pub struct PodView {
     pub model: Arc<PodModel>,
     pub observed: PodObservation,
     pub status: PodStatus,
+    /// Whether the pod has stopped and its volumes are gone.
+    pub is_released: bool,
 }
 
 impl PodView {
@@ -90,8 +92,9 @@ impl PodView {
 pub(crate) struct Worker {
     context: Arc<Context>,
     model: Arc<PodModel>,
-    /// While a resize is pending, the version of the pod whose resources apply.
-    granted: Option<Arc<Pod>>,
+    /// The version of the pod whose resources apply. The response to a status write may have a resize that the manager
+    /// hasn't seen yet.
+    granted: Arc<Pod>,
     observed: PodObservation,
     state: PodState,
     shared: Arc<ActionState>,
@@ -102,6 +105,7 @@ pub(crate) struct Worker {
     sent: Option<PodStatus>,
     writing: bool,
     refreshing: bool,
+    is_released: bool,
     finalized: bool,
     /// Whether the pod must be observed again before the next plan.
     stale: bool,
@@ -128,8 +132,8 @@ impl Worker {
             pending_since: matches!(phase, None | Some("Pending")).then(Instant::now),
             probers: Probers::new(Arc::clone(&context), commands.clone()),
             commands,
+            granted: Arc::clone(&pod),
             model: Arc::new(PodModel::new(pod)),
-            granted: None,
             pins: None,
             observed: PodObservation::default(),
             state: PodState::default(),
@@ -139,6 +143,7 @@ impl Worker {
             sent: None,
             writing: false,
             refreshing: false,
+            is_released: false,
             finalized: false,
             stale: true,
             retry_at: None,
@@ -155,6 +160,10 @@ impl Worker {
             self.context.config.volume_refresh,
         );
         loop {
+            // Handle all pending commands before planning.
+            while let Ok(command) = commands.try_recv() {
+                self.handle_command(command);
+            }
             self.observe().await;
             // Read the clock once, so that anything postponed in this iteration also gets a wake-up time.
             let now = Instant::now();
@@ -195,10 +204,6 @@ impl Worker {
                 _ = refresh.tick() => self.refresh_volumes(),
                 () = sleep_until(wake) => self.stale = true,
             }
-            // Handle all pending commands before planning again.
-            while let Ok(command) = commands.try_recv() {
-                self.handle_command(command);
-            }
         }
     }
 
@@ -211,8 +216,12 @@ impl Worker {
 
     pub fn handle_command(&mut self, command: Command) {
         match command {
-            Command::Pod { pod, resize_pending } => {
-                (self.state.resize_pending, self.granted) = resize_pending.unzip();
+            Command::Pod {
+                pod,
+                granted,
+                resize_pending,
+            } => {
+                (self.state.resize_pending, self.granted) = (resize_pending, granted);
                 self.set_pod(pod);
             }
             Command::Gone => self.state.removed = true,
@@ -232,9 +241,7 @@ impl Worker {
                     }
                 }
             }
-            Command::Evict(cause) => {
-                self.state.cause.get_or_insert(cause);
-            }
+            Command::Evict(cause) => self.state.terminate(cause),
             Command::Shutdown { grace_seconds } => self.state.shut_down(&self.model, grace_seconds),
         }
     }
@@ -242,7 +249,7 @@ impl Worker {
     fn reject(&mut self, failure: &ActionError) {
         let (reason, message) = (failure.reason.clone(), failure.message.clone());
         self.context.warn(&self.model, None, &reason, &message);
-        self.handle_command(Command::evict(reason, message, false));
+        self.handle_command(Command::reject(reason, message));
     }
 
     /// Updates the pod, but ignores older versions: the response to our own write may arrive before an earlier watch
@@ -255,10 +262,7 @@ impl Worker {
         let known = &self.model.pod;
         let is_current = version(&pod) >= version(known) || known.metadata.resource_version.is_none();
         let pod = if is_current { pod } else { Arc::clone(known) };
-        let model = match &self.granted {
-            Some(granted) => PodModel::with_resources_of(pod, granted),
-            None => PodModel::new(pod),
-        };
+        let model = PodModel::with_resources_of(pod, &self.granted);
         if self.model.api_phase_is_terminal() && !model.api_phase_is_terminal() {
             // Somebody has overwritten the pod's end, and its removal waits for that.
             self.sent = None;
@@ -334,6 +338,7 @@ impl Worker {
             model: Arc::clone(&self.model),
             observed: self.observed.clone(),
             status: plan.status.clone(),
+            is_released: self.is_released,
         }));
         self.probers
             .sync(&self.model, &self.observed, &self.state, plan.finished);
@@ -453,6 +458,11 @@ impl Worker {
             ActionResult::Hooked { id } => {
                 self.state.hooks.insert(id, true);
             }
+            ActionResult::SandboxStopped { id } => {
+                self.state.busy.remove(&id);
+                self.state.stopped_sandboxes.insert(id);
+                self.stale = true;
+            }
             ActionResult::Free { id } => {
                 self.state.busy.remove(&id);
                 self.stale = true;
@@ -490,6 +500,7 @@ impl Worker {
                 }
             }
             ActionResult::Released(result) => {
+                self.is_released = result.is_ok();
                 if let Err(wait) = result {
                     self.state.released = false;
                     self.plan_after = Some(Instant::now() + wait);

@@ -1,6 +1,8 @@
 //! The plugin watcher: registers the drivers that put a socket into `plugins_registry`. CSI drivers are published in
 //! the node's CSINode, and their topology as node labels. DRA drivers publish their devices themselves.
 //!
+//! During a rolling update, a driver has several sockets. The newest one is used, and the driver goes with the last.
+//!
 //! Follows kubelet `pkg/kubelet/pluginmanager` and `pkg/volume/csi/nodeinfomanager` (1.36).
 
 use super::slices::SliceCleanup;
@@ -51,23 +53,33 @@ enum RegistrationError {
 
 /// The registration state of a plugin's socket.
 enum Plugin {
-    Registered { socket_id: u64, driver: DriverName },
-    Rejected { socket_id: u64, until: Instant },
+    Registered {
+        socket_id: u64,
+        at: Instant,
+        driver: Box<Accepted>,
+    },
+    Rejected {
+        socket_id: u64,
+        until: Instant,
+    },
 }
 
-/// A driver by its kind and name.
-enum DriverName {
-    Storage(String),
-    Devices(String),
-    /// A device plugin, by its resource name. The plugin counts as present while it is connected, even without a socket
-    /// file.
-    Resource(String),
-}
-
+#[derive(Clone)]
 enum Accepted {
     Storage(Driver),
     Devices(DeviceDriver),
+    /// A device plugin counts as present while it is connected, even without a socket file.
     Resource,
+}
+
+impl Accepted {
+    fn is_same_driver(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Storage(one), Self::Storage(other)) => one.name() == other.name(),
+            (Self::Devices(one), Self::Devices(other)) => one.name() == other.name(),
+            _ => false,
+        }
+    }
 }
 
 impl Plugin {
@@ -97,24 +109,8 @@ pub fn watch_plugins(context: Arc<Context>) -> BoxFuture<'static, ()> {
                     continue;
                 }
             };
-            for (_, gone) in plugins.extract_if(.., |name, _| !sockets.contains_key(name)) {
-                let Plugin::Registered { driver, .. } = gone else {
-                    continue;
-                };
-                match driver {
-                    DriverName::Storage(driver) => {
-                        tracing::info!(driver, "deregistered a CSI driver");
-                        context.csi_drivers.remove(&driver);
-                        reported_at = None;
-                    }
-                    DriverName::Devices(driver) => {
-                        tracing::info!(driver, "deregistered a DRA driver");
-                        context.device_claims.remove(&driver);
-                        cleanup.driver_removed(&driver);
-                    }
-                    DriverName::Resource(_) => {}
-                }
-            }
+            let gone = plugins.extract_if(.., |name, _| !sockets.contains_key(name));
+            let mut gone: Vec<Plugin> = gone.map(|(_, plugin)| plugin).collect();
             for (name, socket_id) in sockets {
                 if plugins
                     .get(&name)
@@ -124,20 +120,13 @@ pub fn watch_plugins(context: Arc<Context>) -> BoxFuture<'static, ()> {
                 }
                 let plugin = match register(&context, &dir.join(&name)).await {
                     Ok(driver) => {
-                        match &driver {
-                            DriverName::Storage(driver) => {
-                                tracing::info!(driver, "registered a CSI driver");
-                                reported_at = None;
-                            }
-                            DriverName::Devices(driver) => {
-                                tracing::info!(driver, "registered a DRA driver");
-                                cleanup.driver_registered(driver);
-                            }
-                            DriverName::Resource(resource) => {
-                                tracing::info!(resource, "registered a device plugin")
-                            }
+                        reported_at.take_if(|_| matches!(driver, Accepted::Storage(_)));
+                        activate(&context, &driver, &mut cleanup);
+                        Plugin::Registered {
+                            socket_id,
+                            at: Instant::now(),
+                            driver: Box::new(driver),
                         }
-                        Plugin::Registered { socket_id, driver }
                     }
                     Err(error) => {
                         tracing::warn!(socket = name, %error, "failed to register a plugin");
@@ -145,7 +134,16 @@ pub fn watch_plugins(context: Arc<Context>) -> BoxFuture<'static, ()> {
                         Plugin::Rejected { socket_id, until }
                     }
                 };
-                plugins.insert(name, plugin);
+                gone.extend(plugins.insert(name, plugin));
+            }
+            for plugin in gone {
+                if let Plugin::Registered { driver, .. } = plugin {
+                    reported_at.take_if(|_| matches!(*driver, Accepted::Storage(_)));
+                    match newest_instance(&plugins, &driver) {
+                        Some(other) => activate(&context, other, &mut cleanup),
+                        None => deregister(&context, &driver, &mut cleanup),
+                    }
+                }
             }
             let is_registered = |driver: &str| context.device_claims.has(driver);
             cleanup.remove_due(&context, is_registered).await;
@@ -164,8 +162,43 @@ pub fn watch_plugins(context: Arc<Context>) -> BoxFuture<'static, ()> {
     })
 }
 
-/// Registers the plugin at `socket`, and returns its kind and name.
-async fn register(context: &Context, socket: &Path) -> Result<DriverName, RegistrationError> {
+fn newest_instance<'a>(plugins: &'a BTreeMap<String, Plugin>, of: &Accepted) -> Option<&'a Accepted> {
+    let instances = plugins.values().filter_map(|plugin| match plugin {
+        Plugin::Registered { at, driver, .. } if driver.is_same_driver(of) => Some((*at, &**driver)),
+        _ => None,
+    });
+    instances.max_by_key(|(at, _)| *at).map(|(_, driver)| driver)
+}
+
+/// Sends all further calls of a driver to this instance.
+fn activate(context: &Context, instance: &Accepted, cleanup: &mut SliceCleanup) {
+    match instance.clone() {
+        Accepted::Storage(driver) => context.csi_drivers.insert(driver),
+        Accepted::Devices(driver) => {
+            cleanup.driver_registered(driver.name());
+            context.device_claims.insert(driver);
+        }
+        Accepted::Resource => {}
+    }
+}
+
+fn deregister(context: &Context, last: &Accepted, cleanup: &mut SliceCleanup) {
+    match last {
+        Accepted::Storage(driver) => {
+            tracing::info!(driver = driver.name(), "deregistered a CSI driver");
+            context.csi_drivers.remove(driver.name());
+        }
+        Accepted::Devices(driver) => {
+            tracing::info!(driver = driver.name(), "deregistered a DRA driver");
+            context.device_claims.remove(driver.name());
+            cleanup.driver_removed(driver.name());
+        }
+        Accepted::Resource => {}
+    }
+}
+
+/// Asks the plugin at `socket` what it is, and tells it whether it is accepted.
+async fn register(context: &Context, socket: &Path) -> Result<Accepted, RegistrationError> {
     let mut plugin = RegistrationClient::new(unix_channel(socket));
     let info = timeout(TIMEOUT, plugin.get_info(InfoRequest {})).await;
     let info = info.map_err(|_| RegistrationError::TimedOut)?;
@@ -181,17 +214,7 @@ async fn register(context: &Context, socket: &Path) -> Result<DriverName, Regist
     };
     // Ignore a failure to notify the plugin. If the plugin has restarted, it is registered again anyway.
     let _ = timeout(TIMEOUT, plugin.notify_registration_status(status)).await;
-    match accepted? {
-        Accepted::Storage(driver) => {
-            context.csi_drivers.insert(driver);
-            Ok(DriverName::Storage(info.name))
-        }
-        Accepted::Devices(driver) => {
-            context.device_claims.insert(driver);
-            Ok(DriverName::Devices(info.name))
-        }
-        Accepted::Resource => Ok(DriverName::Resource(info.name)),
-    }
+    accepted.inspect(|_| tracing::info!(kind = info.r#type, name = info.name, "registered a plugin"))
 }
 
 async fn accept(context: &Context, info: &PluginInfo, socket: &Path) -> Result<Accepted, RegistrationError> {

@@ -167,6 +167,14 @@ pub(super) fn resources(resources: &LinuxResources) -> cri::LinuxContainerResour
         cpu_shares: resources.cpu_shares,
         memory_limit_in_bytes: resources.memory_limit_bytes,
         oom_score_adj: resources.oom_score_adj,
+        hugepage_limits: resources
+            .huge_pages
+            .iter()
+            .map(|(size, bytes)| cri::HugepageLimit {
+                page_size: size.clone(),
+                limit: u64::try_from(*bytes).unwrap_or(0),
+            })
+            .collect(),
         unified: if resources.oom_kills_all {
             HashMap::from([("memory.oom.group".to_owned(), "1".to_owned())])
         } else {

@@ -4,6 +4,7 @@ use super::{RunningPod, running_pods, seconds};
 use crate::endpoints::Endpoints;
 use crate::endpoints::exposition::{Exposition, Labels};
 use crate::endpoints::response::Response;
+use nodeagent_core::{LinuxResources, linux_resources};
 use nodeagent_server_host::host::{CgroupStatistics, DeviceIo, Traffic};
 use nodeagent_server_runtime::runtime::ContainerUsage;
 
@@ -20,12 +21,17 @@ pub(in crate::endpoints) async fn container_metrics(endpoints: &Endpoints) -> Re
         &Labels::default(),
         context.host_facts.memory_bytes,
     );
+    let (node, now) = (context.node_info(), context.now().as_second());
     for pod in &pods {
         let cgroups = pod.cgroups(context).await;
         for (container, usage) in &pod.containers {
             let cgroup = cgroups.0.get(&container.id);
             let labels = labels(pod, &container.name, &container.id, &container.image, cgroup);
             write_usage(&mut all, &labels, usage);
+            all.gauge("container_last_seen", &labels, now);
+            if let Some(spec) = pod.view.model.container(&container.name) {
+                write_spec(&mut all, &labels, &linux_resources(&pod.view.model, spec, &node));
+            }
             if let Some(at) = container.started_at {
                 all.gauge("container_start_time_seconds", &labels, at.as_second());
             }
@@ -76,6 +82,19 @@ fn write_usage(all: &mut Exposition, labels: &Labels, usage: &ContainerUsage) {
     all.gauge("container_memory_usage_bytes", labels, usage.usage_bytes);
     all.gauge("container_memory_rss", labels, usage.rss_bytes);
     all.gauge("container_fs_usage_bytes", labels, usage.writable_bytes);
+}
+
+fn write_spec(all: &mut Exposition, labels: &Labels, resources: &LinuxResources) {
+    all.gauge("container_spec_cpu_period", labels, resources.cpu_period_us);
+    all.gauge("container_spec_cpu_shares", labels, resources.cpu_shares);
+    if resources.cpu_quota_us > 0 {
+        all.gauge("container_spec_cpu_quota", labels, resources.cpu_quota_us);
+    }
+    all.gauge(
+        "container_spec_memory_limit_bytes",
+        labels,
+        resources.memory_limit_bytes,
+    );
 }
 
 fn write_cgroup(all: &mut Exposition, labels: &Labels, cgroup: &CgroupStatistics) {

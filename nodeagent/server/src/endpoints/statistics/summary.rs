@@ -1,19 +1,20 @@
 //! Serves `/stats/summary`, in the format of `k8s.io/kubelet/pkg/apis/stats/v1alpha1`.
 
 use super::disks::Measured;
+use super::system::System;
 use super::{RunningPod, running_pods};
 use crate::endpoints::Endpoints;
 use crate::endpoints::response::{self, Response};
 use futures::future::join_all;
 use jiff::Timestamp;
-use nodeagent_server_host::host::{CgroupStatistics, DiskLoad, DiskUsage, HostLoad};
+use nodeagent_server_host::host::{DiskLoad, DiskUsage, HostLoad, Traffic};
 use nodeagent_server_runtime::runtime::ContainerUsage;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 /// The key of the whole node among the CPU rates of containers.
 const NODE: &str = "";
-/// The interface whose counters also stand for the whole pod.
+/// The interface whose counters also stand for the whole pod or node.
 const DEFAULT_INTERFACE: &str = "eth0";
 
 /// What all parts of one summary share.
@@ -31,13 +32,18 @@ pub(in crate::endpoints) async fn summary(endpoints: &Endpoints) -> Response {
     };
     endpoints.statistics.disks.prune();
     let load = endpoints.context.host.load().await;
+    let system = System::read(&endpoints.context).await;
     let cpu_rates = {
+        let of_system = system
+            .containers
+            .iter()
+            .map(|one| (one.name, one.cpu_nanoseconds));
         let containers = pods.iter().flat_map(|pod| &pod.containers);
         let times = containers.map(|(container, usage)| (container.id.as_str(), usage.cpu_nanoseconds));
         endpoints
             .statistics
             .cpu_rates
-            .update(times.chain([(NODE, load.cpu_nanoseconds)]))
+            .update(times.chain(of_system).chain([(NODE, load.cpu_nanoseconds)]))
     };
     let summary = Summary {
         endpoints,
@@ -47,17 +53,26 @@ pub(in crate::endpoints) async fn summary(endpoints: &Endpoints) -> Response {
     };
     let pods: Vec<_> = pods.iter().map(|pod| summary.pod(pod)).collect();
     let pods = join_all(pods).await;
-    let mut document = json!({"node": summary.node(), "pods": pods});
+    let mut document = json!({"node": summary.node(&system), "pods": pods});
     omit_nulls(&mut document);
     response::json(&document)
 }
 
 impl Summary<'_> {
-    fn node(&self) -> Value {
+    fn node(&self, system: &System) -> Value {
         let (context, load, now) = (&self.endpoints.context, &self.load, &self.now);
         let used = context.host_facts.memory_bytes - load.memory_available_bytes;
+        let containers = system.containers.iter().map(|one| {
+            json!({"name": one.name, "startTime": one.started_at.map(|at| at.to_string()),
+                "cpu": {"time": now, "usageCoreNanoSeconds": one.cpu_nanoseconds,
+                    "usageNanoCores": self.cpu_rates.get(one.name)},
+                "memory": {"time": now, "workingSetBytes": one.working_set_bytes}})
+        });
         json!({
             "nodeName": context.config.node_name,
+            "startTime": system.booted_at.map(|at| at.to_string()),
+            "systemContainers": containers.collect::<Vec<_>>(),
+            "network": self.network(&system.interfaces),
             "cpu": {"time": now, "usageCoreNanoSeconds": load.cpu_nanoseconds,
                 "usageNanoCores": self.cpu_rates.get(NODE)},
             "memory": {"time": now, "availableBytes": load.memory_available_bytes,
@@ -112,7 +127,7 @@ impl Summary<'_> {
             "memory": {"time": now, "workingSetBytes": pod.sum(|c| c.working_set_bytes),
                 "usageBytes": pod.sum(|c| c.usage_bytes), "rssBytes": pod.sum(|c| c.rss_bytes)},
             "containers": containers.collect::<Vec<_>>(),
-            "network": cgroups.of_network(pod.sandbox_id()).map(|cgroup| self.network(cgroup)),
+            "network": cgroups.of_network(pod.sandbox_id()).map(|cgroup| self.network(&cgroup.interfaces)),
             "volume": volumes.collect::<Vec<_>>(),
             "ephemeral-storage": self.file_system(self.load.node_disk, ephemeral),
         })
@@ -133,8 +148,8 @@ impl Summary<'_> {
         })
     }
 
-    fn network(&self, cgroup: &CgroupStatistics) -> Value {
-        let interfaces = cgroup.interfaces.iter().map(|(name, (received, transmitted))| {
+    fn network(&self, interfaces: &BTreeMap<String, (Traffic, Traffic)>) -> Value {
+        let interfaces = interfaces.iter().map(|(name, (received, transmitted))| {
             json!({"name": name, "rxBytes": received.bytes, "rxErrors": received.errors,
                 "txBytes": transmitted.bytes, "txErrors": transmitted.errors})
         });

@@ -6,6 +6,11 @@ use nodeagent_server_pods::pod::PodView;
 use nodeagent_server_runtime::context::Context;
 use nodeagent_server_runtime::runtime::ContainerUsage;
 use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// How long an eviction waits for details of its message. Under memory pressure, the runtime may not respond.
+const DETAILS: Duration = Duration::from_secs(1);
 
 /// A pod's disk usage by volume and container name. Memory-backed volumes count as memory instead.
 #[derive(Default)]
@@ -51,6 +56,34 @@ pub(super) async fn measure(
         Signal::NodeFsInodes | Signal::ImageFsInodes => all.inodes,
         _ => all.bytes,
     }
+}
+
+/// Returns the bytes that each container uses of the signal's resource, by name.
+pub(super) async fn of_containers(
+    context: &Context,
+    view: &PodView,
+    containers: &[ContainerUsage],
+    signal: Signal,
+) -> BTreeMap<String, i64> {
+    let mut used = BTreeMap::new();
+    if matches!(signal, Signal::NodeFsSpace | Signal::ImageFsSpace) {
+        used = PodFiles::measure(context, view, containers)
+            .await
+            .bytes()
+            .containers;
+    } else if signal == Signal::Memory
+        && let Ok(Ok(all)) = timeout(DETAILS, context.runtime.usage()).await
+    {
+        for usage in all {
+            if usage.pod_uid == view.model.uid && usage.working_set_bytes > 0 {
+                used.insert(
+                    usage.name,
+                    i64::try_from(usage.working_set_bytes).unwrap_or(i64::MAX),
+                );
+            }
+        }
+    }
+    used
 }
 
 impl PodFiles {

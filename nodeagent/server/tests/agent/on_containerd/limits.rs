@@ -23,6 +23,7 @@ async fn the_largest_grace_periods_and_log_parameters_work() {
         "terminationGracePeriodSeconds": 999_999_999_999_i64,
         "activeDeadlineSeconds": i64::MAX,
         "containers": [{"name": "c", "image": IMAGE, "command": ["sh", "-c", script],
+            "resources": {"limits": {"memory": "1Pi"}, "requests": {"memory": "1Mi"}},
             "lifecycle": {"preStop": {"exec": {"command": ["echo"]}}},
             "livenessProbe": {"exec": alive, "periodSeconds": 1, "timeoutSeconds": i32::MAX,
                 "failureThreshold": 1, "terminationGracePeriodSeconds": i64::MAX},
@@ -55,6 +56,7 @@ async fn the_largest_grace_periods_and_log_parameters_work() {
     );
     let future = logs("sinceTime=9999-12-30T22:00:00Z").await;
     assert!(future.starts_with("HTTP/1.1 200") && !future.contains("hello"));
+    statistics_cover_the_machine_and_the_limits().await;
     world.delete_pod(i64::MAX).await;
     let metrics = streams::get(NODE, "/metrics").await;
     assert!(
@@ -116,4 +118,35 @@ async fn only_the_end_of_a_huge_termination_message_or_log_is_read() {
     world.delete_pod(1).await;
     world.cancel.cancel();
     agent.await.expect("a task").expect("a clean end");
+}
+
+async fn statistics_cover_the_machine_and_the_limits() {
+    let summary = streams::get(NODE, "/stats/summary").await;
+    let (_, body) = summary.split_once("\r\n\r\n").expect("a body");
+    let node = &serde_json::from_str::<serde_json::Value>(body).expect("JSON")["node"];
+    assert!(
+        node["startTime"].is_string() && node["network"]["interfaces"][0]["rxBytes"].is_u64(),
+        "{node}"
+    );
+    for (index, name) in ["kubelet", "pods"].into_iter().enumerate() {
+        let one = &node["systemContainers"][index];
+        let used = [
+            &one["cpu"]["usageCoreNanoSeconds"],
+            &one["memory"]["workingSetBytes"],
+        ];
+        assert!(
+            one["name"] == name && used.iter().all(|used| used.as_u64() > Some(0)),
+            "{node}"
+        );
+    }
+    let metrics = streams::get(NODE, "/metrics/cadvisor").await;
+    let has = |name: &str, value: &str| {
+        metrics
+            .lines()
+            .any(|line| line.starts_with(name) && line.ends_with(value))
+    };
+    assert!(
+        has("container_last_seen{", "") && has("container_spec_memory_limit_bytes{", " 1125899906842624"),
+        "{metrics}"
+    );
 }

@@ -20,7 +20,7 @@ impl World {
         find().unwrap_or_default()
     }
 
-    fn status_of(&self, name: &str) -> Value {
+    pub(super) fn status_of(&self, name: &str) -> Value {
         let pod = self.api.get("pods", "default", name);
         pod.unwrap_or_default()["status"].clone()
     }
@@ -37,7 +37,7 @@ impl World {
         pod["metadata"]["uid"].as_str().expect("a uid").to_owned()
     }
 
-    fn hold(&self, uid: &str, files: DiskUsage, processes: GroupUsage) {
+    pub(super) fn hold(&self, uid: &str, files: DiskUsage, processes: GroupUsage) {
         let volume = format!("{uid}/volumes/kubernetes.io~empty-dir/work");
         self.host.fill(&self.config.pods_dir().join(volume), files);
         self.host
@@ -129,6 +129,7 @@ async fn the_pod_that_holds_a_scarce_resource_is_evicted_although_it_has_crashed
     ] {
         let mut world = World::new().await;
         world.config.eviction_interval = Duration::from_millis(300);
+        world.config.eviction_pressure_transition = Duration::ZERO;
         world.config.reserved.memory_bytes = 2 << 30;
         let agent = world.start();
         let modest = world.tenant("modest", "busybox:1").await;

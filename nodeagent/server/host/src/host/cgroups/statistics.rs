@@ -12,6 +12,7 @@ const IGNORED_INTERFACES: [&str; 4] = ["lo", "veth", "docker", "nerdctl"];
 pub struct CgroupStatistics {
     /// The cgroup's path in its hierarchy.
     pub path: String,
+    pub cpu_nanoseconds: Option<u64>,
     /// Set only for a cgroup with a CPU limit.
     pub throttling: Option<Throttling>,
     pub cache_bytes: Option<u64>,
@@ -46,6 +47,13 @@ pub struct Traffic {
     pub packets: u64,
     pub errors: u64,
     pub dropped: u64,
+}
+
+impl Traffic {
+    /// Returns the received and the transmitted traffic of each interface in the contents of `/proc/net/dev`.
+    pub fn by_interface(table: &str) -> BTreeMap<String, (Self, Self)> {
+        interfaces(table)
+    }
 }
 
 /// A machine whose `sys` and `proc` are below `root`.
@@ -102,6 +110,7 @@ impl Machine<'_> {
                     "cpu.max",
                     field(&cpu, "throttled_usec").map(|us| us.saturating_mul(1000)),
                 ),
+                cpu_nanoseconds: field(&cpu, "usage_usec").map(|us| us.saturating_mul(1000)),
                 cache_bytes: field(&memory, "file"),
                 swap_bytes: first_number(&file("memory", "memory.swap.current")),
                 oom_kills: field(&file("memory", "memory.events"), "oom_kill"),
@@ -122,6 +131,7 @@ impl Machine<'_> {
                 .flat_map(|(operations, bytes)| devices_v1(operations, bytes));
             CgroupStatistics {
                 throttling: throttling("cpu.cfs_quota_us", field(&cpu, "throttled_time")),
+                cpu_nanoseconds: first_number(&file("cpuacct", "cpuacct.usage")),
                 cache_bytes: field(&memory, "total_cache"),
                 swap_bytes: field(&memory, "total_swap"),
                 oom_kills: field(&file("memory", "memory.oom_control"), "oom_kill"),
@@ -262,6 +272,7 @@ mod tests {
         let v1 = [
             ("cpu.cfs_quota_us", "5000\n"),
             ("cpu.stat", "nr_periods 10\nnr_throttled 4\nthrottled_time 7000\n"),
+            ("cpuacct.usage", "1000\n"),
             (
                 "memory.stat",
                 "cache 1\ntotal_cache 4096\ntotal_swapcached 3\ntotal_swap 8192\n",
@@ -308,6 +319,7 @@ mod tests {
             written_bytes: 40,
         };
         let expected = CgroupStatistics {
+            cpu_nanoseconds: Some(1000),
             path: "/pod/crio-c1.scope".to_owned(),
             throttling: Some(Throttling {
                 periods: 10,

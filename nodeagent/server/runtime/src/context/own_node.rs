@@ -1,0 +1,45 @@
+//! What the agent knows about its own node, and checks new pods against.
+
+use k8s_openapi::api::core::v1::Node;
+use kubeclient::Store;
+use nodeagent_core::{HugePages, PressureTracker};
+use nodeagent_server_host::host::NodeHost;
+use parking_lot::Mutex;
+use std::io;
+use std::path::Path;
+use std::sync::OnceLock;
+use tokio::time::Instant;
+
+pub struct OwnNode {
+    /// The cache of the Node object. It is set once the node is registered and its pressure is known.
+    pub cache: OnceLock<Store<Node>>,
+    /// Its times count from `started`.
+    pub pressure: Mutex<PressureTracker>,
+    pub started: Instant,
+    pub huge_pages: HugePages,
+}
+
+impl OwnNode {
+    pub async fn load(host: &dyn NodeHost) -> Self {
+        let huge_pages = huge_pages(host).await.unwrap_or_else(|error| {
+            tracing::warn!(%error, "failed to read the machine's huge pages");
+            HugePages::default()
+        });
+        Self {
+            cache: OnceLock::new(),
+            pressure: Mutex::default(),
+            started: Instant::now(),
+            huge_pages,
+        }
+    }
+}
+
+async fn huge_pages(host: &dyn NodeHost) -> io::Result<HugePages> {
+    let pools = Path::new("/sys/kernel/mm/hugepages");
+    let mut pages = HugePages::default();
+    for name in host.list_directory(pools).await? {
+        let count = host.read_file(&pools.join(&name).join("nr_hugepages")).await?;
+        pages.add(&name, &String::from_utf8_lossy(&count));
+    }
+    Ok(pages)
+}
