@@ -3,6 +3,7 @@
 //! Follows kubelet `pkg/volume/csi` (1.36), including directories and file formats, because drivers use them.
 
 use k8s_openapi::api::core::v1::{PersistentVolume, SecretReference, Volume};
+use k8s_openapi::api::storage::v1::CSIDriverSpec;
 use nodeagent_pod_core::PodModel;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
@@ -48,6 +49,18 @@ pub struct CsiRecord {
         skip_serializing_if = "String::is_empty"
     )]
     pub mode: String,
+    /// The name of the volume's directory in pods. Earlier releases wrote neither this nor the node.
+    #[serde(rename = "specVolID", default)]
+    pub name: String,
+    #[serde(rename = "nodeName", default)]
+    pub node: String,
+    /// Set while the driver certainly hasn't published the volume. Other readers of the file accept only strings.
+    #[serde(
+        rename = "trireme.io/unpublished",
+        default,
+        skip_serializing_if = "Option::is_none"
+    )]
+    unpublished: Option<String>,
 }
 
 const EPHEMERAL: &str = "Ephemeral";
@@ -96,13 +109,32 @@ impl CsiVolume {
         })
     }
 
-    /// Builds the contents of the volume's `vol_data.json`. `attachment` is the name of its VolumeAttachment, or empty.
-    pub fn record(&self, attachment: String) -> CsiRecord {
+    /// Builds the contents of the volume's `vol_data.json`.
+    pub fn record(&self, node: &str, driver: &CSIDriverSpec) -> CsiRecord {
+        let is_attached = !self.ephemeral && driver.attach_required != Some(false);
         CsiRecord {
             driver: self.driver.clone(),
             handle: self.handle.clone(),
-            attachment,
-            mode: if self.ephemeral { EPHEMERAL } else { "Persistent" }.to_owned(),
+            attachment: if is_attached {
+                self.attachment(node)
+            } else {
+                String::new()
+            },
+            mode: self.lifecycle_mode().to_owned(),
+            name: self.name.clone(),
+            node: node.to_owned(),
+            unpublished: None,
+        }
+    }
+
+    pub fn lifecycle_mode(&self) -> &'static str {
+        if self.ephemeral { EPHEMERAL } else { "Persistent" }
+    }
+
+    pub fn is_supported_by(&self, driver: &CSIDriverSpec) -> bool {
+        match driver.volume_lifecycle_modes.as_deref().unwrap_or_default() {
+            [] => !self.ephemeral,
+            modes => modes.iter().any(|mode| mode == self.lifecycle_mode()),
         }
     }
 
@@ -144,6 +176,19 @@ impl CsiVolume {
 }
 
 impl CsiRecord {
+    /// Returns the record of a pod that only waits for the volume.
+    #[must_use]
+    pub fn unpublished(&self) -> Self {
+        Self {
+            unpublished: Some("true".to_owned()),
+            ..self.clone()
+        }
+    }
+
+    pub fn may_be_published(&self) -> bool {
+        self.unpublished.is_none()
+    }
+
     /// The name of the volume in the node's status.
     pub fn unique_name(&self) -> String {
         format!("kubernetes.io/csi/{}^{}", self.driver, self.handle)
@@ -154,9 +199,9 @@ impl CsiRecord {
         self.mode != EPHEMERAL
     }
 
-    /// Returns the volume's staging path, relative to the directory of all CSI drivers.
+    /// Returns the parent of the volume's staging path, relative to the directory of all CSI drivers.
     pub fn staging_dir(&self) -> String {
-        format!("{}/{}/globalmount", self.driver, digest(&[&self.handle]))
+        format!("{}/{}", self.driver, digest(&[&self.handle]))
     }
 }
 
@@ -193,18 +238,19 @@ mod tests {
             volume.attachment("n1"),
             "csi-7eff68abebae30be33a79c8349459899c282dee6aee704df13d6b3b520641c4b"
         );
-        let record = volume.record(String::new());
+        let driver = json!({"attachRequired": false, "volumeLifecycleModes": ["Ephemeral"]});
+        let driver = serde_json::from_value(driver).expect("a driver");
+        assert!(!volume.is_supported_by(&driver) && volume.is_supported_by(&Default::default()));
+        let record = volume.record("n1", &driver);
         assert_eq!(record.unique_name(), "kubernetes.io/csi/example.com^v1");
         assert_eq!(
             serde_json::to_value(&record).expect("JSON"),
-            json!({"driverName": "example.com", "volumeHandle": "v1", "volumeLifecycleMode": "Persistent"})
+            json!({"driverName": "example.com", "volumeHandle": "v1", "volumeLifecycleMode": "Persistent",
+                "specVolID": "pv", "nodeName": "n1"})
         );
         let old = json!({"driverName": "example.com", "volumeHandle": "v1"});
-        assert!(
-            serde_json::from_value::<CsiRecord>(old)
-                .expect("a record")
-                .is_staged()
-        );
+        let old: CsiRecord = serde_json::from_value(old).expect("a record");
+        assert!(old.is_staged() && old.may_be_published());
     }
 
     #[test]

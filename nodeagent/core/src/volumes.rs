@@ -3,12 +3,19 @@
 //! Follows kubelet `pkg/volume/{configmap,secret,downwardapi,projected}` of Kubernetes 1.36.
 
 mod binding;
+mod claimed;
+mod empty_dir;
 mod expansion;
+#[cfg(test)]
+mod schema_tests;
 mod table;
+mod unsupported;
 
 pub use binding::{BindingError, check_binding};
-pub use expansion::{expanded, growth};
-pub use table::{MountedVolume, VolumeTable};
+pub use claimed::{ClaimedVolume, LocalVolume, PersistentSource};
+pub use empty_dir::Medium;
+pub use expansion::Expansion;
+pub use table::{MountedVolume, VolumeTable, used_volumes};
 
 use crate::CsiVolume;
 use k8s_openapi::api::core::v1::{DownwardAPIVolumeFile, KeyToPath, NFSVolumeSource, Volume};
@@ -78,10 +85,7 @@ impl NfsShare {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum VolumePlan {
-    EmptyDir {
-        memory: bool,
-        size_limit_bytes: Option<i64>,
-    },
+    EmptyDir(Medium),
     HostPath {
         path: String,
         /// The hostPath type, such as `DirectoryOrCreate` or `File`. Empty means no check.
@@ -117,8 +121,21 @@ pub enum VolumeError {
     KeyMissing { kind: &'static str, key: String },
     #[error("invalid path \"{0}\"")]
     Path(String),
-    #[error("volume type of \"{0}\" is not supported by this node agent")]
-    Unsupported(String),
+    /// The feature, and what to do instead.
+    #[error("{0} is not supported by this node agent; {1}")]
+    Unsupported(&'static str, &'static str),
+    #[error("mount options are not supported for this volume type")]
+    MountOptions,
+    #[error("volume {0} has volumeMode Block, but is specified in volumeMounts")]
+    MountedBlock(String),
+    #[error("volume {0} has volumeMode Filesystem, but is specified in volumeDevices")]
+    MappedFilesystem(String),
+    #[error("unknown storage medium {0:?}")]
+    Medium(String),
+    #[error("medium: HugePages can't be used if container requests multiple huge page sizes")]
+    SeveralPageSizes,
+    #[error("medium {0}: hugePages storage requested, but there is no resource request for huge pages")]
+    NoHugePages(String),
     #[error("{0}")]
     Downward(String),
     #[error(transparent)]
@@ -174,14 +191,7 @@ pub fn volume_plan(
     sources: &EnvironmentSources,
 ) -> Result<VolumePlan, VolumeError> {
     if let Some(empty) = &volume.empty_dir {
-        return Ok(VolumePlan::EmptyDir {
-            memory: empty.medium.as_deref() == Some("Memory"),
-            size_limit_bytes: empty
-                .size_limit
-                .as_ref()
-                .map(|limit| quantity::whole(&limit.0))
-                .filter(|s| *s > 0),
-        });
+        return empty_dir::medium(model, empty, sources).map(VolumePlan::EmptyDir);
     }
     if let Some(host) = &volume.host_path {
         return Ok(VolumePlan::HostPath {
@@ -254,12 +264,15 @@ pub fn volume_plan(
                     owner,
                 });
             }
-            if part.cluster_trust_bundle.is_some() || part.pod_certificate.is_some() {
-                return Err(VolumeError::Unsupported(volume.name.clone()));
+            if part.cluster_trust_bundle.is_some() {
+                return Err(VolumeError::Unsupported("clusterTrustBundle", "use a ConfigMap"));
+            }
+            if part.pod_certificate.is_some() {
+                return Err(VolumeError::Unsupported("podCertificate", "use a Secret"));
             }
         }
     } else {
-        return Err(VolumeError::Unsupported(volume.name.clone()));
+        return Err(unsupported::of_pod(volume));
     }
     Ok(VolumePlan::Files {
         files: files.by_path,
@@ -348,7 +361,7 @@ fn project(
     mode: i32,
     optional: bool,
 ) -> Result<(), VolumeError> {
-    let Some(items) = items else {
+    let Some(items) = items.filter(|items| !items.is_empty()) else {
         for (key, data) in data {
             files.add(key, data, mode)?;
         }
@@ -470,9 +483,10 @@ mod tests {
                 .collect();
             let volume =
                 serde_json::from_value(json!({"name": "v", "configMap": {"name": "m", "items": items}}));
-            volume_plan(&model, &volume.expect("a volume"), &sources).map(drop)
+            volume_plan(&model, &volume.expect("a volume"), &sources)
         };
-        assert_eq!(plan(31), Ok(()));
+        assert!(matches!(plan(0), Ok(VolumePlan::Files { files, .. }) if files.contains_key("k")));
+        assert!(plan(31).is_ok());
         assert!(matches!(plan(33), Err(VolumeError::TooLarge(_))));
     }
 }

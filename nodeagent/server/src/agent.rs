@@ -337,6 +337,7 @@ impl NodeAgent {
         }));
         tasks.spawn(supervised("sandbox trial", shared(), node::try_sandboxes));
         tasks.spawn(supervised("disk trial", shared(), node::try_disks));
+        tasks.spawn(supervised("CSI maintenance", shared(), pod::maintain_csi_drivers));
         tasks.spawn(supervised("host port report", shared(), node::report_host_ports));
         tasks.spawn(supervised("plugin registry", shared(), plugins::watch_plugins));
         tasks.spawn(supervised(

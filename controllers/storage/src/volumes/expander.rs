@@ -22,14 +22,16 @@ pub fn plan(claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> Plan {
         return vec![Action::record(claim, false, "ExternalExpanding", message)].into();
     }
     // A directory has no size limit, so only the recorded capacity changes.
-    let capacity_of = |wanted| json!({"capacity": {"storage": wanted}});
     let mut actions = Vec::new();
     if bytes(capacity(volume)) < bytes(wanted) {
-        actions.push(Action::patch_seen(volume, json!({"spec": capacity_of(wanted)})));
+        actions.push(Action::patch_seen(
+            volume,
+            json!({"spec": {"capacity": {"storage": wanted}}}),
+        ));
     }
     actions.push(Action::patch_status_seen(
         claim,
-        json!({"status": capacity_of(wanted)}),
+        json!({"status": {"capacity": {"storage": wanted}, "allocatedResources": {"storage": wanted}}}),
     ));
     let message = "Resize volume succeeded".to_owned();
     actions.push(Action::record(claim, false, "VolumeResizeSuccessful", message));

@@ -196,6 +196,11 @@ fn a_claim_gets_a_directory_on_the_node_of_its_first_pod_and_the_directory_goes_
         );
         let volume = cluster.one::<PersistentVolume>(&name).expect("there");
         assert_eq!(super::bytes(super::capacity(&volume)), 3 << 30);
+        let claim = cluster
+            .api
+            .get("persistentvolumeclaims", "default", "data")
+            .expect("there");
+        assert_eq!(claim["status"]["allocatedResources"]["storage"], "3Gi");
 
         let volumes = json!([{"name": "v", "persistentVolumeClaim": {"claimName": "data"}}]);
         cluster.api.create(

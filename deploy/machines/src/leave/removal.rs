@@ -9,7 +9,7 @@ use trireme_host::files;
 /// Where persistent volumes are mounted, below the directory of a pod or of a CSI driver.
 const MOUNT_POINTS: [&str; 3] = [
     r"volumes/kubernetes\.io~csi/.+/mount",
-    r"volumes/kubernetes\.io~nfs/.+",
+    r"volumes/kubernetes\.io~(nfs|local-volume)/.+",
     ".+/globalmount",
 ];
 
@@ -19,6 +19,7 @@ pub fn clear(ownership: &Ownership, place: Place) -> anyhow::Result<()> {
     let own = ownership.own(place)?;
     if matches!(place, Place::Kubelet | Place::Runtime | Place::Agent) {
         unmount_pods(&own)?;
+        unmount_devices(&ownership.directory(Place::Kubelet), &own)?;
     }
     match place {
         Place::Server if ownership.owns_store() => kvstore_server::remove_store(&top)
@@ -78,6 +79,19 @@ fn unmount_pods(own: &[PathBuf]) -> anyhow::Result<()> {
         files::entries(tree)?
             .iter()
             .try_for_each(|entry| mounts::unmount_below(entry))?;
+    }
+    Ok(())
+}
+
+/// Unmounts the block devices behind the local volumes of our pods.
+fn unmount_devices(kubelet: &Path, own: &[PathBuf]) -> anyhow::Result<()> {
+    let devices = kubelet.join("plugins/kubernetes.io/local-volume/mounts");
+    for tree in own {
+        let volumes = files::entries(&tree.join("volumes/kubernetes.io~local-volume"))?;
+        for name in volumes.iter().filter_map(|volume| volume.file_name()) {
+            mounts::unmount_below(&devices.join(name))?;
+            remove_if_empty(&devices.join(name));
+        }
     }
     Ok(())
 }
@@ -225,6 +239,32 @@ mod tests {
             .err()
             .unwrap();
         assert!(error.to_string().contains("pods/episode.mp3"), "{error}");
+    }
+
+    #[test]
+    fn as_root_local_volumes_are_unmounted_but_not_those_of_a_kubelet() {
+        let top = tempfile::tempdir().unwrap();
+        let (top, local) = (top.path(), "volumes/kubernetes.io~local-volume");
+        let (theirs, devices) = (format!("{POD}0"), "plugins/kubernetes.io/local-volume/mounts");
+        create(
+            top,
+            &format!("disk/rows {theirs}/plugins/ready {theirs}/{local}/b/rows"),
+        );
+        let points = format!("{devices}/a {devices}/b {POD}/{local}/a");
+        shell(
+            top,
+            &format!("for point in {points}; do mkdir -p $point; mount --bind disk $point; done"),
+        );
+        let own = super::names::find(Place::Kubelet, top).unwrap();
+        super::unmount_pods(&own).unwrap();
+        super::unmount_devices(top, &own).unwrap();
+        let left = disk::mounts::below(top).unwrap();
+        disk::mounts::unmount_below(top).unwrap();
+        assert_eq!(own, [top.join(POD)]);
+        assert_eq!(left, [top.join(devices).join("b")]);
+        assert!(!super::has_volume_data(Place::Kubelet, &own[0]).unwrap());
+        create(&own[0], &format!("{local}/a/rows"));
+        assert!(super::has_volume_data(Place::Kubelet, &own[0]).unwrap());
     }
 
     /// The mounts are shared, as under systemd.

@@ -26,6 +26,8 @@ pub fn find(place: Place, directory: &Path) -> anyhow::Result<Vec<PathBuf>> {
     for pattern in patterns(place) {
         found.extend(matching(directory, pattern)?);
     }
+    // A kubelet creates `plugins` for each of its pods, and the agent doesn't.
+    found.retain(|path| place != Place::Kubelet || !path.join("plugins").exists());
     Ok(found)
 }
 
@@ -84,7 +86,8 @@ pub fn directories(place: Place) -> &'static [&'static str] {
         ],
         Place::Runtime => &["handlers/.+", "containerd|runc|handlers|cni"],
         Place::Kubelet => &[
-            r"plugins/kubernetes\.io/csi",
+            r"plugins/kubernetes\.io/local-volume/mounts",
+            r"plugins/kubernetes\.io/csi|local-volume",
             "plugins/.+",
             "pods|plugins|plugins_registry|device-plugins|pod-resources",
         ],

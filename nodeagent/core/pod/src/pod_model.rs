@@ -302,7 +302,12 @@ pub fn has_files(volume: &Volume) -> bool {
 /// Whether containers can't write to a volume, whatever their mounts specify.
 pub fn is_read_only(volume: &Volume) -> bool {
     let claim = volume.persistent_volume_claim.as_ref();
-    has_files(volume) || volume.image.is_some() || claim.and_then(|c| c.read_only) == Some(true)
+    let stated = [
+        claim.and_then(|claim| claim.read_only),
+        volume.csi.as_ref().and_then(|csi| csi.read_only),
+        volume.nfs.as_ref().and_then(|nfs| nfs.read_only),
+    ];
+    has_files(volume) || volume.image.is_some() || stated.contains(&Some(true))
 }
 
 /// Copies each pod-level limit to a container that has no limit of its own for that resource, so that programs in the
@@ -341,6 +346,7 @@ fn from_ephemeral(e: &EphemeralContainer) -> Container {
         termination_message_path: e.termination_message_path.clone(),
         termination_message_policy: e.termination_message_policy.clone(),
         tty: e.tty,
+        volume_devices: e.volume_devices.clone(),
         volume_mounts: e.volume_mounts.clone(),
         working_dir: e.working_dir.clone(),
         ..Container::default()

@@ -6,22 +6,59 @@
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Volume;
-use nodeagent_pod_core::{PodModel, has_files};
+use nodeagent_pod_core::{PodModel, environment_files, has_files};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The delay before the first retry of a volume's setup. It doubles with each failure, up to `RETRY_MAX`.
 const RETRY_FIRST: SignedDuration = SignedDuration::from_secs(1);
 const RETRY_MAX: SignedDuration = SignedDuration::from_secs(30);
 
 /// A volume that is set up. This type is stored on disk, so fields may only be added, each with a default.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct MountedVolume {
     pub path: String,
     /// Whether the volume is a separate mount, such as a tmpfs or an image, which doesn't survive a reboot.
     #[serde(default)]
     pub in_memory: bool,
+    /// The directory or device of the machine that is mounted at `path`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub persistent_volume: Option<String>,
+    /// A supplemental group for the pod's containers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub group: Option<i64>,
+}
+
+impl MountedVolume {
+    /// Where the volume's data is on the machine.
+    pub fn origin(&self) -> &str {
+        self.source.as_ref().unwrap_or(&self.path)
+    }
+}
+
+/// Returns the volumes that a container uses. The others are never set up (`GetPodVolumeNames` in `pkg/volume/util`).
+pub fn used_volumes(model: &PodModel) -> impl Iterator<Item = &Volume> {
+    let mut names = BTreeSet::new();
+    for container in &model.containers {
+        let spec = &container.spec;
+        names.extend(
+            spec.volume_mounts
+                .iter()
+                .flatten()
+                .map(|mount| mount.name.clone()),
+        );
+        names.extend(
+            spec.volume_devices
+                .iter()
+                .flatten()
+                .map(|device| device.name.clone()),
+        );
+        names.extend(environment_files(container).into_iter().map(|(volume, _)| volume));
+    }
+    model.volumes().filter(move |volume| names.contains(&volume.name))
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -58,6 +95,10 @@ impl VolumeTable {
             .collect()
     }
 
+    pub fn get(&self, name: &str) -> Option<&MountedVolume> {
+        self.states.get(name)?.mounted.as_ref()
+    }
+
     /// Returns the volumes to set up now: those that aren't mounted and aren't waiting for a retry.
     pub fn to_set_up<'a>(&self, model: &'a PodModel, now: Timestamp) -> Vec<&'a Volume> {
         // A retry time beyond the maximum delay means that the clock has been set back.
@@ -66,7 +107,7 @@ impl VolumeTable {
             let state = self.states.get(&volume.name);
             state.is_some_and(|s| s.mounted.is_some() || s.retry_at.is_some_and(is_soon))
         };
-        model.volumes().filter(|volume| !waits(volume)).collect()
+        used_volumes(model).filter(|volume| !waits(volume)).collect()
     }
 
     /// Returns the mounted volumes whose files must be kept in sync with API objects.
@@ -102,7 +143,7 @@ impl VolumeTable {
 
     /// Returns the problem and the retry time of a volume that isn't mounted yet. `None` if all are mounted.
     pub fn missing(&self, model: &PodModel) -> Option<(String, Timestamp)> {
-        let missing = model.volumes().filter_map(|volume| {
+        let missing = used_volumes(model).filter_map(|volume| {
             let state = self.states.get(&volume.name).cloned().unwrap_or_default();
             let waiting = || format!("volume \"{}\" isn't ready", volume.name);
             let at = state.retry_at.unwrap_or(Timestamp::MIN);
@@ -121,7 +162,10 @@ mod tests {
     use std::sync::Arc;
 
     fn model() -> PodModel {
-        let pod = json!({"metadata": {"name": "p"}, "spec": {"containers": [{"name": "c"}], "volumes": [
+        let container = json!({"name": "c", "volumeMounts": [{"name": "a"}, {"name": "b"}],
+            "env": [{"name": "E", "valueFrom": {"fileKeyRef": {"volumeName": "work"}}}]});
+        let pod = json!({"metadata": {"name": "p"}, "spec": {"containers": [container], "volumes": [
+            {"name": "unused", "secret": {"secretName": "absent"}},
             {"name": "a", "configMap": {"name": "a"}},
             {"name": "b", "configMap": {"name": "b"}},
             {"name": "work", "emptyDir": {}}]}});
@@ -131,7 +175,7 @@ mod tests {
     fn at(path: &str) -> MountedVolume {
         MountedVolume {
             path: path.to_owned(),
-            in_memory: false,
+            ..MountedVolume::default()
         }
     }
 
@@ -207,6 +251,8 @@ mod tests {
             json!({"persistentVolumeClaim": {"claimName": "c", "readOnly": true}})
         ));
         assert!(!read_only(json!({"persistentVolumeClaim": {"claimName": "c"}})));
+        assert!(read_only(json!({"csi": {"driver": "d", "readOnly": true}})));
+        assert!(read_only(json!({"nfs": {"readOnly": true}})));
         assert!(!read_only(json!({"emptyDir": {}})));
     }
 }

@@ -5,6 +5,7 @@
 #[cfg(test)]
 mod advisories;
 mod atomic_files;
+mod block_devices;
 mod cgroups;
 mod checkpoints;
 mod directories;
@@ -33,6 +34,7 @@ pub use directories::protect_directories;
 use async_trait::async_trait;
 use ipnet::IpNet;
 use nodeagent_core::{ClassShares, FileEntry, Headroom, LinuxResources, NfsShare, NodeResources, PodCgroups};
+use nodeagent_core::{LocalVolume, Medium};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
@@ -126,11 +128,19 @@ pub struct GroupUsage {
 }
 
 /// The options for creating an `emptyDir` volume.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EmptyDirOptions {
-    pub memory: bool,
-    pub size_limit_bytes: Option<i64>,
+    pub medium: Medium,
     pub group: Option<i64>,
+}
+
+/// What a path leads to.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct PathStatus {
+    /// The device of the file system that it is on.
+    pub device: u64,
+    pub group: u32,
+    pub is_block_device: bool,
 }
 
 /// How `fsGroup` is applied to a volume.
@@ -216,6 +226,16 @@ pub trait NodeHost: Send + Sync + 'static {
     ) -> io::Result<()>;
     /// Mounts an NFS share, unless `path` is already a mount point.
     async fn mount_nfs(&self, share: &NfsShare, path: &Path) -> io::Result<()>;
+    /// Bind-mounts a directory, unless `target` is already a mount point. Options of file systems have no effect.
+    async fn bind(&self, source: &Path, target: &Path, options: &[String]) -> io::Result<()>;
+    /// Mounts a block device, unless `path` is already a mount point. A blank device is formatted first.
+    async fn mount_device(&self, volume: &LocalVolume, path: &Path) -> io::Result<()>;
+    /// Grows the file system that is mounted at `path` to the size of its block device.
+    async fn grow_file_system(&self, volume: &LocalVolume, path: &Path) -> io::Result<()>;
+    /// Unmounts only `path`, if it is mounted. Fails while it has open files or other mounts.
+    async fn unmount_idle(&self, path: &Path) -> io::Result<()>;
+    /// Follows links. Returns `None` only if there is nothing.
+    async fn status(&self, path: &Path) -> io::Result<Option<PathStatus>>;
     /// Mounts a tmpfs at `path`. A plain directory that already holds a volume's files is left as it is. Returns
     /// whether `path` is a tmpfs.
     async fn mount_memory(&self, path: &Path) -> io::Result<bool>;

@@ -20,6 +20,7 @@ mod users;
 mod volumes;
 mod worker;
 
+pub use directory::{has_two_disks, kubelet_pods, locate as locate_pod_file};
 pub use log_files::{adopt as adopt_logs, remove as remove_logs};
 pub use log_rotation::rotate_logs;
 pub use manager::PodManager;
@@ -29,7 +30,7 @@ pub use port_check::check_ports;
 pub use sources::pod_network;
 pub use steps::{sandbox_of, without_ids};
 pub use volumes::{
-    RemovalError, in_use as volumes_in_use, plugin_name as volume_plugin, recorded as mounted_volumes,
-    remove_provisioned,
+    RemovalError, in_use as volumes_in_use, maintain_drivers as maintain_csi_drivers,
+    plugin_name as volume_plugin, recorded as mounted_volumes, remove_provisioned,
 };
 pub use worker::PodView;

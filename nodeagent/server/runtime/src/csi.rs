@@ -1,12 +1,16 @@
 //! The CSI drivers on this node. Each is a separate program, usually in a pod, that serves a unix socket.
 
 mod driver;
+mod limits;
 
 pub use driver::Driver;
+pub use limits::{update_limit, update_limits};
 
 use nodeagent_server_host::locks::NamedLocks;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
+use tokio::sync::Notify;
 
 /// The registered CSI drivers.
 #[derive(Default)]
@@ -16,6 +20,12 @@ pub struct CsiDrivers {
     pub locks: NamedLocks,
     /// The volumes that the last pod has given up since all records were last readable.
     pub released: Mutex<BTreeSet<String>>,
+    /// The volumes that this run of the agent has staged, and not begun to unstage.
+    pub staged: Mutex<BTreeSet<String>>,
+    /// Notified when a volume without pods may still be staged.
+    pub unstage_due: Notify,
+    registered: Notify,
+    has_new_limit: AtomicBool,
 }
 
 impl CsiDrivers {
@@ -29,6 +39,13 @@ impl CsiDrivers {
 
     pub(crate) fn insert(&self, driver: Driver) {
         self.by_name.lock().insert(driver.name().to_owned(), driver);
+        self.registered.notify_one();
+        self.unstage_due.notify_one();
+    }
+
+    /// Whether a driver's limit of volumes has changed since the last call.
+    pub(crate) fn take_new_limit(&self) -> bool {
+        self.has_new_limit.swap(false, Ordering::Relaxed)
     }
 
     pub(crate) fn remove(&self, name: &str) {

@@ -17,6 +17,25 @@ pub enum DriverError {
     Rejected(Status),
 }
 
+impl DriverError {
+    /// Whether the operation has certainly ended (`isFinalError` in kubelet `pkg/volume/csi`).
+    pub fn is_final(&self) -> bool {
+        let pending = [
+            Code::Cancelled,
+            Code::DeadlineExceeded,
+            Code::ResourceExhausted,
+            Code::Aborted,
+        ];
+        matches!(self, Self::Rejected(status) if !pending.contains(&status.code()))
+    }
+
+    /// Whether the same request can never succeed (`isInfeasibleError`).
+    pub fn is_infeasible(&self) -> bool {
+        let codes = [Code::InvalidArgument, Code::OutOfRange, Code::NotFound];
+        matches!(self, Self::Rejected(status) if codes.contains(&status.code()))
+    }
+}
+
 impl From<Status> for DriverError {
     fn from(status: Status) -> Self {
         match status.code() {

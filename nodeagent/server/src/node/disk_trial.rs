@@ -1,6 +1,7 @@
 //! Writes to the disks of pods and of images in turn, to find one that is read-only, fails or hangs.
 
 use nodeagent_core::TrialOutcome;
+use nodeagent_server_pods::pod::{has_two_disks, kubelet_pods};
 use nodeagent_server_runtime::context::Context;
 use nodeagent_server_runtime::trials::beside;
 use rustix::io::Errno;
@@ -24,6 +25,9 @@ pub(crate) async fn try_disks(context: Arc<Context>) {
     let mut dirs = vec![config.pods_dir()];
     // The agent may see the directory of the machine's runtime read-only.
     dirs.extend(config.external_runtime.is_none().then(|| config.runtime_dir()));
+    if has_two_disks(&context).await.unwrap_or(true) {
+        dirs.push(kubelet_pods(&context));
+    }
     for dir in dirs.iter().cycle() {
         loop {
             sleep(config.status_interval * config.recheck_slowdown).await;

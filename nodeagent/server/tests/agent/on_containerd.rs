@@ -5,6 +5,7 @@ mod damage;
 mod isolation;
 mod layouts;
 mod limits;
+mod local_volumes;
 mod privacy;
 mod runtimes;
 mod stock_node;
@@ -309,10 +310,9 @@ async fn a_pod_lives_and_ends_on_containerd() {
     for reason in ["Pulled", "Created", "Started", "Killing"] {
         assert!(reasons.contains(&reason), "{reason} in {reasons:?}");
     }
-    let pods = std::fs::read_dir(world.config.pods_dir())
-        .expect("a directory")
-        .count();
-    assert_eq!(pods, 0);
+    for pods in [world.config.pods_dir(), world.config.kubelet_dir.join("pods")] {
+        assert_eq!(std::fs::read_dir(pods).expect("a directory").count(), 0);
+    }
     world.cancel.cancel();
     agent.await.expect("a task").expect("a clean end");
 }
@@ -440,12 +440,13 @@ async fn volumes_are_set_up_and_kept_current_each_by_itself() {
     let uid = world.api.get("pods", "default", "p").expect("a pod")["metadata"]["uid"].clone();
     let volumes = world
         .config
-        .pods_dir()
+        .kubelet_dir
+        .join("pods")
         .join(uid.as_str().expect("a uid"))
         .join("volumes");
     let file = |volume: &str| {
         let path = volumes
-            .join("kubernetes.io~projected")
+            .join("kubernetes.io~configmap")
             .join(volume)
             .join("x.conf");
         std::fs::read_to_string(path).unwrap_or_default()

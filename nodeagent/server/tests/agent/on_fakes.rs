@@ -10,6 +10,7 @@ mod panics;
 mod ports;
 mod readiness;
 mod traffic;
+mod volumes;
 
 use crate::node::rigged_runtime::RiggedRuntime;
 use crate::node::wait::eventually;
@@ -185,7 +186,7 @@ async fn a_node_registers_runs_a_pod_and_lets_it_go() {
     );
     let volume = world
         .config
-        .data_dir
+        .kubelet_dir
         .join(format!("pods/{uid}/volumes/kubernetes.io~projected/all"));
     let read = |name: &str| {
         use nodeagent_server::NodeHost as _;

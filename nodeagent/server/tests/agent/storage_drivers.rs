@@ -49,6 +49,10 @@ async fn a_volume_is_staged_once_and_mounted_for_each_pod() {
     .await;
     let node = || api.get("nodes", "", "n1").unwrap_or_default();
     assert_eq!(node()["metadata"]["labels"]["example.com/rack"], "r1");
+    assert_eq!(
+        node()["metadata"]["annotations"]["csi.volume.kubernetes.io/nodeid"],
+        r#"{"example.com":"disk-host-1"}"#
+    );
 
     let rules = json!({"metadata": {"name": "example.com"}, "spec": {"podInfoOnMount": true,
         "tokenRequests": [{"audience": "vault"}]}});
@@ -115,7 +119,6 @@ async fn a_volume_is_staged_once_and_mounted_for_each_pod() {
             "stage v1 sdb",
             "publish v1 a with a-token",
             "expand v1 2147483648",
-            "stage v1 sdb",
             "publish v1 b with a-token",
             "unpublish v1",
             "unpublish v1",
@@ -125,9 +128,10 @@ async fn a_volume_is_staged_once_and_mounted_for_each_pod() {
     // An inline ephemeral volume, which the driver has already deleted when it is asked to unpublish it.
     let rules = json!({"metadata": {"name": "example.com"}, "spec": {"volumeLifecycleModes": ["Ephemeral"]}});
     api.put("csidrivers", "", "example.com", rules);
-    driver.forget();
+    driver.fail(Some(("unpublish", tonic::Code::NotFound)));
     let before = driver.calls().len();
-    let spec = json!({"nodeName": "n1", "containers": [{"name": "c", "image": "busybox:1"}],
+    let spec = json!({"nodeName": "n1", "containers": [{"name": "c", "image": "busybox:1",
+        "volumeMounts": [{"name": "own", "mountPath": "/own"}]}],
         "volumes": [{"name": "own", "csi": {"driver": "example.com"}}]});
     let metadata = json!({"name": "c", "namespace": "default", "generation": 1});
     let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec});

@@ -1,9 +1,10 @@
 //! The file systems that hold pods and images.
 
-use super::{DiskLoad, DiskUsage};
+use super::{DiskLoad, DiskUsage, PathStatus};
 use nodeagent_core::Headroom;
 use rustix::fs::{AtFlags, statat};
-use std::os::unix::fs::MetadataExt as _;
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::Path;
 
 /// Returns the usage of the file system that holds `dir`, or its nearest existing ancestor. All values are zero if
@@ -46,5 +47,17 @@ pub(super) fn usage(root: &Path) -> DiskUsage {
     DiskUsage {
         bytes: i64::try_from(blocks * 512).unwrap_or(i64::MAX),
         inodes,
+    }
+}
+
+pub(super) fn status(path: &Path) -> io::Result<Option<PathStatus>> {
+    match path.metadata() {
+        Ok(found) => Ok(Some(PathStatus {
+            device: found.dev(),
+            group: found.gid(),
+            is_block_device: found.file_type().is_block_device(),
+        })),
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Ok(None),
+        Err(error) => Err(error),
     }
 }

@@ -5,6 +5,7 @@ use super::{
     DiskLoad, DiskUsage, EmptyDirOptions, FilePart, GroupUsage, HostFacts, HostLoad, NodeHost, Ownership,
     PodNetwork,
 };
+use super::{LocalVolume, PathStatus};
 use async_trait::async_trait;
 use ipnet::IpNet;
 use nodeagent_core::{
@@ -306,6 +307,32 @@ impl NodeHost for FakeHost {
 
     async fn mount_nfs(&self, share: &NfsShare, path: &Path) -> io::Result<()> {
         self.write_file(path, share.source.as_bytes(), 0o644).await
+    }
+
+    async fn bind(&self, _source: &Path, target: &Path, options: &[String]) -> io::Result<()> {
+        self.write_file(target, options.join(",").as_bytes(), 0o644).await
+    }
+
+    /// A simulated machine has no block devices.
+    async fn mount_device(&self, _volume: &LocalVolume, _path: &Path) -> io::Result<()> {
+        Err(rustix::io::Errno::NOTBLK.into())
+    }
+
+    async fn grow_file_system(&self, _volume: &LocalVolume, _path: &Path) -> io::Result<()> {
+        Err(rustix::io::Errno::NOTBLK.into())
+    }
+
+    async fn unmount_idle(&self, path: &Path) -> io::Result<()> {
+        self.unmount(path).await
+    }
+
+    async fn status(&self, path: &Path) -> io::Result<Option<PathStatus>> {
+        let state = self.state.lock();
+        let next = state.files.range(path.to_owned()..).next();
+        let mut known = state.filled.keys().chain(next.map(|(file, _)| file));
+        Ok(known
+            .any(|known| known.starts_with(path))
+            .then(PathStatus::default))
     }
 
     async fn mount_memory(&self, _path: &Path) -> io::Result<bool> {

@@ -8,6 +8,7 @@ use super::{
     HostLoad, NodeHost, Ownership, PodNetwork, atomic_files, cgroups, disks, empty_dir, mounts, network, nfs,
     ownership, pod_dialer, rotated, sub_path,
 };
+use super::{LocalVolume, Medium, PathStatus, block_devices};
 use crate::config::NodeAgentConfig;
 use crate::locks::NamedLocks;
 use crate::tasks::blocking;
@@ -276,7 +277,7 @@ impl NodeHost for LinuxHost {
 
     async fn empty_directory(&self, path: &Path, options: EmptyDirOptions) -> io::Result<()> {
         // Leave an existing directory alone: the pod may have changed its mode, as databases do.
-        if self.volume_exists(path, options.memory).await {
+        if self.volume_exists(path, options.medium != Medium::Disk).await {
             return Ok(());
         }
         let path = path.to_owned();
@@ -289,6 +290,31 @@ impl NodeHost for LinuxHost {
         }
         fs::create_dir_all(path)?;
         nfs::mount(share, path).await
+    }
+
+    async fn bind(&self, source: &Path, target: &Path, options: &[String]) -> io::Result<()> {
+        let (source, target, options) = (source.to_owned(), target.to_owned(), options.to_vec());
+        blocking(move || mounts::bind(&source, &target, &options)).await
+    }
+
+    async fn mount_device(&self, volume: &LocalVolume, path: &Path) -> io::Result<()> {
+        let (volume, path) = (volume.clone(), path.to_owned());
+        blocking(move || block_devices::mount(&volume, &path)).await
+    }
+
+    async fn grow_file_system(&self, volume: &LocalVolume, path: &Path) -> io::Result<()> {
+        let (volume, path) = (volume.clone(), path.to_owned());
+        blocking(move || block_devices::grow(&volume, &path)).await
+    }
+
+    async fn unmount_idle(&self, path: &Path) -> io::Result<()> {
+        let path = path.to_owned();
+        blocking(move || mounts::unmount_idle(&path)).await
+    }
+
+    async fn status(&self, path: &Path) -> io::Result<Option<PathStatus>> {
+        let path = path.to_owned();
+        blocking(move || disks::status(&path)).await
     }
 
     async fn mount_memory(&self, path: &Path) -> io::Result<bool> {

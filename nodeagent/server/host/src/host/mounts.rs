@@ -1,11 +1,28 @@
-//! Sets up shared mount propagation and tmpfs mounts, and unmounts whole directory trees.
+//! Sets up shared mount propagation and the mounts that need no program, and unmounts.
 
 use disk::is_mount_point;
-use rustix::mount::{MountFlags, MountPropagationFlags, mount, mount_bind_recursive, mount_change};
+use rustix::fs::StatVfsMountFlags;
+use rustix::mount::{
+    MountFlags, MountPropagationFlags, UnmountFlags, mount, mount_bind, mount_bind_recursive, mount_change,
+    mount_remount,
+};
 use std::ffi::CString;
 use std::fs;
 use std::io;
 use std::path::Path;
+
+/// The flags that belong to a mount instead of its file system, with the options that set and clear them.
+const FLAGS: [(&str, &str, MountFlags); 9] = [
+    ("ro", "rw", MountFlags::RDONLY),
+    ("nosuid", "suid", MountFlags::NOSUID),
+    ("nodev", "dev", MountFlags::NODEV),
+    ("noexec", "exec", MountFlags::NOEXEC),
+    ("noatime", "atime", MountFlags::NOATIME),
+    ("nodiratime", "diratime", MountFlags::NODIRATIME),
+    ("relatime", "norelatime", MountFlags::RELATIME),
+    ("strictatime", "nostrictatime", MountFlags::STRICTATIME),
+    ("nosymfollow", "symfollow", MountFlags::NOSYMFOLLOW),
+];
 
 /// Bind-mounts a directory onto itself with shared propagation, regardless of the propagation of `/`.
 pub(super) fn share(directory: &Path) -> io::Result<()> {
@@ -40,6 +57,51 @@ pub(super) fn tmpfs(path: &Path, size_bytes: Option<i64>, options: &str) -> io::
     }
 }
 
+pub(super) fn hugetlbfs(path: &Path, options: &str) -> io::Result<()> {
+    let options = CString::new(options).map_err(io::Error::other)?;
+    let flags = MountFlags::NOSUID | MountFlags::NODEV;
+    Ok(mount("nodev", path, "hugetlbfs", flags, options.as_c_str())?)
+}
+
+pub(super) fn bind(source: &Path, target: &Path, options: &[String]) -> io::Result<()> {
+    if !is_mount_point(target)? {
+        fs::create_dir_all(target)?;
+        mount_bind(source, target)?;
+    }
+    if options.is_empty() {
+        return Ok(());
+    }
+    // A remount replaces all flags, so it must repeat the restrictions of the source.
+    let present = rustix::fs::statvfs(target)?.f_flag;
+    let mut flags = MountFlags::BIND;
+    flags.set(MountFlags::RDONLY, present.contains(StatVfsMountFlags::RDONLY));
+    flags.set(MountFlags::NOSUID, present.contains(StatVfsMountFlags::NOSUID));
+    flags.set(MountFlags::NODEV, present.contains(StatVfsMountFlags::NODEV));
+    flags.set(MountFlags::NOEXEC, present.contains(StatVfsMountFlags::NOEXEC));
+    for option in options {
+        if let Some((set, _, flag)) = FLAGS
+            .iter()
+            .find(|(set, clear, _)| option == set || option == clear)
+        {
+            flags.set(*flag, option == set);
+        }
+    }
+    Ok(mount_remount(target, flags, c"")?)
+}
+
+/// Unmounts only `path`. Unmounting what is below a bind mount would propagate to its source.
+pub(super) fn unmount_idle(path: &Path) -> io::Result<()> {
+    while is_mount_point(path)? {
+        rustix::mount::unmount(path, UnmountFlags::NOFOLLOW).map_err(|error| {
+            io::Error::new(
+                error.kind(),
+                format!("failed to unmount {}: {error}", path.display()),
+            )
+        })?;
+    }
+    Ok(())
+}
+
 /// Unmounts everything at and below `path`.
 pub(super) fn unmount(path: &Path) -> io::Result<()> {
     // The table of mounts is long, so it is read only if needed. `readlink` doesn't wait for a file system's server.
@@ -71,9 +133,38 @@ pub(super) fn remove_if_empty(path: &Path) -> io::Result<bool> {
 
 #[cfg(test)]
 mod tests {
-    use super::{remove_tree, share, tmpfs};
+    use super::{StatVfsMountFlags as Flags, bind, remove_tree, share, tmpfs, unmount_idle};
     use disk::mounts::below as mount_points;
     use std::fs;
+
+    #[test]
+    fn as_root_a_bind_mount_keeps_the_restrictions_and_the_mounts_of_its_source() {
+        let directory = tempfile::tempdir().unwrap();
+        let [source, inner, target] =
+            ["source", "source/inner", "target"].map(|name| directory.path().join(name));
+        let mount = |path| {
+            fs::create_dir(path)
+                .and_then(|()| tmpfs(path, None, "mode=0755"))
+                .unwrap()
+        };
+        mount(&source);
+        share(&source).unwrap();
+        bind(
+            &source,
+            &target,
+            &["noexec", "dev", "discard", "ro"].map(String::from),
+        )
+        .unwrap();
+        let flags = rustix::fs::statvfs(&target).unwrap().f_flag;
+        mount(&inner);
+        let is_refused = unmount_idle(&target).is_err();
+        let is_kept = disk::is_mount_point(&inner).unwrap();
+        remove_tree(directory.path()).unwrap();
+        assert!(
+            flags.contains(Flags::NOSUID | Flags::NOEXEC | Flags::RDONLY) && !flags.contains(Flags::NODEV)
+        );
+        assert!(is_refused && is_kept);
+    }
 
     /// As under systemd, where `/` is shared: a mount in the pods' directory is visible through two mounts.
     #[test]

@@ -18,6 +18,8 @@ pub(super) fn apply(path: &Path, ownership: Ownership) -> io::Result<()> {
         .ok()
         .filter(|group| *group != u32::MAX);
     let group = group.ok_or_else(|| io::Error::other("fsGroup is not a valid group id"))?;
+    // The path of a local volume may be a link.
+    let path = &path.canonicalize()?;
     let root = fs::symlink_metadata(path)?;
     let fits = root.gid() == group && root.mode() & DIR_BITS == DIR_BITS;
     if ownership.only_if_root_differs && fits {

@@ -9,10 +9,7 @@ use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::path::{Path, PathBuf};
 
 pub(super) fn bind(volume: &Path, sub_path: &str, target: &Path) -> io::Result<PathBuf> {
-    if sub_path.starts_with('/') || sub_path.split('/').any(|part| part == "..") {
-        let text = format!("subPath {sub_path:?} leads out of the volume");
-        return Err(io::Error::new(io::ErrorKind::InvalidInput, text));
-    }
+    let sub_path = &resolve(volume, sub_path)?;
     let root = openat(CWD, volume, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
     let opened = match open_below(&root, sub_path) {
         Ok(opened) => opened,
@@ -38,10 +35,35 @@ pub(super) fn bind(volume: &Path, sub_path: &str, target: &Path) -> io::Result<P
     Ok(target.to_owned())
 }
 
+/// Follows the links in the part of `sub_path` that exists, as the machine sees them, like the kubelet's
+/// `doBindSubPath`. Safety doesn't depend on this: a link that appears later is resolved inside the volume.
+fn resolve(volume: &Path, sub_path: &str) -> io::Result<PathBuf> {
+    let outside = || {
+        let text = format!("subPath {sub_path:?} leads out of the volume");
+        io::Error::new(io::ErrorKind::InvalidInput, text)
+    };
+    if sub_path.starts_with('/') || sub_path.split('/').any(|part| part == "..") {
+        return Err(outside());
+    }
+    let volume = volume.canonicalize()?;
+    let mut path = volume.clone();
+    for part in Path::new(sub_path) {
+        path.push(part);
+        if path.is_symlink() {
+            // One error for all cases, so that a pod doesn't learn which files the machine has.
+            let target = path.canonicalize().ok();
+            path = target
+                .filter(|target| target.starts_with(&volume))
+                .ok_or_else(outside)?;
+        }
+    }
+    Ok(path.strip_prefix(&volume).map_err(|_| outside())?.to_owned())
+}
+
 /// Reads a regular file of at most `max` bytes inside `volume`.
 pub(super) fn read(volume: &Path, path: &str, max: usize) -> io::Result<Vec<u8>> {
     let root = openat(CWD, volume, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
-    let opened = open_below(&root, path)?;
+    let opened = open_below(&root, Path::new(path))?;
     let through = format!("/proc/self/fd/{}", opened.as_raw_fd());
     // Reading a FIFO could block forever.
     if !fs::metadata(&through)?.is_file() {
@@ -59,8 +81,8 @@ pub(super) fn read(volume: &Path, path: &str, max: usize) -> io::Result<Vec<u8>>
     Ok(data)
 }
 
-fn open_below(root: &OwnedFd, path: &str) -> io::Result<OwnedFd> {
-    let path = if path.is_empty() { "." } else { path };
+fn open_below(root: &OwnedFd, path: &Path) -> io::Result<OwnedFd> {
+    let path = Path::new(".").join(path);
     Ok(openat2(
         root,
         path,
@@ -71,10 +93,10 @@ fn open_below(root: &OwnedFd, path: &str) -> io::Result<OwnedFd> {
 }
 
 /// Creates the directories of `path` with the mode of the volume's root, like the kubelet's `doSafeMakeDir`.
-fn create_below(root: &OwnedFd, path: &str) -> io::Result<()> {
+fn create_below(root: &OwnedFd, path: &Path) -> io::Result<()> {
     let mode = Mode::from_raw_mode(rustix::fs::fstat(root)?.st_mode & 0o7777);
-    let mut done = String::new();
-    for part in path.split('/').filter(|p| !p.is_empty() && *p != ".") {
+    let mut done = PathBuf::new();
+    for part in path {
         let parent = open_below(root, &done)?;
         match rustix::fs::mkdirat(&parent, part, Mode::from_raw_mode(0o700)) {
             Err(rustix::io::Errno::EXIST) => {}
@@ -86,18 +108,28 @@ fn create_below(root: &OwnedFd, path: &str) -> io::Result<()> {
                 rustix::fs::fchmod(&made, mode)?;
             }
         }
-        if !done.is_empty() {
-            done.push('/');
-        }
-        done.push_str(part);
+        done.push(part);
     }
     Ok(())
 }
 
 #[cfg(test)]
 mod tests {
-    use super::read;
+    use super::{read, resolve};
     use std::os::unix::fs::symlink;
+
+    #[test]
+    fn a_sub_path_follows_only_links_that_end_in_the_volume() {
+        let dir = tempfile::tempdir().unwrap();
+        let volume = dir.path();
+        std::fs::create_dir(volume.join("own")).unwrap();
+        symlink(volume.join("own"), volume.join("inside")).unwrap();
+        assert_eq!(resolve(volume, "./inside/new").unwrap().to_str(), Some("own/new"));
+        for (name, target) in [("up", "../"), ("root", "/"), ("absolute", "/own")] {
+            symlink(target, volume.join(name)).unwrap();
+            assert!(resolve(volume, name).is_err(), "{name}");
+        }
+    }
 
     #[test]
     fn a_file_outside_of_the_volume_is_never_read() {

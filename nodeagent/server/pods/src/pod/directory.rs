@@ -1,12 +1,16 @@
-//! What the agent keeps in a pod's directory, and how that is removed.
+//! What the agent keeps in a pod's two directories, and how that is removed.
 //!
+//! - `pods/UID` in the kubelet's directory has the kubelet's layout, which other programs rely on.
+//! - `pods/UID` in the agent's data directory has the records. It is created first and removed last, so it tells which
+//!   pods are this node's. Earlier releases kept everything there, and what is there stays there.
+//! - A directory that a kubelet has made is used only for CSI volumes.
 //! - Only entries that some release creates are removed. A directory with anything else stays.
 //! - The mount point of a persistent volume is removed only if it is empty, as in kubelet `kubelet_volumes.go`. Files
 //!   in it were written while the volume wasn't mounted, and have no other copy.
 
 use nodeagent_server_runtime::context::Context;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 pub(super) const CONTAINERS: &str = "containers";
 pub(super) const HOSTS: &str = "etc-hosts";
@@ -15,15 +19,137 @@ pub(super) const VOLUMES_RECORD: &str = "volumes.json";
 pub(super) const VOLUMES: &str = "volumes";
 /// Has the mount points `VOLUME/CONTAINER/INDEX`.
 pub(super) const SUB_PATHS: &str = "volume-subpaths";
+/// Has the links `PLUGIN/VOLUME` to raw block volumes.
+const DEVICES: &str = "volumeDevices";
+/// A kubelet creates this for every pod, and the agent for none.
+const OF_A_KUBELET: &str = "plugins";
+pub(super) const EMPTY_DIR: &str = "empty-dir";
 
 /// The entries that hold no volume.
 const FILES: [&str; 4] = [CONTAINERS, HOSTS, USERS_RECORD, VOLUMES_RECORD];
 /// The kinds of volumes whose contents end with the pod.
-const EPHEMERAL: [&str; 3] = [
-    "kubernetes.io~empty-dir",
-    "kubernetes.io~projected",
-    "kubernetes.io~image",
+const EPHEMERAL: [&str; 6] = [
+    EMPTY_DIR,
+    "configmap",
+    "secret",
+    "downward-api",
+    "projected",
+    "image",
 ];
+
+pub(super) struct PodDirectory {
+    own: PathBuf,
+    /// The one with the kubelet's layout. If that is a kubelet's, this equals `own`.
+    public: PathBuf,
+}
+
+impl PodDirectory {
+    pub async fn find(context: &Context, uid: &str) -> io::Result<Self> {
+        let (own, mut public) = (context.pod_dir(uid), kubelet_pods(context).join(uid));
+        if context.host.status(&public.join(OF_A_KUBELET)).await?.is_some() {
+            public.clone_from(&own);
+        }
+        Ok(Self { own, public })
+    }
+
+    pub async fn create(context: &Context, uid: &str) -> io::Result<Self> {
+        let dir = Self::find(context, uid).await?;
+        context.host.create_directory(&dir.own).await?;
+        context.host.create_directory(&dir.public.join(VOLUMES)).await?;
+        Ok(dir)
+    }
+
+    /// Both directories, in the order of their removal.
+    pub fn roots(&self) -> [&Path; 2] {
+        [&self.public, &self.own]
+    }
+
+    pub fn volume(&self, plugin: &str, name: &str) -> PathBuf {
+        self.public.join(of_plugin(plugin)).join(name)
+    }
+
+    pub fn device(&self, plugin: &str, name: &str) -> PathBuf {
+        self.public
+            .join(format!("{DEVICES}/kubernetes.io~{plugin}/{name}"))
+    }
+
+    pub fn sub_path(&self, volume: &str, container: &str, index: usize) -> PathBuf {
+        self.public
+            .join(format!("{SUB_PATHS}/{volume}/{container}/{index}"))
+    }
+
+    /// Returns the volume's path if an earlier release has set it up.
+    pub async fn earlier_volume(
+        &self,
+        context: &Context,
+        plugin: &str,
+        name: &str,
+    ) -> io::Result<Option<PathBuf>> {
+        let all = self.own.join(of_plugin(plugin));
+        let is_there = entries(context, &all).await?.iter().any(|entry| entry == name);
+        Ok(is_there.then(|| all.join(name)))
+    }
+
+    /// Returns the place of something that containers can fill. It is on the disk of the agent's data, which the
+    /// operator has chosen and eviction watches.
+    pub async fn writable(&self, context: &Context, inside: &Path) -> io::Result<PathBuf> {
+        let (own, public) = (self.own.join(inside), self.public.join(inside));
+        let host = &context.host;
+        let is_own = host.status(&own).await?.is_some()
+            || (host.status(&public).await?.is_none() && has_two_disks(context).await?);
+        Ok(if is_own { own } else { public })
+    }
+
+    pub async fn remove_sub_paths(&self, context: &Context) -> io::Result<()> {
+        for dir in self.roots() {
+            remove_mount_points(context, &dir.join(SUB_PATHS), 3).await?;
+        }
+        Ok(())
+    }
+
+    /// Removes the volumes that no other pod shares a mount with, and then the record of all volumes.
+    pub async fn remove_volumes(&self, context: &Context) -> io::Result<()> {
+        for dir in self.roots() {
+            remove_mount_points(context, &dir.join(DEVICES), 2).await?;
+            remove_mount_points(context, &dir.join(of_plugin("nfs")), 1).await?;
+            for plugin in EPHEMERAL {
+                context.host.remove_tree(&dir.join(of_plugin(plugin))).await?;
+            }
+            context.host.remove_if_empty(&dir.join(VOLUMES)).await?;
+        }
+        remove_entries(context, &self.own, &[VOLUMES_RECORD]).await
+    }
+}
+
+/// Returns where the pod has `inside`: its `etc-hosts`, its `containers`, or an `emptyDir` on disk. This is for reading.
+pub async fn locate(context: &Context, uid: &str, inside: &str) -> PathBuf {
+    let own = context.pod_dir(uid).join(inside);
+    match context.host.status(&own).await {
+        Ok(None) => kubelet_pods(context).join(uid).join(inside),
+        _ => own,
+    }
+}
+
+pub fn kubelet_pods(context: &Context) -> PathBuf {
+    context.config.kubelet_dir.join("pods")
+}
+
+/// Whether the kubelet's directory is on another file system than the agent's data.
+pub async fn has_two_disks(context: &Context) -> io::Result<bool> {
+    let own = context.host.status(&context.config.pods_dir()).await?;
+    let public = context.host.status(&kubelet_pods(context)).await?;
+    Ok(own.unwrap_or_default().device != public.unwrap_or_default().device)
+}
+
+/// Returns the parent of a plugin's volumes, relative to the pod's directory.
+pub(super) fn of_plugin(plugin: &str) -> PathBuf {
+    format!("{VOLUMES}/kubernetes.io~{plugin}").into()
+}
+
+/// Returns the file for a container's termination message, relative to [`CONTAINERS`].
+pub(super) fn termination_log(container: &str, attempt: u32) -> String {
+    format!("{container}/{attempt}.termination")
+}
 
 /// Whether `name` is a UUID, or the hash that a static pod has in its place.
 pub(super) fn is_uid(name: &str) -> bool {
@@ -33,7 +159,8 @@ pub(super) fn is_uid(name: &str) -> bool {
 
 /// Whether an agent has made this entry of the directory of pods. A kubelet's would have `plugins`.
 pub(super) async fn is_own(context: &Context, name: &str) -> bool {
-    let is_known = |entry: &String| is_one_of(entry, &FILES) || entry == VOLUMES || entry == SUB_PATHS;
+    let is_known =
+        |entry: &String| is_one_of(entry, &FILES) || is_one_of(entry, &[VOLUMES, SUB_PATHS, DEVICES]);
     is_uid(name)
         && context
             .host
@@ -42,27 +169,13 @@ pub(super) async fn is_own(context: &Context, name: &str) -> bool {
             .is_ok_and(|entries| entries.iter().all(is_known))
 }
 
-pub(super) async fn remove_sub_paths(context: &Context, uid: &str) -> io::Result<()> {
-    remove_mount_points(context, &context.pod_dir(uid).join(SUB_PATHS), 3).await
-}
-
-/// Removes the volumes that have no CSI driver, and then the record of all volumes.
-pub(super) async fn remove_volumes(context: &Context, uid: &str) -> io::Result<()> {
-    let dir = context.pod_dir(uid);
-    let volumes = dir.join(VOLUMES);
-    remove_mount_points(context, &volumes.join("kubernetes.io~nfs"), 1).await?;
-    for kind in EPHEMERAL {
-        context.host.remove_tree(&volumes.join(kind)).await?;
-    }
-    context.host.remove_if_empty(&volumes).await?;
-    remove_entries(context, &dir, &[VOLUMES_RECORD]).await
-}
-
-/// Removes the directory of a pod whose volumes are gone.
+/// Removes the directories of a pod whose volumes are gone.
 pub(super) async fn remove(context: &Context, uid: &str) -> io::Result<()> {
-    let dir = context.pod_dir(uid);
-    remove_entries(context, &dir, &FILES).await?;
-    context.host.remove_if_empty(&dir).await.map(drop)
+    for dir in PodDirectory::find(context, uid).await?.roots() {
+        remove_entries(context, dir, &FILES).await?;
+        context.host.remove_if_empty(dir).await?;
+    }
+    Ok(())
 }
 
 /// Removes the entries of `dir` with these names, and what interrupted writes of them have left.

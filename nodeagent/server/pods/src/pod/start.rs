@@ -1,6 +1,6 @@
 //! Starts one container: pulls its image, builds its configuration, creates and starts it, and runs its postStart hook.
 
-use super::directory;
+use super::directory::{self, PodDirectory};
 use super::images;
 use super::log_files;
 use super::sources;
@@ -12,8 +12,8 @@ use anyhow::{Context as _, bail};
 use k8s_openapi::api::core::v1::VolumeMount;
 use kubeclient::EventKind;
 use nodeagent_core::{
-    Budget, ContainerConfig, PodContainer, PodModel, PodObservation, VolumePaths, container_config,
-    environment, expand, handler_target, has_se_linux_options, hosts_file,
+    Budget, ContainerConfig, MountedVolume, PodContainer, PodModel, PodObservation, VolumePaths,
+    container_config, environment, expand, handler_target, has_se_linux_options, hosts_file,
 };
 use nodeagent_server_runtime::context::Context;
 use std::collections::BTreeMap;
@@ -115,9 +115,15 @@ async fn create(
         .volumes
         .prepare(context, model, &ips, &shared.pulls)
         .await
-        .map_err(|missing| config_error(&missing.problem))?;
+        .map_err(|missing| config_error(&missing.message))?;
+    let dir = PodDirectory::create(context, &model.uid).await;
+    let dir = dir.map_err(|error| config_error(&error))?;
+    let mounted = shared.volumes.mounted();
     let mut paths = VolumePaths {
-        volumes: shared.volumes.paths(),
+        volumes: mounted
+            .iter()
+            .map(|(name, volume)| (name.clone(), volume.path.clone()))
+            .collect(),
         image_ref: image.id.clone(),
         image_uid: image.uid,
         image_user: image.user.clone(),
@@ -137,12 +143,12 @@ async fn create(
     sources::add_files(context, container, &paths.volumes, &mut sources)
         .await
         .map_err(|error| config_error(&error))?;
-    prepare_files(context, model, target, &ips, &mut paths)
+    prepare_files(context, model, &dir, target, &ips, &mut paths)
         .await
         .map_err(|error| config_error(&error))?;
     let variables = environment(model, container, &sources).map_err(|error| config_error(&error))?;
     let variables: BTreeMap<String, String> = variables.into_iter().collect();
-    paths.sub_paths = sub_paths(context, model, container, &paths, &variables)
+    paths.sub_paths = sub_paths(context, &dir, container, &mounted, &variables)
         .await
         .context("failed to prepare subPath")
         .map_err(|error| config_error(&error))?;
@@ -154,6 +160,11 @@ async fn create(
         .map_err(|error| config_error(&error))?;
     if context.config.seccomp_default {
         config.security.default_seccomp(model, container);
+    }
+    for group in mounted.values().filter_map(|volume| volume.group) {
+        if !config.security.supplemental_groups.contains(&group) {
+            config.security.supplemental_groups.push(group);
+        }
     }
     add_devices(context, model, container, &mut config)
         .await
@@ -201,11 +212,12 @@ async fn add_devices(
 async fn prepare_files(
     context: &Context,
     model: &PodModel,
+    dir: &PodDirectory,
     target: &ContainerAttempt,
     ips: &[String],
     paths: &mut VolumePaths,
 ) -> std::io::Result<()> {
-    let hosts = context.pod_dir(&model.uid).join(directory::HOSTS);
+    let hosts = dir.writable(context, Path::new(directory::HOSTS)).await?;
     let node_hosts = if model.host_network() {
         let text = context.host.read_file(Path::new("/etc/hosts")).await;
         String::from_utf8_lossy(&text.unwrap_or_default()).into_owned()
@@ -221,7 +233,8 @@ async fn prepare_files(
     );
     context.host.write_file(&hosts, text.as_bytes(), 0o644).await?;
     paths.hosts_file = Some(hosts.to_string_lossy().into_owned());
-    let log = steps::termination_log(context, model, &target.name, target.attempt);
+    let logs = dir.writable(context, Path::new(directory::CONTAINERS)).await?;
+    let log = logs.join(directory::termination_log(&target.name, target.attempt));
     // The container must be able to write its termination message as any user.
     context.host.write_file(&log, b"", 0o666).await?;
     paths.termination_log = Some(log.to_string_lossy().into_owned());
@@ -230,9 +243,9 @@ async fn prepare_files(
 
 async fn sub_paths(
     context: &Context,
-    model: &PodModel,
+    dir: &PodDirectory,
     container: &PodContainer,
-    paths: &VolumePaths,
+    mounted: &BTreeMap<String, MountedVolume>,
     variables: &BTreeMap<String, String>,
 ) -> anyhow::Result<BTreeMap<usize, String>> {
     let mut result = BTreeMap::new();
@@ -242,18 +255,14 @@ async fn sub_paths(
             (_, Some(expression)) if !expression.is_empty() => expand_sub_path(expression, variables)?,
             _ => continue,
         };
-        let Some(volume) = paths.volumes.get(&mount.name) else {
+        let Some(volume) = mounted.get(&mount.name) else {
             continue;
         };
-        let target = context
-            .pod_dir(&model.uid)
-            .join(directory::SUB_PATHS)
-            .join(&mount.name)
-            .join(container.name())
-            .join(index.to_string());
+        let name = volume.persistent_volume.as_ref().unwrap_or(&mount.name);
+        let target = dir.sub_path(name, container.name(), index);
         let bound = context
             .host
-            .bind_sub_path(Path::new(volume), &sub_path, &target)
+            .bind_sub_path(Path::new(&volume.path), &sub_path, &target)
             .await?;
         result.insert(index, bound.to_string_lossy().into_owned());
     }

@@ -228,13 +228,8 @@ pub(super) async fn create_sandbox(
         }
     }
     if let Err(missing) = shared.volumes.prepare(context, model, &[], &shared.pulls).await {
-        context.warn(model, None, "FailedMount", &missing.problem);
-        return Err(ActionError {
-            reason: "ContainerCreating".to_owned(),
-            message: missing.problem,
-            retry_after: missing.retry_at.duration_since(context.env.clock.now()),
-            is_final: false,
-        });
+        context.warn(model, None, "FailedMount", &missing.message);
+        return Err(missing);
     }
     if let Err(error) = context.device_claims.prepare(model).await {
         let text = format!("Failed to prepare dynamic resources: {error}");
@@ -466,7 +461,8 @@ pub(super) async fn termination_message(
     container: &ObservedContainer,
 ) -> String {
     let spec = model.container(&container.name);
-    let path = termination_log(context, model, &container.name, container.attempt);
+    let logs = directory::locate(context, &model.uid, directory::CONTAINERS).await;
+    let path = logs.join(directory::termination_log(&container.name, container.attempt));
     let file = context
         .host
         .read_end(&path, MAX_MESSAGE)
@@ -488,20 +484,6 @@ pub(super) async fn termination_message(
         ..LogOptions::default()
     };
     tail(&parse_stream(&data, &options), MAX_LOG_MESSAGE)
-}
-
-pub(super) fn termination_log(
-    context: &Context,
-    model: &PodModel,
-    name: &str,
-    attempt: u32,
-) -> std::path::PathBuf {
-    let file = format!("{attempt}.termination");
-    context
-        .pod_dir(&model.uid)
-        .join(directory::CONTAINERS)
-        .join(name)
-        .join(file)
 }
 
 fn tail(data: &[u8], max: usize) -> String {

@@ -2,125 +2,69 @@
 //!
 //! `volumes.json` in the pod's directory lists the volumes that are set up. The agent reads this file after a restart,
 //! and when it checks whether a volume is in use. If it is damaged, the volumes are set up again, which is idempotent.
+//!
+//! Mounts are set up in this order, and undone in reverse. Each has a directory or record before it exists.
+//!
+//! | mount | users | module |
+//! |---|---|---|
+//! | a device or a staged volume | the pods of the node | `local`, `csi_staging` |
+//! | the pod's volume | the pod | this one, `local`, `csi` |
+//! | a `subPath` | a container | `start` |
 
 mod claims;
 mod csi;
 mod csi_records;
+mod csi_staging;
+mod error;
 mod files;
+mod local;
 mod maintenance;
 mod provisioned;
+mod sharing;
 mod tokens;
 
+pub use csi::maintain_drivers;
 pub use csi_records::in_use;
 pub use provisioned::{RemovalError, remove as remove_provisioned};
 
-use super::directory;
+use super::directory::{self, PodDirectory};
 use super::images::{self, Pulls};
-use super::sources::{self, SourceError};
+use super::sources;
 use super::steps::ActionError;
-use disk::{Checkpoint, CheckpointError};
-use jiff::Timestamp;
+use disk::Checkpoint;
+use error::MountError;
 use k8s_openapi::api::core::v1::Volume;
+use maintenance::Maintenance;
 use nodeagent_core::{
-    BindingError, CsiVolume, MountedVolume, PodModel, TooLarge, VolumeError, VolumePlan, VolumeTable,
-    has_files, volume_plan,
+    Medium, MountedVolume, NfsShare, PodModel, VolumePlan, VolumeTable, has_files, used_volumes, volume_plan,
 };
 use nodeagent_server_host::host::{EmptyDirOptions, Ownership};
 use nodeagent_server_host::metrics::{METRICS, observe_since};
 use nodeagent_server_runtime::context::Context;
-use nodeagent_server_runtime::grpc_client::DriverError;
-use nodeagent_server_runtime::runtime::RuntimeError;
 use parking_lot::Mutex;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use tokens::Tokens;
 use tokio::time::Instant;
-
-#[derive(Debug, thiserror::Error)]
-pub(super) enum MountError {
-    #[error(transparent)]
-    Plan(#[from] VolumeError),
-    #[error(transparent)]
-    Binding(#[from] BindingError),
-    #[error(transparent)]
-    TooLarge(#[from] TooLarge),
-    #[error(transparent)]
-    Io(#[from] std::io::Error),
-    #[error(transparent)]
-    Json(#[from] serde_json::Error),
-    #[error(transparent)]
-    Record(#[from] CheckpointError),
-    #[error(transparent)]
-    Driver(#[from] DriverError),
-    #[error(transparent)]
-    Runtime(#[from] RuntimeError),
-    #[error("{}", api_message(.0))]
-    Api(#[from] kube::Error),
-    #[error("{}", .0.message)]
-    Image(ActionError),
-    #[error("{0} \"{1}\" not found")]
-    NotFound(&'static str, String),
-    #[error("persistentvolumeclaim \"{0}\" is not bound")]
-    Unbound(String),
-    #[error("only hostPath, local, nfs and csi persistent volumes are supported")]
-    UnsupportedVolume,
-    #[error("driver name {0} not found in the list of registered CSI drivers")]
-    NoDriver(String),
-    #[error("CSI driver {0} doesn't support inline ephemeral volumes")]
-    NotEphemeral(String),
-    #[error("the volume isn't listed in the node's volumesInUse yet")]
-    NotReported,
-    #[error("the volume isn't attached to this node yet")]
-    NotAttached,
-    /// The error in the status of the VolumeAttachment.
-    #[error("{0}")]
-    Attach(String),
-    #[error("failed to fetch token: {0}")]
-    Token(Box<Self>),
-    #[error("the API server's response contains no token")]
-    NoToken,
-}
-
-/// Returns only the API server's message, without the surrounding `Status`.
-fn api_message(error: &kube::Error) -> String {
-    match error {
-        kube::Error::Api(status) => status.message.clone(),
-        error => error.to_string(),
-    }
-}
-
-impl From<SourceError> for MountError {
-    fn from(error: SourceError) -> Self {
-        match error {
-            SourceError::Api(error) => error.into(),
-            SourceError::TooLarge(error) => error.into(),
-        }
-    }
-}
-
-/// Why a pod's volumes aren't ready, and when to retry.
-#[derive(Debug)]
-pub(super) struct NotReady {
-    pub problem: String,
-    pub retry_at: Timestamp,
-}
 
 #[derive(Default)]
 pub(super) struct PodVolumes {
     table: Mutex<VolumeTable>,
     tokens: Tokens,
     limits: files::FileLimits,
-    /// The volumes that never need maintenance, so that their claims needn't be read again.
-    unmaintained: Mutex<BTreeSet<String>>,
+    maintenance: Maintenance,
+    /// Set if the node can't attach a further volume. The pod then fails, so that it is replaced on another node.
+    rejection: Mutex<Option<String>>,
+    /// Held while `volumes.json` is written.
+    recording: tokio::sync::Mutex<()>,
     /// Held while the pod's volumes are changed. The value tells whether `volumes.json` has been read.
     round: tokio::sync::Mutex<bool>,
 }
 
 impl PodVolumes {
-    /// Host paths by volume name.
-    pub fn paths(&self) -> BTreeMap<String, String> {
-        let mounted = self.table.lock().mounted().into_iter();
-        mounted.map(|(name, volume)| (name, volume.path)).collect()
+    /// The volumes that are set up, by name.
+    pub fn mounted(&self) -> BTreeMap<String, MountedVolume> {
+        self.table.lock().mounted()
     }
 
     /// Sets up all missing volumes. A volume that fails doesn't block the others.
@@ -133,12 +77,21 @@ impl PodVolumes {
         model: &PodModel,
         pod_ips: &[String],
         pulls: &Pulls,
-    ) -> Result<(), NotReady> {
+    ) -> Result<(), ActionError> {
         let mut round = self.round.lock().await;
         self.restore(context, model, &mut round).await;
         self.set_up_missing(context, model, pod_ips, pulls).await;
+        if let Some(text) = self.rejection.lock().take() {
+            return Err(ActionError {
+                is_final: true,
+                ..ActionError::new("VolumeAttachmentLimitExceeded", text, 1)
+            });
+        }
         match self.table.lock().missing(model) {
-            Some((problem, retry_at)) => Err(NotReady { problem, retry_at }),
+            Some((problem, retry_at)) => Err(ActionError {
+                retry_after: retry_at.duration_since(context.env.clock.now()),
+                ..ActionError::new("ContainerCreating", problem, 0)
+            }),
             None => Ok(()),
         }
     }
@@ -153,6 +106,10 @@ impl PodVolumes {
         pulls: &Pulls,
     ) -> Vec<String> {
         let mut round = self.round.lock().await;
+        // Velero doesn't start unless each running pod has a directory, also one that an earlier release has started.
+        if !*round && let Err(error) = PodDirectory::create(context, &model.uid).await {
+            tracing::warn!(%error, "failed to create a pod's directory");
+        }
         self.restore(context, model, &mut round).await;
         // A pod that an older agent started has no `volumes.json`, so its volumes count as missing.
         let mut problems = self.set_up_missing(context, model, pod_ips, pulls).await;
@@ -160,13 +117,8 @@ impl PodVolumes {
         problems.extend(self.set_up_all(context, model, due, pod_ips, pulls).await);
         let mounted = self.table.lock().mounted();
         for volume in model.volumes().filter(|v| mounted.contains_key(&v.name)) {
-            if self.unmaintained.lock().contains(&volume.name) {
-                continue;
-            }
-            match maintenance::maintain(context, model, volume).await {
-                Ok(true) => {}
-                Ok(false) => self.unmaintained.lock().extend([volume.name.clone()]),
-                Err(error) => problems.push(format!("volume \"{}\" isn't up to date: {error}", volume.name)),
+            if let Err(error) = self.maintenance.run(context, model, volume).await {
+                problems.push(format!("volume \"{}\" isn't up to date: {error}", volume.name));
             }
         }
         problems
@@ -175,10 +127,14 @@ impl PodVolumes {
     /// Unmounts all volumes of the pod. A volume that other pods use stays staged.
     pub async fn release(&self, context: &Context, model: &PodModel) -> Result<(), MountError> {
         let _round = self.round.lock().await;
+        let dir = PodDirectory::find(context, &model.uid).await?;
         // The mount of a subPath keeps its volume's file system busy, so it goes before the driver is called.
-        directory::remove_sub_paths(context, &model.uid).await?;
+        dir.remove_sub_paths(context).await?;
         csi::release(context, model).await?;
-        directory::remove_volumes(context, &model.uid).await?;
+        for root in dir.roots() {
+            local::release(context, &model.uid, root).await?;
+        }
+        dir.remove_volumes(context).await?;
         *self.table.lock() = VolumeTable::default();
         Ok(())
     }
@@ -191,7 +147,7 @@ impl PodVolumes {
         pulls: &Pulls,
     ) -> Vec<String> {
         let due = self.table.lock().to_set_up(model, context.env.clock.now());
-        if model.volumes().next().is_none() {
+        if used_volumes(model).next().is_none() {
             return Vec::new();
         }
         let problems = self.set_up_all(context, model, due, pod_ips, pulls).await;
@@ -225,17 +181,17 @@ impl PodVolumes {
         for (volume, result) in results.await {
             match result {
                 Ok(mounted) => self.table.lock().set_up(&volume.name, mounted),
-                Err(error) => problems.extend(self.note_failure(context, volume, &error)),
+                Err(error) => problems.extend(self.note_failure(context, volume, error)),
             }
         }
         problems
     }
 
-    fn note_failure(&self, context: &Context, volume: &Volume, error: &MountError) -> Option<String> {
-        let text = format!(
-            "MountVolume.SetUp failed for volume \"{}\" : {error}",
-            volume.name
-        );
+    fn note_failure(&self, context: &Context, volume: &Volume, error: MountError) -> Option<String> {
+        if matches!(error, MountError::AttachLimit(_)) {
+            *self.rejection.lock() = Some(error.to_string());
+        }
+        let text = error.during("SetUp", &volume.name).to_string();
         let now = context.env.clock.now();
         self.table.lock().failed(&volume.name, &text, now).then_some(text)
     }
@@ -257,6 +213,7 @@ impl PodVolumes {
     }
 
     async fn record(&self, context: &Context, model: &PodModel) {
+        let _recording = self.recording.lock().await;
         let (file, mounted) = (
             record_in(&context.pod_dir(&model.uid)),
             self.table.lock().mounted(),
@@ -330,73 +287,48 @@ async fn set_up(
         None
     };
     let sources = sources::of_volume(context, model, pod_ips, volume).await?;
-    let group = model.fs_group();
-    let own = |kind: &str| -> PathBuf {
-        let dir = context.pod_dir(&model.uid).join(directory::VOLUMES);
-        dir.join(format!("kubernetes.io~{kind}")).join(&volume.name)
-    };
-    let there = |path: &Path, in_memory| MountedVolume {
-        path: path.to_string_lossy().into_owned(),
-        in_memory,
-    };
+    let (name, group) = (&volume.name, model.fs_group());
+    let dir = || PodDirectory::create(context, &model.uid);
     match volume_plan(model, volume, &sources)? {
-        VolumePlan::EmptyDir {
-            memory,
-            size_limit_bytes,
-        } => {
-            let path = own("empty-dir");
-            let options = EmptyDirOptions {
-                memory,
-                size_limit_bytes,
-                group,
-            };
-            context.host.empty_directory(&path, options).await?;
-            Ok(there(&path, memory))
+        VolumePlan::EmptyDir(medium) => {
+            make_empty_dir(context, &dir().await?, name, EmptyDirOptions { medium, group }).await
         }
         VolumePlan::HostPath { path, kind } => {
             let path = PathBuf::from(path);
             context.host.check_host_path(&path, &kind).await?;
-            Ok(there(&path, false))
+            Ok(mounted_at(&path, false))
         }
         VolumePlan::Files {
             files,
             tokens: wanted,
             in_memory,
         } => {
-            let path = own("projected");
-            let files = tokens.add(context, model, &volume.name, wanted, files).await?;
-            limits.reserve(&volume.name, &files)?;
-            let in_memory = files::write(context, &path, &files, group, in_memory).await?;
-            Ok(there(&path, in_memory))
-        }
-        VolumePlan::Claim { name, .. } => {
-            let found = claims::find(context, model, volume, &name).await?;
-            match CsiVolume::persistent(&found) {
-                Some(volume) => {
-                    let path = csi::set_up(context, model, &volume).await?;
-                    Ok(there(&path, true))
+            let known = all.table.lock().get(name).map(|known| PathBuf::from(&known.path));
+            let path = match known {
+                Some(path) => path,
+                None => {
+                    let (dir, plugin) = (dir().await?, plugin_name(volume, None));
+                    let earlier = dir.earlier_volume(context, "projected", name).await?;
+                    earlier.unwrap_or_else(|| dir.volume(plugin.trim_start_matches("kubernetes.io/"), name))
                 }
-                None => match claims::share(&found) {
-                    Some(share) => {
-                        let path = own("nfs");
-                        context.host.mount_nfs(&share, &path).await?;
-                        Ok(there(&path, true))
-                    }
-                    None => Ok(there(
-                        &claims::set_up(context, model, volume, found).await?,
-                        false,
-                    )),
-                },
-            }
+            };
+            let files = tokens.add(context, model, name, wanted, files).await?;
+            limits.reserve(name, &files)?;
+            let in_memory = files::write(context, &path, &files, group, in_memory).await?;
+            Ok(mounted_at(&path, in_memory))
         }
-        VolumePlan::Nfs(share) => {
-            let path = own("nfs");
-            context.host.mount_nfs(&share, &path).await?;
-            Ok(there(&path, true))
+        VolumePlan::Claim { name: claim, .. } => {
+            let found = claims::find(context, model, volume, &claim).await;
+            let mut found = found.map_err(|error| MountError::Unresolved(name.clone(), Box::new(error)))?;
+            let mounted = claims::set_up(context, model, &dir().await?, name, &found, all).await;
+            let mounted = mounted.map_err(|error| error.during("SetUp", &found.volume.name))?;
+            all.maintenance.expand(context, model, &mut found).await;
+            Ok(mounted)
         }
+        VolumePlan::Nfs(share) => mount_nfs(context, &dir().await?, &share, name, name).await,
         VolumePlan::Csi(volume) => {
-            let path = csi::set_up(context, model, &volume).await?;
-            Ok(there(&path, true))
+            dir().await?;
+            Ok(mounted_at(&csi::set_up(context, model, &volume).await?, true))
         }
         VolumePlan::Image {
             reference,
@@ -409,12 +341,67 @@ async fn set_up(
             };
             let image = images::ensure(context, model, wanted, pulls).await;
             let image = image.map_err(MountError::Image)?;
-            let path = own("image");
+            // A kubelet leaves these to the runtime, so they have no place in its directory.
+            let path = context
+                .pod_dir(&model.uid)
+                .join(directory::of_plugin("image"))
+                .join(name);
             context.host.create_directory(&path).await?;
             if !context.host.is_mount_point(&path).await? {
                 context.runtime.mount_image(&image.id, &path).await?;
             }
-            Ok(there(&path, true))
+            Ok(mounted_at(&path, true))
         }
+    }
+}
+
+async fn make_empty_dir(
+    context: &Context,
+    dir: &PodDirectory,
+    name: &str,
+    options: EmptyDirOptions,
+) -> Result<MountedVolume, MountError> {
+    let path = dir.volume(directory::EMPTY_DIR, name);
+    if options.medium != Medium::Disk {
+        let path = dir
+            .earlier_volume(context, directory::EMPTY_DIR, name)
+            .await?
+            .unwrap_or(path);
+        context.host.empty_directory(&path, options).await?;
+        return Ok(mounted_at(&path, true));
+    }
+    let stored = dir
+        .writable(context, &directory::of_plugin(directory::EMPTY_DIR).join(name))
+        .await?;
+    context.host.empty_directory(&stored, options).await?;
+    if stored == path {
+        return Ok(mounted_at(&path, false));
+    }
+    context.host.bind(&stored, &path, &[]).await?;
+    Ok(MountedVolume {
+        source: Some(stored.to_string_lossy().into_owned()),
+        ..mounted_at(&path, true)
+    })
+}
+
+/// `name` is that of the PersistentVolume if there is one. Earlier releases always used `name_in_pod`.
+async fn mount_nfs(
+    context: &Context,
+    dir: &PodDirectory,
+    share: &NfsShare,
+    name_in_pod: &str,
+    name: &str,
+) -> Result<MountedVolume, MountError> {
+    let earlier = dir.earlier_volume(context, "nfs", name_in_pod).await?;
+    let path = earlier.unwrap_or_else(|| dir.volume("nfs", name));
+    context.host.mount_nfs(share, &path).await?;
+    Ok(mounted_at(&path, true))
+}
+
+fn mounted_at(path: &Path, in_memory: bool) -> MountedVolume {
+    MountedVolume {
+        path: path.to_string_lossy().into_owned(),
+        in_memory,
+        ..MountedVolume::default()
     }
 }

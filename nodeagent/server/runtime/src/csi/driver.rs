@@ -50,19 +50,26 @@ impl Driver {
             .segments
             .into_iter()
             .collect();
-        // 0 means that the driver sets no limit.
-        let most = i32::try_from(info.max_volumes_per_node).unwrap_or(i32::MAX);
         Ok(Self {
             node,
             listed: CSINodeDriver {
                 name: name.to_owned(),
                 node_id: info.node_id,
                 topology_keys: Some(topology.keys().cloned().collect()),
-                allocatable: (most > 0).then_some(VolumeNodeResources { count: Some(most) }),
+                allocatable: limit(info.max_volumes_per_node),
             },
             topology,
             capabilities: capabilities.collect(),
         })
+    }
+
+    /// Asks how many volumes the node can have now.
+    pub(super) async fn limit(&self) -> Result<Option<VolumeNodeResources>, DriverError> {
+        let mut node = self.node.clone();
+        let info = node
+            .node_get_info(request(NodeGetInfoRequest {}, TIMEOUT))
+            .await?;
+        Ok(limit(info.into_inner().max_volumes_per_node))
     }
 
     pub fn name(&self) -> &str {
@@ -152,4 +159,10 @@ impl Driver {
         let done = node.node_unstage_volume(request(message, TIMEOUT)).await;
         Ok(ignore_not_found(done)?)
     }
+}
+
+/// 0 means that the driver sets no limit.
+fn limit(max_volumes: i64) -> Option<VolumeNodeResources> {
+    let count = Some(i32::try_from(max_volumes).unwrap_or(i32::MAX));
+    (max_volumes > 0).then_some(VolumeNodeResources { count })
 }

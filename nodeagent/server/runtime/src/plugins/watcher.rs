@@ -149,6 +149,7 @@ pub fn watch_plugins(context: Arc<Context>) -> BoxFuture<'static, ()> {
             cleanup.remove_due(&context, is_registered).await;
             let is_unused = context.csi_drivers.list().is_empty();
             let period = if is_unused { COMPARE_UNUSED } else { COMPARE };
+            reported_at.take_if(|_| context.csi_drivers.take_new_limit());
             if reported_at.is_none_or(|at| at.elapsed() >= period) {
                 match update_csi_node(&context).await {
                     Ok(()) => reported_at = Some(Instant::now()),
@@ -261,7 +262,10 @@ async fn update_csi_node(context: &Context) -> kube::Result<()> {
     let nodes: Api<Node> = Api::all(context.client.clone());
     let topology: BTreeMap<&String, &String> = drivers.iter().flat_map(|driver| &driver.topology).collect();
     // Set the node's topology labels before listing the drivers in the CSINode, because clients look up those labels.
-    let labels = json!({"metadata": {"labels": topology}});
+    let ids: BTreeMap<&String, &String> = listed.iter().map(|it| (&it.name, &it.node_id)).collect();
+    let ids = (!ids.is_empty()).then(|| json!(ids).to_string());
+    let annotations = json!({"csi.volume.kubernetes.io/nodeid": ids});
+    let labels = json!({"metadata": {"labels": topology, "annotations": annotations}});
     let node = nodes
         .patch(name, &PatchParams::default(), &Patch::Merge(labels))
         .await?;

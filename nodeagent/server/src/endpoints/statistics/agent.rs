@@ -83,7 +83,7 @@ async fn write_volume_counts(all: &mut Exposition, context: &Context, views: &[&
     let mut counts: BTreeMap<(&str, &str), usize> = BTreeMap::new();
     for view in views {
         let mounted = mounted_volumes(context, &context.pod_dir(&view.model.uid)).await;
-        for volume in view.model.volumes() {
+        for volume in nodeagent_core::used_volumes(&view.model) {
             let mounted = mounted.get(&volume.name);
             let plugin = volume_plugin(volume, mounted);
             *counts.entry((plugin, "desired_state_of_world")).or_default() += 1;

@@ -61,7 +61,7 @@ impl Disks {
             Some(MeasuredVolume {
                 name: volume.name.clone(),
                 claim,
-                is_ephemeral: is_own && !mounted.in_memory,
+                is_ephemeral: is_own && (!mounted.in_memory || mounted.source.is_some()),
                 measured: self
                     .measure(context, PathBuf::from(&mounted.path), is_own)
                     .await?,

@@ -2,7 +2,7 @@
 
 use nodeagent_core::{PodCgroups, PodDiskUse, Signal, qos_class};
 use nodeagent_server_host::host::{DiskUsage, HostLoad};
-use nodeagent_server_pods::pod::PodView;
+use nodeagent_server_pods::pod::{PodView, locate_pod_file};
 use nodeagent_server_runtime::context::Context;
 use nodeagent_server_runtime::runtime::ContainerUsage;
 use std::collections::BTreeMap;
@@ -89,19 +89,18 @@ pub(super) async fn of_containers(
 impl PodFiles {
     pub async fn measure(context: &Context, view: &PodView, containers: &[ContainerUsage]) -> Self {
         let (host, model) = (&context.host, &view.model);
-        let dir = context
-            .pod_dir(&model.uid)
-            .join("volumes/kubernetes.io~empty-dir");
         let on_disk = model.volumes().filter(|volume| {
             let empty = volume.empty_dir.as_ref();
-            empty.is_some_and(|empty| empty.medium.as_deref() != Some("Memory"))
+            empty.is_some_and(|empty| empty.medium.as_deref().is_none_or(str::is_empty))
         });
         let mut files = Self {
             mounted: mounted_files(context, &model.uid).await,
             ..Self::default()
         };
         for volume in on_disk {
-            let usage = host.directory_usage(&dir.join(&volume.name)).await;
+            let inside = format!("volumes/kubernetes.io~empty-dir/{}", volume.name);
+            let dir = locate_pod_file(context, &model.uid, &inside).await;
+            let usage = host.directory_usage(&dir).await;
             files.volumes.insert(volume.name.clone(), usage);
         }
         for container in &model.containers {
@@ -134,9 +133,9 @@ impl PodFiles {
 }
 
 async fn mounted_files(context: &Context, uid: &str) -> DiskUsage {
-    let (host, directory) = (&context.host, context.pod_dir(uid));
-    let messages = host.directory_usage(&directory.join("containers")).await;
-    let hosts = host.read_part(&directory.join("etc-hosts"), 0, 0).await;
+    let (host, locate) = (&context.host, |name| locate_pod_file(context, uid, name));
+    let messages = host.directory_usage(&locate("containers").await).await;
+    let hosts = host.read_part(&locate("etc-hosts").await, 0, 0).await;
     let hosts = hosts.map(|part| DiskUsage {
         bytes: i64::try_from(part.file_bytes).unwrap_or(i64::MAX),
         inodes: 1,

@@ -17,16 +17,16 @@ use proto::csi::{
 use proto::plugins::registration_server::{Registration, RegistrationServer};
 use proto::plugins::{InfoRequest, PluginInfo, RegistrationStatus, RegistrationStatusResponse};
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex};
-use tonic::{Request, Response, Status};
+use tonic::{Code, Request, Response, Status};
 use tower::Service as _;
 
 #[derive(Clone, Default)]
 pub struct StorageDriver {
     calls: Arc<Mutex<Vec<String>>>,
-    /// Forgets a volume that is unpublished, as a driver does with those of one pod.
-    forgets: Arc<AtomicBool>,
+    failure: Arc<Mutex<Option<(&'static str, Code)>>>,
+    lost_slots: Arc<AtomicI64>,
 }
 
 impl StorageDriver {
@@ -60,12 +60,23 @@ impl StorageDriver {
         self.calls.lock().expect("calls").clone()
     }
 
-    pub fn forget(&self) {
-        self.forgets.store(true, Ordering::Relaxed);
+    /// Makes one kind of call fail, such as `stage`.
+    pub fn fail(&self, failure: Option<(&'static str, Code)>) {
+        *self.failure.lock().expect("a failure") = failure;
     }
 
-    fn note(&self, call: String) {
+    pub fn lose_a_slot(&self) {
+        self.lost_slots.fetch_add(1, Ordering::Relaxed);
+    }
+
+    fn note(&self, call: String) -> Result<(), Status> {
+        let failure = self
+            .failure
+            .lock()
+            .expect("a failure")
+            .filter(|(name, _)| call.starts_with(name));
         self.calls.lock().expect("calls").push(call);
+        failure.map_or(Ok(()), |(_, code)| Err(Status::new(code, "as the test wants")))
     }
 }
 
@@ -84,7 +95,7 @@ impl Registration for StorageDriver {
         &self,
         status: Request<RegistrationStatus>,
     ) -> Result<Response<RegistrationStatusResponse>, Status> {
-        self.note(format!("registered {}", status.into_inner().plugin_registered));
+        self.note(format!("registered {}", status.into_inner().plugin_registered))?;
         Ok(Response::new(RegistrationStatusResponse {}))
     }
 }
@@ -97,7 +108,7 @@ impl Node for StorageDriver {
     ) -> Result<Response<NodeGetInfoResponse>, Status> {
         Ok(Response::new(NodeGetInfoResponse {
             node_id: "disk-host-1".to_owned(),
-            max_volumes_per_node: 8,
+            max_volumes_per_node: 8 - self.lost_slots.load(Ordering::Relaxed),
             accessible_topology: Some(Topology {
                 segments: [("example.com/rack".to_owned(), "r1".to_owned())].into(),
             }),
@@ -125,7 +136,7 @@ impl Node for StorageDriver {
     ) -> Result<Response<NodeStageVolumeResponse>, Status> {
         let request = request.into_inner();
         let device = request.publish_context.get("device").cloned().unwrap_or_default();
-        self.note(format!("stage {} {device}", request.volume_id));
+        self.note(format!("stage {} {device}", request.volume_id))?;
         Ok(Response::new(NodeStageVolumeResponse {}))
     }
 
@@ -148,7 +159,7 @@ impl Node for StorageDriver {
             .map(|text| serde_json::from_str(text).expect("tokens"))
             .unwrap_or_default();
         let token = tokens["vault"]["token"].as_str().unwrap_or("nothing");
-        self.note(format!("publish {} {pod}{kind} with {token}", request.volume_id));
+        self.note(format!("publish {} {pod}{kind} with {token}", request.volume_id))?;
         Ok(Response::new(NodePublishVolumeResponse {}))
     }
 
@@ -158,7 +169,7 @@ impl Node for StorageDriver {
     ) -> Result<Response<NodeExpandVolumeResponse>, Status> {
         let request = request.into_inner();
         let bytes = request.capacity_range.map_or(0, |range| range.required_bytes);
-        self.note(format!("expand {} {bytes}", request.volume_id));
+        self.note(format!("expand {} {bytes}", request.volume_id))?;
         Ok(Response::new(NodeExpandVolumeResponse {
             capacity_bytes: bytes,
         }))
@@ -168,10 +179,7 @@ impl Node for StorageDriver {
         &self,
         request: Request<NodeUnpublishVolumeRequest>,
     ) -> Result<Response<NodeUnpublishVolumeResponse>, Status> {
-        self.note(format!("unpublish {}", request.into_inner().volume_id));
-        if self.forgets.load(Ordering::Relaxed) {
-            return Err(Status::not_found("no such volume"));
-        }
+        self.note(format!("unpublish {}", request.into_inner().volume_id))?;
         Ok(Response::new(NodeUnpublishVolumeResponse {}))
     }
 
@@ -179,7 +187,7 @@ impl Node for StorageDriver {
         &self,
         request: Request<NodeUnstageVolumeRequest>,
     ) -> Result<Response<NodeUnstageVolumeResponse>, Status> {
-        self.note(format!("unstage {}", request.into_inner().volume_id));
+        self.note(format!("unstage {}", request.into_inner().volume_id))?;
         Ok(Response::new(NodeUnstageVolumeResponse {}))
     }
 }

@@ -94,6 +94,11 @@ pub async fn run_pod_with_volumes(world: &World) -> (StorageDriver, Vec<PathBuf>
         2000,
         "a reader changes no owners"
     );
+    let bound = format!(
+        "pods/{}/volumes/kubernetes.io~local-volume/{VOLUME}/db/table",
+        uid(world)
+    );
+    assert_marked(&[config.kubelet_dir.join(bound)]);
     // The driver mounts nothing, so this file is in the mount point itself.
     let unmounted = config.kubelet_dir.join(format!(
         "pods/{}/volumes/kubernetes.io~csi/csi/mount/file",
@@ -202,9 +207,10 @@ async fn check(layout: Layout) {
     assert_marked(&markers);
 
     let own = pods.join(uid(&world));
+    let public = world.config.kubelet_dir.join("pods").join(uid(&world));
     world.delete_pod(1).await;
     assert_eq!(
-        disk::mounts::below(&own).expect("mounts"),
+        disk::mounts::below(&public).expect("mounts"),
         Vec::<std::path::PathBuf>::new()
     );
     assert_eq!(

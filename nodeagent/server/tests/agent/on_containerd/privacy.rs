@@ -134,7 +134,8 @@ async fn local_users_cannot_read_tokens_and_logs_even_in_directories_of_an_earli
     let uid = pod["metadata"]["uid"].as_str().expect("a uid");
     let files = [
         config
-            .pods_dir()
+            .kubelet_dir
+            .join("pods")
             .join(uid)
             .join("volumes/kubernetes.io~projected/t/token"),
         logs.join(format!("default_p_{uid}/c/0.log")),

@@ -160,6 +160,9 @@ impl Node {
         spec["nodeName"] = json!("n1");
         spec["containers"] = json!([{"name": name, "image": format!("registry.test/{name}:1"),
             "imagePullPolicy": "Always", "resources": {"limits": {GPU: gpus.to_string()}}}]);
+        if spec["volumes"].is_array() {
+            spec["containers"][0]["volumeMounts"] = json!([{"name": "v", "mountPath": "/v"}]);
+        }
         let metadata = json!({"name": name, "namespace": "default", "uid": name});
         self.world.api.put(
             "pods",

@@ -53,7 +53,9 @@ async fn a_volume_is_mounted_only_if_pod_claim_and_volume_belong_together() {
     ];
     for (is_owner, claim_ref, problem) in cases {
         let mut world = World::new().await;
-        world.pod(json!({"containers": containers(), "volumes": [{"name": "v", "ephemeral": {}}]}));
+        let mut containers = containers();
+        containers[0]["volumeMounts"] = json!([{"name": "v", "mountPath": "/v"}]);
+        world.pod(json!({"containers": containers, "volumes": [{"name": "v", "ephemeral": {}}]}));
         let pod = world.api.get("pods", "default", "p").expect("a pod");
         let uid = if is_owner {
             &pod["metadata"]["uid"]

@@ -38,8 +38,8 @@ impl World {
     }
 
     pub(super) fn hold(&self, uid: &str, files: DiskUsage, processes: GroupUsage) {
-        let volume = format!("{uid}/volumes/kubernetes.io~empty-dir/work");
-        self.host.fill(&self.config.pods_dir().join(volume), files);
+        let volume = format!("pods/{uid}/volumes/kubernetes.io~empty-dir/work");
+        self.host.fill(&self.config.kubelet_dir.join(volume), files);
         self.host
             .occupy(&format!("/trireme-n1/kubepods/besteffort/pod{uid}"), processes);
     }

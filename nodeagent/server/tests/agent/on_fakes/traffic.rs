@@ -47,7 +47,11 @@ impl World {
     }
 
     async fn run_pod(&self, volumes: Value) {
-        self.pod(json!({"containers": [{"name": "c", "image": "busybox:1"}], "volumes": volumes}));
+        let mounts = volumes
+            .get(0)
+            .map(|volume| json!([{"name": volume["name"], "mountPath": "/v"}]));
+        let container = json!({"name": "c", "image": "busybox:1", "volumeMounts": mounts});
+        self.pod(json!({"containers": [container], "volumes": volumes}));
         self.phase("Running").await;
     }
 
@@ -60,7 +64,7 @@ impl World {
         let pod = self.api.get("pods", "default", "p").expect("a pod");
         let uid = pod["metadata"]["uid"].as_str().expect("a uid");
         let file = format!("{uid}/volumes/kubernetes.io~{volume_kind}/v/{key}");
-        let file = self.config.pods_dir().join(file);
+        let file = self.config.kubelet_dir.join("pods").join(file);
         eventually(text, || {
             let read = futures::FutureExt::now_or_never(self.host.read_file(&file));
             read.expect("in memory").is_ok_and(|data| data == text.as_bytes())

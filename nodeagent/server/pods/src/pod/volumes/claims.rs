@@ -1,66 +1,112 @@
-//! Mounts PVCs whose volume has no CSI driver: `hostPath`, `local` and `nfs`.
+//! Mounts the PersistentVolume of a claim.
 
-use super::{MountError, ownership, provisioned};
-use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeSpec, Volume};
-use nodeagent_core::{NfsShare, PodModel, check_binding};
+use super::{MountError, PodVolumes, csi, local, mount_nfs, mounted_at, provisioned, sharing};
+use crate::pod::directory::PodDirectory;
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Volume};
+use kube::Api;
+use kuberules::node_affinity::selector_matches;
+use nodeagent_core::{ClaimedVolume, MountedVolume, PersistentSource, PodModel, check_binding};
 use nodeagent_server_runtime::context::Context;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-/// Fetches the PersistentVolume that a PVC is bound to, and checks the binding.
+pub(super) struct BoundClaim {
+    pub claim: PersistentVolumeClaim,
+    pub bound: PersistentVolume,
+    pub volume: ClaimedVolume,
+}
+
+/// Fetches a claim and its PersistentVolume, and checks that the pod may use them.
 pub(super) async fn find(
     context: &Context,
     model: &PodModel,
     volume: &Volume,
-    claim: &str,
-) -> Result<PersistentVolume, MountError> {
-    let found = context.objects.claim(&model.namespace, claim).await?;
-    let (found, bound) =
-        found.ok_or_else(|| MountError::NotFound("persistentvolumeclaim", claim.to_owned()))?;
-    let bound = bound.ok_or_else(|| MountError::Unbound(claim.to_owned()))?;
-    check_binding(model, volume, &found, &bound)?;
-    Ok(bound)
+    name: &str,
+) -> Result<BoundClaim, MountError> {
+    let found = context.objects.claim(&model.namespace, name).await?;
+    let (claim, bound) =
+        found.ok_or_else(|| MountError::NotFound("persistentvolumeclaim", name.to_owned()))?;
+    let bound = bound.ok_or_else(|| MountError::Unbound(name.to_owned()))?;
+    check_binding(model, volume, &claim, &bound)?;
+    let volume = ClaimedVolume::new(model, volume, &bound)?;
+    Ok(BoundClaim { claim, bound, volume })
 }
 
-/// Returns the volume's NFS share, if it has one.
-pub(super) fn share(volume: &PersistentVolume) -> Option<NfsShare> {
-    let spec = volume.spec.as_ref()?;
-    let options = spec.mount_options.clone().unwrap_or_default();
-    Some(NfsShare::new(spec.nfs.as_ref()?, options))
-}
-
+/// `name` is the volume's name in the pod.
 pub(super) async fn set_up(
     context: &Context,
     model: &PodModel,
-    source: &Volume,
-    volume: PersistentVolume,
-) -> Result<PathBuf, MountError> {
-    let spec = volume.spec.unwrap_or_default();
-    let (path, kind) = dir(&spec).ok_or(MountError::UnsupportedVolume)?;
-    let path = PathBuf::from(path);
-    if spec.volume_mode.as_deref() == Some("Block") {
-        context.host.check_host_path(&path, "BlockDevice").await?;
-        return Ok(path);
+    dir: &PodDirectory,
+    name: &str,
+    found: &BoundClaim,
+    all: &PodVolumes,
+) -> Result<MountedVolume, MountError> {
+    let ClaimedVolume {
+        name: bound,
+        source,
+        read_only: _,
+        is_block,
+        is_exclusive,
+        node_affinity,
+        group,
+    } = &found.volume;
+    if let Some(selector) = node_affinity {
+        let nodes: Api<Node> = Api::all(context.client.clone());
+        if !selector_matches(selector, &nodes.get(&context.config.node_name).await?) {
+            return Err(MountError::OtherNode.during("NodeAffinity check", bound));
+        }
     }
-    let is_provisioned = provisioned::make(context, &path, &volume.metadata).await?;
-    context.host.check_host_path(&path, kind).await?;
-    // A reader changes no owners (`SetUpAt` in kubelet `pkg/volume/local`).
-    let is_read_only = source
-        .persistent_volume_claim
-        .as_ref()
-        .is_some_and(|claim| claim.read_only == Some(true));
-    if let Some(ownership) =
-        ownership(model).filter(|_| !is_read_only && (is_provisioned || spec.local.is_some()))
-    {
-        context.host.apply_fs_group(Path::new(&path), ownership).await?;
+    let _guard = match source {
+        // It may take long to attach such a volume, and its other users make no difference.
+        PersistentSource::Csi(_) if !is_exclusive => None,
+        _ => Some(sharing::lock(context, bound).await),
+    };
+    if *is_exclusive && sharing::is_used_by_others(context, &model.uid, &found.volume).await? {
+        return Err(MountError::Exclusive);
     }
-    Ok(path)
+    let mut mounted = mount(context, model, dir, name, found).await?;
+    if *is_block {
+        let link = dir.device(source.plugin(), bound);
+        context.host.link(Path::new(&mounted.path), &link).await?;
+    }
+    (mounted.persistent_volume, mounted.group) = (Some(bound.clone()), *group);
+    // The next pod that gets the lock must see this one.
+    all.table.lock().set_up(name, mounted.clone());
+    all.record(context, model).await;
+    Ok(mounted)
 }
 
-fn dir(spec: &PersistentVolumeSpec) -> Option<(&str, &str)> {
-    if let Some(host) = &spec.host_path {
-        return Some((&host.path, host.type_.as_deref().unwrap_or("DirectoryOrCreate")));
-    }
-    spec.local
-        .as_ref()
-        .map(|local| (local.path.as_str(), "Directory"))
+async fn mount(
+    context: &Context,
+    model: &PodModel,
+    dir: &PodDirectory,
+    name: &str,
+    BoundClaim { bound, volume, .. }: &BoundClaim,
+) -> Result<MountedVolume, MountError> {
+    let (path, kind) = match &volume.source {
+        PersistentSource::Csi(source) => {
+            return Ok(mounted_at(&csi::set_up(context, model, source).await?, true));
+        }
+        PersistentSource::Nfs(share) => {
+            // An inline share of the pod may have the same name, and must not get the same mount point.
+            let is_taken = model
+                .volumes()
+                .any(|other| other.nfs.is_some() && other.name == volume.name);
+            let unique = format!("{}{}", volume.name, if is_taken { "_pv" } else { "" });
+            return mount_nfs(context, dir, share, name, &unique).await;
+        }
+        PersistentSource::Local(source) if volume.is_block => (&source.path, "BlockDevice"),
+        PersistentSource::Local(source) => {
+            provisioned::make(context, Path::new(&source.path), &bound.metadata).await?;
+            return local::set_up(context, model, dir, volume, source).await;
+        }
+        PersistentSource::HostPath { path, .. } if volume.is_block => (path, "BlockDevice"),
+        PersistentSource::HostPath { path, kind } => {
+            if provisioned::make(context, Path::new(path), &bound.metadata).await? && !volume.read_only {
+                local::apply_fs_group(context, model, volume, Path::new(path)).await?;
+            }
+            (path, kind.as_str())
+        }
+    };
+    context.host.check_host_path(Path::new(path), kind).await?;
+    Ok(mounted_at(Path::new(path), false))
 }

@@ -1,31 +1,39 @@
 //! Mounts and unmounts volumes through CSI drivers.
 //!
 //! - Every request to a driver is recorded first, so that it can be undone after a crash.
-//! - A volume is staged once for all pods of the node, and unstaged after the last one.
+//! - A request that the driver has refused for good isn't undone.
 //!
 //! Directories and files follow kubelet `pkg/volume/csi` (1.36).
 
 use super::csi_records::{self, MOUNT};
-use super::{MountError, ownership, tokens};
+use super::{MountError, csi_staging, ownership, tokens};
 use crate::pod::directory;
+use futures::future::{BoxFuture, join};
 use k8s_openapi::api::core::v1::PersistentVolume;
 use k8s_openapi::api::storage::v1::{CSIDriver, CSIDriverSpec, VolumeAttachment, VolumeAttachmentStatus};
 use kube::api::Api;
 use nodeagent_core::{CsiRecord, CsiVolume, PodModel};
 use nodeagent_server_runtime::context::Context;
-use nodeagent_server_runtime::csi::Driver;
+use nodeagent_server_runtime::csi::{Driver, update_limit, update_limits};
 use proto::csi::{CapacityRange, NodeExpandVolumeRequest, NodePublishVolumeRequest, NodeStageVolumeRequest};
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
 const TOKENS: &str = "csi.storage.k8s.io/serviceAccount.tokens";
-const STAGED: &str = "plugins/kubernetes.io/csi";
 /// How long the first mount attempt waits for the volume to be attached, which takes several seconds. After that, the
 /// mount is retried with the usual back-off.
 const ATTACH_TIMEOUT: Duration = Duration::from_secs(10);
 const ATTACH_POLL: Duration = Duration::from_millis(250);
+
+/// Does the work for drivers that belongs to no pod, until dropped.
+pub fn maintain_drivers(context: Arc<Context>) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        join(csi_staging::release_leftovers(&context), update_limits(&context)).await;
+    })
+}
 
 /// Mounts the volume. Returns its path.
 pub(super) async fn set_up(
@@ -35,25 +43,35 @@ pub(super) async fn set_up(
 ) -> Result<PathBuf, MountError> {
     let driver = find(context, &volume.driver)?;
     let driver_spec = driver_spec(context, volume).await?;
-    let record = record_of(context, volume, &driver_spec);
+    if !volume.is_supported_by(&driver_spec) {
+        return Err(MountError::LifecycleMode(
+            volume.lifecycle_mode(),
+            volume.driver.clone(),
+        ));
+    }
+    let record = volume.record(&context.config.node_name, &driver_spec);
     let dir = csi_records::dir(context, &model.uid).join(&volume.name);
-    csi_records::save(context, &dir, &record).await?;
+    let guard = context.csi_drivers.locks.lock(&record.unique_name()).await;
+    if may_be_published(context, &dir).await {
+        csi_records::save(context, &dir, &record).await?;
+    } else {
+        csi_records::save(context, &dir, &record.unpublished()).await?;
+    }
+    drop(guard);
     let publish_context = if record.attachment.is_empty() {
         HashMap::new()
     } else {
         // Report the volume as in use first, so that it can't be detached after we have seen it attached.
         report(context, &record.unique_name()).await?;
-        attached(context, &record.attachment).await?
+        let attached = attached(context, &record, &driver_spec).await;
+        attached.map_err(|error| error.during("WaitForAttach", &volume.name))?
     };
     let _guard = context.csi_drivers.locks.lock(&record.unique_name()).await;
     let group = model.fs_group();
     let capability = Some(driver.capability(volume, group));
     let mut volume_context: HashMap<String, String> = volume.attributes.clone().into_iter().collect();
-    let mut staging = String::new();
-    if driver.stages() && record.is_staged() {
-        let path = staging_of(context, &record);
-        context.host.create_directory(&path).await?;
-        staging = path.to_string_lossy().into_owned();
+    let staging = csi_staging::path(context, &driver, &record);
+    if !staging.is_empty() && !context.csi_drivers.staged.lock().contains(&record.unique_name()) {
         let request = NodeStageVolumeRequest {
             volume_id: volume.handle.clone(),
             publish_context: publish_context.clone(),
@@ -62,7 +80,8 @@ pub(super) async fn set_up(
             secrets: secrets(context, volume.stage_secret.as_ref()).await?,
             volume_context: volume_context.clone(),
         };
-        driver.stage(request).await?;
+        let staged = csi_staging::stage(context, &driver, &record, request).await;
+        staged.map_err(|error| error.during("MountDevice", &volume.name))?;
     }
     if driver_spec.pod_info_on_mount == Some(true) {
         volume_context.extend(volume.pod_info(model));
@@ -87,7 +106,7 @@ pub(super) async fn set_up(
         secrets: publish_secrets,
         volume_context,
     };
-    driver.publish(request).await?;
+    publish(context, &driver, &dir, &record, request).await?;
     let policy = driver_spec.fs_group_policy.as_deref();
     let given = !driver.applies_fs_group() && !volume.read_only && volume.needs_fs_group(policy);
     if given && let Some(ownership) = ownership(model) {
@@ -96,43 +115,68 @@ pub(super) async fn set_up(
     Ok(target)
 }
 
+async fn publish(
+    context: &Context,
+    driver: &Driver,
+    dir: &Path,
+    record: &CsiRecord,
+    request: NodePublishVolumeRequest,
+) -> Result<(), MountError> {
+    let is_first = !may_be_published(context, dir).await;
+    csi_records::save(context, dir, record).await?;
+    let published = driver.publish(request).await;
+    if is_first && published.as_ref().is_err_and(|error| error.is_final()) {
+        csi_records::save(context, dir, &record.unpublished()).await?;
+    }
+    Ok(published?)
+}
+
+async fn may_be_published(context: &Context, dir: &Path) -> bool {
+    let loaded = csi_records::load(context, dir).await;
+    loaded.map_or(true, |record| {
+        record.is_some_and(|record| record.may_be_published())
+    })
+}
+
 /// Publishes the volume again if its driver sets `requiresRepublish`, which refreshes the pod's tokens and information.
-/// In any case, this repairs the volume's record.
+/// In any case, this repairs the volume's records, and notes whether it still needs to be attached.
 pub(super) async fn republish(
     context: &Context,
     model: &PodModel,
     volume: &CsiVolume,
 ) -> Result<(), MountError> {
     let driver_spec = driver_spec(context, volume).await?;
-    if driver_spec.requires_republish == Some(true) {
-        return set_up(context, model, volume).await.map(drop);
+    let record = volume.record(&context.config.node_name, &driver_spec);
+    let guard = context.csi_drivers.locks.lock(&record.unique_name()).await;
+    csi_records::save(
+        context,
+        &csi_records::dir(context, &model.uid).join(&volume.name),
+        &record,
+    )
+    .await?;
+    let staged = csi_records::staged_dir(context, &record);
+    if csi_records::exists(context, &staged).await? {
+        csi_records::save(context, &staged, &record).await?;
     }
-    let dir = csi_records::dir(context, &model.uid).join(&volume.name);
-    if !csi_records::is_intact(context, &dir).await {
-        csi_records::save(context, &dir, &record_of(context, volume, &driver_spec)).await?;
+    drop(guard);
+    if driver_spec.requires_republish == Some(true) {
+        set_up(context, model, volume).await?;
     }
     Ok(())
 }
 
-/// Calls `NodeExpandVolume` to grow a mounted volume to `bytes`. Returns false if the driver doesn't support it.
+/// Calls `NodeExpandVolume` to grow a mounted volume to `bytes`.
 pub(super) async fn expand(
     context: &Context,
     model: &PodModel,
     volume: &CsiVolume,
     bytes: i64,
-) -> Result<bool, MountError> {
+) -> Result<(), MountError> {
     let driver = find(context, &volume.driver)?;
-    if !driver.expands() {
-        return Ok(false);
-    }
-    let record = volume.record(String::new());
+    let record = volume.record(&context.config.node_name, &CSIDriverSpec::default());
     let _guard = context.csi_drivers.locks.lock(&record.unique_name()).await;
     let dir = csi_records::dir(context, &model.uid).join(&volume.name);
-    let staging = if driver.stages() {
-        staging_of(context, &record).to_string_lossy().into_owned()
-    } else {
-        String::new()
-    };
+    let staging = csi_staging::path(context, &driver, &record);
     let request = NodeExpandVolumeRequest {
         volume_id: volume.handle.clone(),
         volume_path: dir.join(MOUNT).to_string_lossy().into_owned(),
@@ -144,8 +188,7 @@ pub(super) async fn expand(
         volume_capability: Some(driver.capability(volume, None)),
         secrets: secrets(context, volume.expand_secret.as_ref()).await?,
     };
-    driver.expand(request).await?;
-    Ok(true)
+    Ok(driver.expand(request).await?)
 }
 
 /// Unpublishes all CSI volumes of a pod, and unstages those that no other pod uses.
@@ -164,71 +207,45 @@ pub(super) async fn release(context: &Context, model: &PodModel) -> Result<(), M
                     Some(volume) => volume,
                     None => persistent(context, &name).await.ok_or(damage)?,
                 };
-                let record = record_of(context, &volume, &driver_spec(context, &volume).await?);
+                let record = volume.record(&context.config.node_name, &driver_spec(context, &volume).await?);
                 csi_records::save(context, &dir, &record).await?;
                 Some(record)
             }
         };
         match record {
-            Some(record) => tear_down(context, &dir, &record).await?,
-            None => csi_records::remove(context, &dir).await?,
+            Some(mut record) => {
+                (record.name, record.node) = (name, context.config.node_name.clone());
+                tear_down(context, &dir, &record).await?;
+            }
+            None => csi_records::remove(context, &dir, MOUNT).await?,
         }
     }
-    // These are the directories up to the pod's own.
-    for dir in all.ancestors().take(3) {
-        context.host.remove_if_empty(dir).await?;
-    }
+    context.host.remove_if_empty(&all).await?;
     Ok(())
 }
 
 async fn tear_down(context: &Context, dir: &Path, record: &CsiRecord) -> Result<(), MountError> {
-    let driver = find(context, &record.driver)?;
     let _guard = context.csi_drivers.locks.lock(&record.unique_name()).await;
-    driver.unpublish(&record.handle, &dir.join(MOUNT)).await?;
-    let is_last = record.is_staged() && !is_used_beside(context, dir, record).await?;
-    if is_last && driver.stages() {
-        let staging = staging_of(context, record);
-        driver.unstage(&record.handle, &staging).await?;
-        directory::remove_mount_point(context, &staging).await?;
-        // The parent directory belongs to this volume alone.
-        context
-            .host
-            .remove_if_empty(staging.parent().unwrap_or(&staging))
-            .await?;
+    if record.may_be_published() {
+        let driver = find(context, &record.driver)?;
+        driver.unpublish(&record.handle, &dir.join(MOUNT)).await?;
+        if driver.stages() && record.is_staged() {
+            // Earlier releases didn't write this record.
+            csi_records::save(context, &csi_records::staged_dir(context, record), record).await?;
+        }
     }
-    csi_records::remove(context, dir).await?;
-    if is_last && !record.attachment.is_empty() {
-        // Update `volumesInUse`, so that the volume can be detached.
-        context.csi_drivers.released.lock().insert(record.unique_name());
-        context.status_due.notify_one();
+    csi_records::remove(context, dir, MOUNT).await?;
+    if record.is_staged()
+        && let Err(error) = csi_staging::release(context, record).await
+    {
+        tracing::warn!(volume = record.name, %error, "failed to unstage a volume; retrying");
+        context.csi_drivers.unstage_due.notify_one();
     }
     Ok(())
 }
 
-/// Whether the volume in `own` is also published elsewhere.
-async fn is_used_beside(context: &Context, own: &Path, record: &CsiRecord) -> Result<bool, MountError> {
-    for dir in csi_records::all_dirs(context).await? {
-        let other = match csi_records::load(context, &dir).await {
-            _ if dir == own => None,
-            Ok(other) => other,
-            // A directory is named after its PersistentVolume.
-            Err(_) if dir.file_name() == own.file_name() => return Ok(true),
-            Err(_) => {
-                let name = dir.file_name().unwrap_or_default().to_string_lossy();
-                persistent(context, &name)
-                    .await
-                    .map(|volume| volume.record(String::new()))
-            }
-        };
-        if other.is_some_and(|other| other.unique_name() == record.unique_name()) {
-            return Ok(true);
-        }
-    }
-    Ok(false)
-}
-
 /// Fetches a PersistentVolume in place of a damaged record. A node may read it as long as the pod exists.
-async fn persistent(context: &Context, name: &str) -> Option<CsiVolume> {
+pub(super) async fn persistent(context: &Context, name: &str) -> Option<CsiVolume> {
     let found = Api::<PersistentVolume>::all(context.client.clone())
         .get(name)
         .await;
@@ -236,19 +253,7 @@ async fn persistent(context: &Context, name: &str) -> Option<CsiVolume> {
     CsiVolume::persistent(&found.ok()?)
 }
 
-fn record_of(context: &Context, volume: &CsiVolume, driver_spec: &CSIDriverSpec) -> CsiRecord {
-    if volume.ephemeral || driver_spec.attach_required == Some(false) {
-        return volume.record(String::new());
-    }
-    volume.record(volume.attachment(&context.config.node_name))
-}
-
-fn staging_of(context: &Context, record: &CsiRecord) -> PathBuf {
-    let all: &Path = &context.config.kubelet_dir.join(STAGED);
-    all.join(record.staging_dir())
-}
-
-fn find(context: &Context, driver: &str) -> Result<Driver, MountError> {
+pub(super) fn find(context: &Context, driver: &str) -> Result<Driver, MountError> {
     context
         .csi_drivers
         .get(driver)
@@ -260,12 +265,7 @@ fn find(context: &Context, driver: &str) -> Result<Driver, MountError> {
 async fn driver_spec(context: &Context, volume: &CsiVolume) -> Result<CSIDriverSpec, MountError> {
     let all: Api<CSIDriver> = Api::all(context.client.clone());
     let found = all.get_opt(&volume.driver).await?;
-    let driver_spec = found.map(|driver| driver.spec).unwrap_or_default();
-    let modes = driver_spec.volume_lifecycle_modes.as_deref().unwrap_or_default();
-    if volume.ephemeral && !modes.iter().any(|mode| mode == "Ephemeral") {
-        return Err(MountError::NotEphemeral(volume.driver.clone()));
-    }
-    Ok(driver_spec)
+    Ok(found.map(|driver| driver.spec).unwrap_or_default())
 }
 
 /// Returns the service account tokens that the driver requests, as JSON. `None` if it requests none.
@@ -299,11 +299,15 @@ async fn report(context: &Context, name: &str) -> Result<(), MountError> {
 }
 
 /// Waits until the volume is attached to this node, and returns the publish context for the driver.
-async fn attached(context: &Context, name: &str) -> Result<HashMap<String, String>, MountError> {
+async fn attached(
+    context: &Context,
+    record: &CsiRecord,
+    driver_spec: &CSIDriverSpec,
+) -> Result<HashMap<String, String>, MountError> {
     let all: Api<VolumeAttachment> = Api::all(context.client.clone());
     let started = Instant::now();
     loop {
-        let status = match all.get(name).await {
+        let status = match all.get(&record.attachment).await {
             Ok(found) => found.status.unwrap_or_default(),
             // The Node authorizer responds with 403 until the VolumeAttachment exists.
             Err(kube::Error::Api(response)) if response.is_not_found() || response.code == 403 => {
@@ -314,9 +318,15 @@ async fn attached(context: &Context, name: &str) -> Result<HashMap<String, Strin
         if status.attached {
             return Ok(status.attachment_metadata.into_iter().flatten().collect());
         }
+        let error = status.attach_error.unwrap_or_default();
+        if error.error_code == Some(tonic::Code::ResourceExhausted as i32)
+            && driver_spec.node_allocatable_update_period_seconds.is_some()
+        {
+            update_limit(context, &record.driver).await;
+            return Err(MountError::AttachLimit(error.message.unwrap_or_default()));
+        }
         if started.elapsed() >= ATTACH_TIMEOUT {
-            let error = status.attach_error.and_then(|error| error.message);
-            return Err(error.map_or(MountError::NotAttached, MountError::Attach));
+            return Err(error.message.map_or(MountError::NotAttached, MountError::Attach));
         }
         sleep(ATTACH_POLL).await;
     }

@@ -1,4 +1,5 @@
-//! The records of the volumes that were passed to CSI drivers: `vol_data.json`, beside each mount point.
+//! The records of the volumes that were passed to CSI drivers: `vol_data.json`, beside each pod's mount point and
+//! each staging path.
 //!
 //! A volume whose record can't be read counts as in use.
 
@@ -14,19 +15,27 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 pub(super) const MOUNT: &str = "mount";
+pub(super) const STAGING: &str = "globalmount";
+const STAGED: &str = "plugins/kubernetes.io/csi";
 const RECORD: &str = "vol_data.json";
 const REMEDY: &str = "if the agent doesn't rebuild it from the PersistentVolume, unmount the volume everywhere on this node and remove the file";
 const RETRY: Duration = Duration::from_secs(1);
 
 /// Returns the parent of the directories of a pod's CSI volumes.
 pub(super) fn dir(context: &Context, uid: &str) -> PathBuf {
-    pods(context).join(uid).join("volumes/kubernetes.io~csi")
+    directory::kubelet_pods(context)
+        .join(uid)
+        .join(directory::of_plugin("csi"))
 }
 
 /// Returns the directory of each CSI volume of each pod.
 pub(super) async fn all_dirs(context: &Context) -> io::Result<Vec<PathBuf>> {
     let mut found = Vec::new();
-    for uid in context.host.list_directory(&pods(context)).await? {
+    for uid in context
+        .host
+        .list_directory(&directory::kubelet_pods(context))
+        .await?
+    {
         let all = dir(context, &uid);
         found.extend(
             directory::entries(context, &all)
@@ -34,6 +43,24 @@ pub(super) async fn all_dirs(context: &Context) -> io::Result<Vec<PathBuf>> {
                 .iter()
                 .map(|name| all.join(name)),
         );
+    }
+    Ok(found)
+}
+
+/// Returns the parent of a volume's staging path.
+pub(super) fn staged_dir(context: &Context, record: &CsiRecord) -> PathBuf {
+    context.config.kubelet_dir.join(STAGED).join(record.staging_dir())
+}
+
+pub(super) async fn staged_dirs(context: &Context) -> io::Result<Vec<PathBuf>> {
+    let (mut found, all) = (Vec::new(), context.config.kubelet_dir.join(STAGED));
+    for driver in directory::entries(context, &all).await? {
+        for name in directory::entries(context, &all.join(&driver)).await? {
+            // Drivers and kubelets keep other things here too.
+            if name.len() == 64 {
+                found.push(all.join(&driver).join(name));
+            }
+        }
     }
     Ok(found)
 }
@@ -55,8 +82,8 @@ pub(super) async fn load(context: &Context, dir: &Path) -> Result<Option<CsiReco
     }
 }
 
-pub(super) async fn is_intact(context: &Context, dir: &Path) -> bool {
-    matches!(context.host.load_state(&file(dir)).await, Ok(Some(_)))
+pub(super) async fn exists(context: &Context, dir: &Path) -> io::Result<bool> {
+    Ok(context.host.status(&dir.join(RECORD)).await?.is_some())
 }
 
 pub(super) async fn save(context: &Context, dir: &Path, record: &CsiRecord) -> Result<(), CheckpointError> {
@@ -64,9 +91,9 @@ pub(super) async fn save(context: &Context, dir: &Path, record: &CsiRecord) -> R
     context.host.sync_state(&file(dir), record).await
 }
 
-/// Removes the mount point, record and directory of a volume that isn't published.
-pub(super) async fn remove(context: &Context, dir: &Path) -> io::Result<()> {
-    directory::remove_mount_point(context, &dir.join(MOUNT)).await?;
+/// Removes the mount point, record and directory of a volume that its driver has given up.
+pub(super) async fn remove(context: &Context, dir: &Path, mount_point: &str) -> io::Result<()> {
+    directory::remove_mount_point(context, &dir.join(mount_point)).await?;
     directory::remove_entries(context, dir, &[RECORD]).await?;
     context.host.remove_if_empty(dir).await.map(drop)
 }
@@ -74,19 +101,23 @@ pub(super) async fn remove(context: &Context, dir: &Path) -> io::Result<()> {
 /// Returns the node's `volumesInUse`: the attached volumes that must not be detached. While a record can't be read, a
 /// volume leaves the list only if the agent has released it.
 pub async fn in_use(context: &Context) -> Vec<String> {
-    let (dirs, mut problem) = match all_dirs(context).await {
-        Ok(dirs) => (dirs, None),
-        Err(error) => (Vec::new(), Some(error)),
-    };
-    let mut names = BTreeSet::new();
-    for dir in dirs {
-        match load(context, &dir).await {
-            Ok(record) => names.extend(
-                record
-                    .filter(|r| !r.attachment.is_empty())
-                    .map(|r| r.unique_name()),
-            ),
-            Err(error) => problem = Some(error.into()),
+    let (mut names, mut problem) = (BTreeSet::new(), None);
+    // The pods come first, because the record of a staged volume may be written just before that of its last pod goes.
+    for are_staged in [false, true] {
+        let dirs = if are_staged {
+            staged_dirs(context).await
+        } else {
+            all_dirs(context).await
+        };
+        for dir in dirs.map_err(|error| problem = Some(error)).unwrap_or_default() {
+            match load(context, &dir).await {
+                Ok(record) => names.extend(
+                    record
+                        .filter(|r| !r.attachment.is_empty())
+                        .map(|r| r.unique_name()),
+                ),
+                Err(error) => problem = Some(error.into()),
+            }
         }
     }
     if let Some(error) = problem {
@@ -114,10 +145,6 @@ async fn reported(context: &Context) -> Vec<String> {
         }
         tokio::time::sleep(RETRY).await;
     }
-}
-
-fn pods(context: &Context) -> PathBuf {
-    context.config.kubelet_dir.join("pods")
 }
 
 fn file(dir: &Path) -> Checkpoint<CsiRecord> {

@@ -1,47 +1,143 @@
-//! Maintains mounted volumes of storage drivers: expands them and renews their tokens.
+//! Maintains mounted volumes: expands them, and renews the tokens of CSI drivers.
 
-use super::{MountError, csi};
+use super::claims::{self, BoundClaim};
+use super::{MountError, csi, local, provisioned};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Volume};
+use kube::Resource as _;
 use kube::api::{Api, PostParams};
 use kubeclient::EventKind;
-use nodeagent_core::{CsiVolume, PodModel, check_binding, expanded, growth};
+use nodeagent_core::{ClaimedVolume, CsiVolume, Expansion, PersistentSource, PodModel, claim_name};
 use nodeagent_server_runtime::context::Context;
+use parking_lot::Mutex;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
-/// Returns whether the volume may need maintenance again.
-pub(super) async fn maintain(
+#[derive(Default)]
+pub(super) struct Maintenance {
+    /// The volumes that never need maintenance, so that their claims needn't be read again.
+    exempt: Mutex<BTreeSet<String>>,
+    /// The size that each PersistentVolume has on this node.
+    bytes: Mutex<BTreeMap<String, i64>>,
+}
+
+impl Maintenance {
+    pub async fn run(&self, context: &Context, model: &PodModel, volume: &Volume) -> Result<(), MountError> {
+        if let Some(own) = CsiVolume::of_pod(model, volume) {
+            return csi::republish(context, model, &own).await;
+        }
+        let Some(name) = claim_name(model, volume).filter(|_| !self.exempt.lock().contains(&volume.name))
+        else {
+            return Ok(());
+        };
+        let mut found = match claims::find(context, model, volume, &name).await {
+            // The volume is mounted, so it doesn't matter that a new pod couldn't have it.
+            Err(MountError::NotFound(..) | MountError::Unbound(_) | MountError::Plan(_)) => return Ok(()),
+            found => found?,
+        };
+        self.expand(context, model, &mut found).await;
+        if let PersistentSource::Csi(source) = &found.volume.source {
+            return csi::republish(context, model, source).await;
+        }
+        if !is_expandable(context, &found.volume) {
+            self.exempt.lock().insert(volume.name.clone());
+        }
+        Ok(())
+    }
+
+    /// Expands a mounted volume if that is due. A failure causes an event, and the pod runs with the old size.
+    pub async fn expand(&self, context: &Context, model: &PodModel, found: &mut BoundClaim) {
+        let BoundClaim { claim, bound, volume } = found;
+        let reported = Expansion::reported_bytes(claim).unwrap_or(0);
+        let on_node = *self.bytes.lock().entry(volume.name.clone()).or_insert(reported);
+        let Some(expansion) =
+            Expansion::due(claim, bound, on_node).filter(|_| is_expandable(context, volume))
+        else {
+            return;
+        };
+        let (kind, reason, text) = match grow(context, model, claim, volume, &expansion).await {
+            Ok(()) => {
+                self.bytes.lock().insert(volume.name.clone(), expansion.bytes());
+                let (name, node) = (&volume.name, &context.config.node_name);
+                let text = format!("MountVolume.NodeExpandVolume succeeded for volume \"{name}\" {node}");
+                (EventKind::Normal, "FileSystemResizeSuccessful", text)
+            }
+            // The next round sees what the resizer or another pod's worker has written.
+            Err(MountError::Api(kube::Error::Api(status))) if status.is_conflict() => return,
+            Err(error) => {
+                let reason = if volume.read_only {
+                    "FileSystemResizeFailed"
+                } else {
+                    "VolumeResizeFailed"
+                };
+                (
+                    EventKind::Warning,
+                    reason,
+                    error.during("NodeExpandVolume", &volume.name).to_string(),
+                )
+            }
+        };
+        context
+            .recorder
+            .event(claim.object_ref(&()), kind, reason, text.clone());
+        context.event(model, None, kind, reason, text);
+    }
+}
+
+fn is_expandable(context: &Context, volume: &ClaimedVolume) -> bool {
+    match &volume.source {
+        PersistentSource::Csi(source) => context
+            .csi_drivers
+            .get(&source.driver)
+            .is_some_and(|driver| driver.expands()),
+        // The controller expands provisioned directories by itself.
+        PersistentSource::Local(source) => !provisioned::is_provisioned(context, Path::new(&source.path)),
+        PersistentSource::HostPath { .. } | PersistentSource::Nfs(_) => false,
+    }
+}
+
+async fn grow(
     context: &Context,
     model: &PodModel,
-    volume: &Volume,
-) -> Result<bool, MountError> {
-    if let Some(own) = CsiVolume::of_pod(model, volume) {
-        return csi::republish(context, model, &own).await.map(|()| true);
+    claim: &mut PersistentVolumeClaim,
+    volume: &ClaimedVolume,
+    expansion: &Expansion,
+) -> Result<(), MountError> {
+    if volume.read_only {
+        return Err(MountError::ReadOnly);
     }
-    let name = match (&volume.persistent_volume_claim, &volume.ephemeral) {
-        (Some(claim), _) => claim.claim_name.clone(),
-        (None, Some(_)) => format!("{}-{}", model.name, volume.name),
-        (None, None) => return Ok(false),
-    };
-    let Some((claim, Some(bound))) = context.objects.claim(&model.namespace, &name).await? else {
-        return Ok(true);
-    };
-    // Only CSI volumes need maintenance. A local directory can already use its whole disk.
-    let Some(source) = CsiVolume::persistent(&bound) else {
-        return Ok(false);
-    };
-    check_binding(model, volume, &claim, &bound)?;
-    if let Some(bytes) = growth(&claim, &bound)
-        && csi::expand(context, model, &source, bytes).await?
-    {
-        let claims: Api<PersistentVolumeClaim> = Api::namespaced(context.client.clone(), &model.namespace);
-        let updated = expanded(claim, &bound);
-        claims
-            .replace_status(&name, &PostParams::default(), &updated)
-            .await?;
-        let text = format!(
-            "MountVolume.NodeExpandVolume succeeded for volume \"{}\"",
-            source.name
-        );
-        context.event(model, None, EventKind::Normal, "FileSystemResizeSuccessful", text);
+    if expansion.begin(claim) {
+        write_status(context, model, claim).await?;
     }
-    csi::republish(context, model, &source).await.map(|()| true)
+    let grown = match &volume.source {
+        PersistentSource::Csi(source) => csi::expand(context, model, source, expansion.bytes()).await,
+        PersistentSource::Local(source) => local::expand(context, volume, source)
+            .await
+            .map_err(MountError::Io),
+        PersistentSource::HostPath { .. } | PersistentSource::Nfs(_) => Ok(()),
+    };
+    let is_changed = match &grown {
+        Ok(()) => expansion.finish(claim),
+        Err(MountError::Driver(error)) if error.is_final() => {
+            expansion.fail(claim, &error.to_string(), error.is_infeasible(), context.now())
+        }
+        Err(MountError::Io(error)) => expansion.fail(claim, &error.to_string(), false, context.now()),
+        Err(_) => false,
+    };
+    if is_changed {
+        write_status(context, model, claim).await?;
+    }
+    grown
+}
+
+async fn write_status(
+    context: &Context,
+    model: &PodModel,
+    claim: &mut PersistentVolumeClaim,
+) -> kube::Result<()> {
+    let claims: Api<PersistentVolumeClaim> = Api::namespaced(context.client.clone(), &model.namespace);
+    let name = claim.metadata.name.as_deref().unwrap_or_default();
+    *claim = claims
+        .replace_status(name, &PostParams::default(), &*claim)
+        .await?;
+    Ok(())
 }

@@ -9,6 +9,7 @@ use crate::pod::{PodManager, directory};
 use disk::CheckpointError;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use nodeagent_core::folder_volumes::USED;
+use nodeagent_core::used_volumes;
 use nodeagent_server_runtime::context::Context;
 use nodeagent_server_runtime::runtime::RuntimeError;
 use std::collections::BTreeSet;
@@ -36,16 +37,18 @@ pub enum RemovalError {
     Io(#[from] io::Error),
 }
 
+pub(super) fn is_provisioned(context: &Context, path: &Path) -> bool {
+    let name = path.file_name().and_then(|name| name.to_str());
+    path.parent() == Some(&context.config.volumes_dir()) && name.is_some_and(is_name)
+}
+
 /// Creates the directory of a provisioned volume that has never been used. Returns whether `path` is a provisioned
 /// volume.
 pub(super) async fn make(context: &Context, path: &Path, volume: &ObjectMeta) -> io::Result<bool> {
-    let name = path
-        .file_name()
-        .and_then(|name| name.to_str())
-        .unwrap_or_default();
-    if path.parent() != Some(&context.config.volumes_dir()) || !is_name(name) {
+    if !is_provisioned(context, path) {
         return Ok(false);
     }
+    let name = path.file_name().unwrap_or_default().display();
     if !volume
         .annotations
         .as_ref()
@@ -97,14 +100,14 @@ async fn check_unused(context: &Context, pods: &PodManager, name: &str) -> Resul
         // Links give a directory many paths, but its name is unique.
         if mounted
             .values()
-            .any(|volume| Path::new(&volume.path).iter().any(|part| part == name))
+            .any(|volume| Path::new(volume.origin()).iter().any(|part| part == name))
         {
             let volume = name.to_owned();
             return Err(RemovalError::InUse { volume, pod });
         }
         let view = views.iter().find(|view| view.model.uid == pod);
         let is_complete = view.is_some_and(|view| {
-            let mut lasting = view.model.volumes().filter(|v| {
+            let mut lasting = used_volumes(&view.model).filter(|v| {
                 v.persistent_volume_claim.is_some() || v.ephemeral.is_some() || v.host_path.is_some()
             });
             lasting.all(|volume| mounted.contains_key(&volume.name))

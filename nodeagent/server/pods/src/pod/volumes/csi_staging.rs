@@ -1,0 +1,126 @@
+//! Stages a CSI volume once for all pods of the node, and unstages it after the last one.
+//!
+//! - A volume has a record beside its staging path for as long as the driver may have staged it.
+//! - A pod ends even if its volume can't be unstaged. That is retried, and the volume stays attached meanwhile.
+//! - The caller of each function for one volume holds that volume's lock.
+
+use super::MountError;
+use super::csi::{find, persistent};
+use super::csi_records::{self, STAGING};
+use crate::pod::directory;
+use nodeagent_core::CsiRecord;
+use nodeagent_server_runtime::context::Context;
+use nodeagent_server_runtime::csi::Driver;
+use proto::csi::NodeStageVolumeRequest;
+use std::path::Path;
+use std::time::Duration;
+
+/// The kubelet's back-off for operations on volumes.
+const RETRY_FIRST: Duration = Duration::from_millis(500);
+const RETRY_MAX: Duration = Duration::from_secs(122);
+
+/// Returns the staging path, which is empty if the volume needs none.
+pub(super) fn path(context: &Context, driver: &Driver, record: &CsiRecord) -> String {
+    if !driver.stages() || !record.is_staged() {
+        return String::new();
+    }
+    csi_records::staged_dir(context, record)
+        .join(STAGING)
+        .to_string_lossy()
+        .into_owned()
+}
+
+pub(super) async fn stage(
+    context: &Context,
+    driver: &Driver,
+    record: &CsiRecord,
+    request: NodeStageVolumeRequest,
+) -> Result<(), MountError> {
+    let dir = csi_records::staged_dir(context, record);
+    // Earlier releases have left only the staging path.
+    let is_first = directory::entries(context, &dir).await?.is_empty();
+    csi_records::save(context, &dir, record).await?;
+    context.host.create_directory(&dir.join(STAGING)).await?;
+    if let Err(error) = driver.stage(request).await {
+        if is_first && error.is_final() {
+            csi_records::remove(context, &dir, STAGING).await?;
+        }
+        return Err(error.into());
+    }
+    context.csi_drivers.staged.lock().insert(record.unique_name());
+    Ok(())
+}
+
+/// Unstages the volume and lets it be detached, unless a pod has it or waits for it.
+pub(super) async fn release(context: &Context, record: &CsiRecord) -> Result<(), MountError> {
+    if has_pods(context, record).await? {
+        return Ok(());
+    }
+    let (drivers, dir) = (&context.csi_drivers, csi_records::staged_dir(context, record));
+    drivers.staged.lock().remove(&record.unique_name());
+    if csi_records::exists(context, &dir).await? {
+        find(context, &record.driver)?
+            .unstage(&record.handle, &dir.join(STAGING))
+            .await?;
+        csi_records::remove(context, &dir, STAGING).await?;
+    }
+    if !record.attachment.is_empty() {
+        drivers.released.lock().insert(record.unique_name());
+        context.status_due.notify_one();
+    }
+    Ok(())
+}
+
+/// Unstages the volumes that a failure or a crash has left without pods. Runs until dropped.
+pub(super) async fn release_leftovers(context: &Context) {
+    loop {
+        context.csi_drivers.unstage_due.notified().await;
+        let mut delay = RETRY_FIRST;
+        loop {
+            tokio::time::sleep(delay).await;
+            let Err(error) = release_all(context).await else {
+                break;
+            };
+            tracing::warn!(%error, "failed to unstage a volume; retrying");
+            delay = RETRY_MAX.min(delay * 2);
+        }
+    }
+}
+
+async fn release_all(context: &Context) -> Result<(), MountError> {
+    let mut result = Ok(());
+    for dir in csi_records::staged_dirs(context).await? {
+        result = result.and(release_at(context, &dir).await);
+    }
+    result
+}
+
+async fn release_at(context: &Context, dir: &Path) -> Result<(), MountError> {
+    // A kubelet's record of a staged volume names no node.
+    match csi_records::load(context, dir).await? {
+        Some(record) if record.node == context.config.node_name => {
+            let _guard = context.csi_drivers.locks.lock(&record.unique_name()).await;
+            release(context, &record).await
+        }
+        _ => Ok(()),
+    }
+}
+
+async fn has_pods(context: &Context, record: &CsiRecord) -> Result<bool, MountError> {
+    let is_it = |driver: &str, handle: &str| driver == record.driver && handle == record.handle;
+    for dir in csi_records::all_dirs(context).await? {
+        // A directory is named after its PersistentVolume.
+        let name = dir.file_name().unwrap_or_default().to_string_lossy();
+        let is_user = match csi_records::load(context, &dir).await {
+            Ok(other) => other.is_some_and(|other| is_it(&other.driver, &other.handle)),
+            Err(_) if name == record.name => true,
+            Err(_) => persistent(context, &name)
+                .await
+                .is_some_and(|other| is_it(&other.driver, &other.handle)),
+        };
+        if is_user {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}

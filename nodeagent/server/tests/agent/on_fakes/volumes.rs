@@ -1,0 +1,283 @@
+//! Where volumes are, who may mount them, and what follows when a CSI driver fails.
+
+use super::{World, eventually};
+use crate::node::storage_driver::StorageDriver;
+use nodeagent_server::NodeHost as _;
+use serde_json::{Value, json};
+use std::path::{Path, PathBuf};
+use tonic::Code;
+
+const ATTACHMENT: &str = "csi-7eff68abebae30be33a79c8349459899c282dee6aee704df13d6b3b520641c4b";
+
+/// Creates a pod that mounts all its volumes. Its UID and its container have its name.
+fn pod(world: &World, name: &str, volumes: &[Value]) {
+    let mount = |volume: &Value| json!({"name": volume["name"], "mountPath": volume["name"]});
+    let mounts: Vec<_> = volumes.iter().map(mount).collect();
+    let pod = json!({"metadata": {"uid": name}, "spec": {"nodeName": "n1", "volumes": volumes,
+        "containers": [{"name": name, "image": "busybox:1", "volumeMounts": mounts}]}});
+    world.api.put("pods", "default", name, pod);
+}
+
+/// Creates the PersistentVolume `pv` and its claim. Returns the volumes of a pod that uses it.
+fn claim(world: &World, mut spec: Value) -> [Value; 1] {
+    spec["claimRef"] = json!({"uid": "c"});
+    world
+        .api
+        .put("persistentvolumes", "", "pv", json!({"spec": spec}));
+    let claim = json!({"metadata": {"uid": "c"}, "spec": {"volumeName": "pv"}, "status": {"phase": "Bound"}});
+    world.api.put("persistentvolumeclaims", "default", "c", claim);
+    [json!({"name": "data", "persistentVolumeClaim": {"claimName": "c"}})]
+}
+
+/// Waits for the pod's container, and returns the sources of its mounts.
+async fn runs(world: &World, name: &str) -> Vec<PathBuf> {
+    eventually(name, || world.runtime.configuration(name).is_some()).await;
+    let mounts = world.runtime.configuration(name).expect("a container").mounts;
+    mounts.into_iter().map(|mount| mount.host_path.into()).collect()
+}
+
+async fn ends(world: &World, name: &str) {
+    world.api.delete_pod("default", name, 1);
+    eventually("the pod's end", || {
+        world.api.get("pods", "default", name).is_none()
+    })
+    .await;
+}
+
+async fn write(world: &World, file: &Path) {
+    world.host.write_file(file, b"", 0o600).await.expect("a file");
+}
+
+/// Returns a node that isn't started yet, its driver, and an attached volume.
+async fn with_driver() -> (World, StorageDriver, [Value; 1]) {
+    let (mut world, driver) = (World::new().await, StorageDriver::default());
+    world.config.kubelet_dir = world.config.data_dir.with_file_name("k");
+    let registry = world.config.kubelet_dir.join("plugins_registry");
+    std::fs::create_dir_all(&registry).expect("a directory");
+    driver.serve(&registry.join("a.sock"));
+    write(&world, &registry.join("a.sock")).await;
+    world.api.put(
+        "volumeattachments",
+        "",
+        ATTACHMENT,
+        json!({"status": {"attached": true}}),
+    );
+    let spec = json!({"csi": {"driver": "example.com", "volumeHandle": "v1"}, "capacity": {"storage": "9"}});
+    let volumes = claim(&world, spec);
+    (world, driver, volumes)
+}
+
+/// Returns the driver's calls for volumes, without arguments and repetitions.
+fn story(driver: &StorageDriver) -> String {
+    let calls = driver.calls();
+    let mut names: Vec<_> = calls
+        .iter()
+        .filter_map(|call| Some(call.split_once(" v1")?.0))
+        .collect();
+    names.dedup();
+    names.join(" ")
+}
+
+fn node_status(world: &World) -> Value {
+    world.api.get("nodes", "", "n1").unwrap_or_default()["status"].clone()
+}
+
+#[tokio::test]
+async fn new_pods_get_the_kubelets_layout_but_old_files_and_those_of_a_kubelet_stay() {
+    let mut world = World::new().await;
+    let (own, public) = (world.config.pods_dir(), world.config.kubelet_dir.join("pods"));
+    let [share] = claim(&world, json!({"nfs": {"server": "nas", "path": "/"}}));
+    let volumes = [
+        json!({"name": "e", "emptyDir": {}}),
+        json!({"name": "m", "configMap": {"name": "m", "optional": true}}),
+        json!({"name": "s", "secret": {"secretName": "s", "optional": true}}),
+        json!({"name": "d", "downwardAPI": {}}),
+        share,
+    ];
+    let layout = |dir: PathBuf, volumes: &str| {
+        let volumes = volumes
+            .split(' ')
+            .map(|name| dir.join(format!("volumes/kubernetes.io~{name}")));
+        Vec::from_iter(volumes.chain([dir.join("etc-hosts")]))
+    };
+    let stock = |dir| layout(dir, "empty-dir/e configmap/m secret/s downward-api/d nfs/pv");
+    let old = layout(
+        own.join("old"),
+        "empty-dir/e projected/m projected/s projected/d nfs/data",
+    );
+    let mut foreign = stock(public.join("taken"));
+    foreign.push(public.join("taken/plugins/ready"));
+    for file in old.iter().chain(&foreign) {
+        write(&world, file).await;
+    }
+    let _agent = world.start();
+    for (name, wanted) in [
+        ("new", stock(public.join("new"))),
+        ("old", old),
+        ("taken", stock(own.join("taken"))),
+    ] {
+        pod(&world, name, &volumes);
+        assert_eq!(runs(&world, name).await[..wanted.len()], wanted);
+        ends(&world, name).await;
+    }
+    let mut left = world.host.paths();
+    left.retain(|path| path.starts_with(&own) || path.starts_with(&public));
+    foreign.sort();
+    assert_eq!(left, foreign);
+}
+
+#[tokio::test]
+async fn a_pod_that_skipped_the_scheduler_waits_for_the_right_node_and_for_the_only_user() {
+    let mut world = World::new().await;
+    let agent = world.start();
+    let term = json!({"matchExpressions": [{"key": "disk", "operator": "Exists"}]});
+    let spec = json!({"hostPath": {"path": "/data"}, "accessModes": ["ReadWriteOncePod"],
+        "nodeAffinity": {"required": {"nodeSelectorTerms": [term]}}});
+    let volumes = claim(&world, spec);
+    let group = json!({"metadata": {"annotations": {"pv.beta.kubernetes.io/gid": "7"}}});
+    world.api.change("persistentvolumes", "", "pv", group);
+    pod(&world, "a", &volumes);
+    world
+        .warning("FailedMount", "NodeAffinity check failed for volume \"pv\"")
+        .await;
+    world
+        .api
+        .change("nodes", "", "n1", json!({"metadata": {"labels": {"disk": ""}}}));
+    runs(&world, "a").await;
+    assert_eq!(
+        world
+            .runtime
+            .configuration("a")
+            .unwrap()
+            .security
+            .supplemental_groups,
+        [7]
+    );
+
+    world.cancel.cancel();
+    agent.await.expect("a task").expect("a clean end");
+    pod(&world, "b", &volumes);
+    let _agent = world.start();
+    world
+        .warning("FailedMount", "already in use by another pod")
+        .await;
+    assert_eq!(world.runtime.configuration("b"), None);
+    ends(&world, "a").await;
+    runs(&world, "b").await;
+}
+
+#[tokio::test]
+async fn a_failed_call_is_undone_only_if_it_may_have_had_an_effect() {
+    let cases = [
+        ("stage", Code::InvalidArgument, "stage"),
+        ("stage", Code::DeadlineExceeded, "stage unstage"),
+        ("publish", Code::InvalidArgument, "stage publish unstage"),
+        ("publish", Code::Aborted, "stage publish unpublish unstage"),
+    ];
+    futures::future::join_all(cases.map(async |(call, code, wanted)| {
+        let (mut world, driver, volumes) = with_driver().await;
+        driver.fail(Some((call, code)));
+        let _agent = world.start();
+        pod(&world, "p", &volumes);
+        world.warning("FailedMount", "rpc error").await;
+        ends(&world, "p").await;
+        assert_eq!(story(&driver), wanted);
+    }))
+    .await;
+}
+
+#[tokio::test]
+async fn a_volume_that_cannot_be_unstaged_holds_up_no_pod_and_stays_attached_over_a_restart() {
+    let (mut world, driver, volumes) = with_driver().await;
+    let of_a_kubelet = format!("plugins/kubernetes.io/csi/example.com/{:064}/vol_data.json", 0);
+    let of_a_kubelet = world.config.kubelet_dir.join(of_a_kubelet);
+    let record = br#"{"driverName": "example.com", "volumeHandle": "foreign"}"#;
+    world.host.write_file(&of_a_kubelet, record, 0o600).await.unwrap();
+    driver.fail(Some(("unstage", Code::InvalidArgument)));
+    let agent = world.start();
+    for name in ["a", "b"] {
+        pod(&world, name, &volumes);
+        runs(&world, name).await;
+        ends(&world, name).await;
+    }
+    world.cancel.cancel();
+    agent.await.expect("a task").expect("a clean end");
+    world
+        .api
+        .change("nodes", "", "n1", json!({"status": {"volumesInUse": null}}));
+    let _agent = world.start();
+    eventually("a volume in use", || {
+        node_status(&world)["volumesInUse"].is_array()
+    })
+    .await;
+    driver.fail(None);
+    eventually("no volume in use", || {
+        node_status(&world)["volumesInUse"].is_null()
+    })
+    .await;
+    assert_eq!(story(&driver), ["stage publish unpublish unstage"; 2].join(" "));
+    assert!(!driver.calls().concat().contains("foreign"));
+}
+
+#[tokio::test]
+async fn a_claim_recovers_from_an_expansion_that_the_driver_refuses() {
+    let (mut world, driver, volumes) = with_driver().await;
+    let _agent = world.start();
+    let status = || world.api.get("persistentvolumeclaims", "default", "c").unwrap()["status"].clone();
+    let allocate = |size: &str| {
+        let status = json!({"capacity": {"storage": "1"}, "allocatedResources": {"storage": size},
+            "allocatedResourceStatuses": {"storage": "NodeResizePending"}});
+        world.api.change(
+            "persistentvolumeclaims",
+            "default",
+            "c",
+            json!({"status": status}),
+        );
+    };
+    driver.fail(Some(("expand", Code::OutOfRange)));
+    allocate("9");
+    pod(&world, "p", &volumes);
+    runs(&world, "p").await;
+    assert_eq!(
+        status()["allocatedResourceStatuses"]["storage"],
+        "NodeResizeInfeasible"
+    );
+    driver.fail(None);
+    allocate("5");
+    eventually("the smaller size", || status()["capacity"]["storage"] == "5").await;
+    assert!(
+        driver
+            .calls()
+            .ends_with(&["expand v1 9".into(), "expand v1 5".into()])
+    );
+}
+
+#[tokio::test]
+async fn a_drivers_limit_is_updated_and_a_pod_beyond_it_fails() {
+    let (mut world, driver, volumes) = with_driver().await;
+    let object = json!({"spec": {"nodeAllocatableUpdatePeriodSeconds": 1}});
+    world.api.put("csidrivers", "", "example.com", object);
+    let _agent = world.start();
+    let limit = || {
+        world.api.get("csinodes", "", "n1").unwrap_or_default()["spec"]["drivers"][0]["allocatable"]["count"]
+            .clone()
+    };
+    eventually("the first limit", || limit() == 8).await;
+    driver.lose_a_slot();
+    eventually("the lower limit", || limit() == 7).await;
+    let status = json!({"attached": false, "attachError": {"errorCode": Code::ResourceExhausted as i32}});
+    world
+        .api
+        .put("volumeattachments", "", ATTACHMENT, json!({"status": status}));
+    pod(&world, "p", &volumes);
+    world.phase("Failed").await;
+    assert_eq!(
+        world.api.get("pods", "default", "p").unwrap()["status"]["reason"],
+        "VolumeAttachmentLimitExceeded"
+    );
+    eventually("no volume in use", || {
+        node_status(&world)["volumesInUse"].is_null()
+    })
+    .await;
+    assert_eq!(story(&driver), "");
+}
