@@ -15,6 +15,8 @@ pub struct Config {
     pub cluster_cidr: Option<String>,
     /// `--node-cidr-mask-size`: the prefix length of each node's IPv4 pod CIDR.
     pub node_cidr_mask_size: u8,
+    /// The address at which the nodes serve DNS. With `None`, no Service `kube-dns` is created.
+    pub cluster_dns: Option<std::net::IpAddr>,
     /// The content of `--root-ca-file`, which is published in every namespace.
     pub root_ca_pem: Option<String>,
     /// `--cluster-signing-*`: the CA for CSRs. `None` disables the signing controller.
@@ -38,6 +40,7 @@ impl Config {
             leader_election: Some(LeaderElectionConfig::new("kube-controller-manager", identity)),
             cluster_cidr: None,
             node_cidr_mask_size: 24,
+            cluster_dns: None,
             root_ca_pem: None,
             signing: None,
             api_server_names: Vec::new(),

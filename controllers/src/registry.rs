@@ -6,8 +6,8 @@ use controllers_access::{
     CsrSigningController, RootCaPublisher, ServiceAccountController, TokenCleaner,
 };
 use controllers_network::{
-    ClusterRange, EndpointSliceController, EndpointSliceMirroringController, EndpointsController,
-    LoadBalancerController, NodeIpamController, ServiceCidrController,
+    ClusterRange, DnsServiceController, EndpointSliceController, EndpointSliceMirroringController,
+    EndpointsController, LoadBalancerController, NodeIpamController, ServiceCidrController,
 };
 use controllers_nodes::{
     DeviceTaintEvictionController, NodeLifecycleController, PodGcController, ResourceClaimController,
@@ -122,6 +122,11 @@ pub(crate) fn controllers(
     });
     enabled.add("service-cidr-controller", ServiceCidrController::new);
     enabled.add("service-lb-controller", LoadBalancerController::new);
+    if let Some(address) = config.cluster_dns {
+        enabled.add("dns-service-controller", |informers| {
+            DnsServiceController::new(informers, address)
+        });
+    }
     enabled.add("disruption-controller", |informers| {
         DisruptionController::new(informers, &monitor)
     });

@@ -60,8 +60,14 @@ kubeProxy:
     metricRelabelings:
       - {action: keep, sourceLabels: [__name__], regex: '(kubeproxy|process|rest_client)_.*'}
 
-# The node agents serve DNS, and have no CoreDNS metrics.
+# The node agents serve DNS, and have no CoreDNS metrics. Enable this with the add-on `coredns`.
 coreDns: {enabled: false}
 
 # The store asks for a client certificate that can also read and write its data. See docs/monitoring.md.
 kubeEtcd: {enabled: false}
+
+# This list replaces the chart's own. It also leaves out the mounts of pods below the agent's directories.
+prometheus-node-exporter:
+  extraArgs:
+    - --collector.filesystem.mount-points-exclude=^/(dev|proc|sys|(run|var/lib)/(containerd|docker|kubelet|trireme|trireme-agent)/.+)($|/)
+    - --collector.filesystem.fs-types-exclude=^(autofs|binfmt_misc|bpf|cgroup2?|configfs|debugfs|devpts|devtmpfs|erofs|fusectl|hugetlbfs|iso9660|mqueue|nsfs|overlay|proc|procfs|pstore|rpc_pipefs|securityfs|selinuxfs|squashfs|sysfs|tracefs)$

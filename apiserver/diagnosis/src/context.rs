@@ -4,6 +4,7 @@ use crate::kind::{self, Kind};
 use crate::report::Reference;
 use crate::source::{Lookup, Source};
 use jiff::Timestamp;
+use kuberules::built_in::Part;
 use kuberules::selector::{Operator, Selector};
 use kubeview::core_v1::{self, Pod};
 use kubeview::meta_v1::{Condition, LabelSelector, ObjectMeta};
@@ -63,6 +64,11 @@ impl Context<'_> {
             Lookup::Found(object) => Some(object),
             Lookup::Absent | Lookup::Unknown => None,
         }
+    }
+
+    /// Whether a built-in part is turned on, if that is known.
+    pub(crate) fn runs(&self, part: Part) -> Option<bool> {
+        Some(!self.source.disabled_parts()?.contains(part))
     }
 
     pub(crate) fn is_absent(&self, object: &Reference) -> bool {

@@ -3,6 +3,7 @@
 mod access;
 mod batch;
 mod container;
+mod dns;
 mod extensions;
 mod general;
 mod ingress;
@@ -83,8 +84,8 @@ pub fn is_settled(object: &Value) -> bool {
             kind::POD => pod::is_well(object) && (controller_of(object).is_some() || !holds(object, "Ready")),
             kind::REPLICA_SET => is_revision(object) || ReplicaSet::new(object).spec().replicas() == Some(0),
             kind::JOB => holds(object, "Complete"),
+            kind::CONFIG_MAP => !dns::is_for_coredns(object),
             kind::SECRET
-            | kind::CONFIG_MAP
             | kind::CONTROLLER_REVISION
             | kind::ENDPOINTS
             | kind::ENDPOINT_SLICE
@@ -113,6 +114,7 @@ fn of_living(context: &Context<'_>, object: &Value, is_subject: bool) -> Vec<Fin
         kind::JOB => one(batch::job(context, object, is_subject)),
         kind::CRON_JOB => one(batch::cron_job(context, object)),
         kind::SERVICE => service::examine(context, object),
+        kind::CONFIG_MAP if dns::is_for_coredns(object) => return one(dns::unread_settings(context, object)),
         kind::INGRESS => ingress::examine(context, object),
         kind::NETWORK_POLICY => one(network_policy::examine(context, object)),
         kind::CLAIM => one(storage::claim(context, object)),

@@ -3,6 +3,7 @@
 use crate::kind::Kind;
 use crate::report::Reference;
 use jiff::Timestamp;
+use kuberules::built_in::Disabled;
 use kuberules::selector::Selector;
 use serde_json::Value;
 
@@ -19,6 +20,9 @@ pub trait Source {
 
     /// Returns what has recently failed for the object, and hasn't worked since.
     fn failures(&self, object: &Reference, attempt: Attempt) -> Vec<Failures>;
+
+    /// Returns the built-in parts that are turned off, if that is known.
+    fn disabled_parts(&self) -> Option<Disabled>;
 
     /// Returns when the first certificate of a chain expires. The chain is PEM in base64.
     fn expiry(&self, chain: &str) -> Option<Timestamp>;

@@ -9,6 +9,7 @@ use crate::{
     Attempt, Context, Failures, Findings, Gap, Lookup, Reference, Source, Verdict, examine, is_settled, plane,
 };
 use jiff::Timestamp;
+use kuberules::built_in::Disabled;
 use kuberules::selector::Selector;
 use serde_json::{Value, json};
 
@@ -174,6 +175,10 @@ impl Source for Cluster<'_> {
             .collect()
     }
 
+    fn disabled_parts(&self) -> Option<Disabled> {
+        self.case["disabled"].as_str().unwrap_or("").parse().ok()
+    }
+
     fn expiry(&self, chain: &str) -> Option<Timestamp> {
         chain.parse().ok()
     }
@@ -206,6 +211,11 @@ fn broken_pods_get_their_cause() {
 #[test]
 fn other_broken_objects_get_their_cause() {
     check(include_str!("tests/objects.yaml"));
+}
+
+#[test]
+fn a_built_in_part_that_is_off_is_not_blamed() {
+    check(include_str!("tests/built_in.yaml"));
 }
 
 #[test]

@@ -25,6 +25,7 @@ use base64::engine::general_purpose::STANDARD;
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Request};
 use hyper::body::Incoming;
+use kuberules::built_in::{self, Part};
 use kubeview::View;
 use kubeview::apiregistration_v1::APIService;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -183,6 +184,14 @@ async fn sync_api_services(state: &State) -> Result<(), ApiError> {
     let cache = state.filled("apiregistration.k8s.io", "apiservices").await?;
     let start = Start::After(cache.revision());
     let mut changes = cache.subscribe(start, Filter::default())?.queue;
+    let namespaces = state.filled("", "namespaces").await?;
+    let with_list = Filter {
+        name: Some(built_in::NAMESPACE.to_owned()),
+        ..Filter::default()
+    };
+    let mut switches = namespaces
+        .subscribe(Start::After(namespaces.revision()), with_list)?
+        .queue;
     loop {
         // Only simulations run without TLS. They skip the front proxy's CA, because generating keys isn't
         // deterministic.
@@ -204,6 +213,9 @@ async fn sync_api_services(state: &State) -> Result<(), ApiError> {
         check_all(state, remotes, locals).await?;
         tokio::select! {
             change = changes.recv() => if change.is_none() {
+                return Ok(());
+            },
+            change = switches.recv() => if change.is_none() {
                 return Ok(());
             },
             () = tokio::time::sleep(CHECK_INTERVAL) => {}
@@ -240,12 +252,16 @@ async fn check_all(state: &State, remotes: Vec<Remote>, locals: Vec<String>) -> 
         found.insert(key.clone(), resources.ok());
         known.insert(key, remote);
     }
-    // The built-in `metrics.k8s.io` needs a client certificate for the node agents.
-    if state.config.kubelet.is_some() {
+    // The built-in `metrics.k8s.io` needs a client certificate for the node agents. It stays as it is while the list
+    // of disabled parts is unknown.
+    let is_off = state
+        .disabled_parts()
+        .map(|disabled| disabled.contains(Part::Metrics));
+    if state.config.kubelet.is_some() && is_off != Some(true) {
         let group_version = (usage::GROUP.to_owned(), usage::VERSION.to_owned());
         found
             .entry(group_version)
-            .or_insert_with(|| Some(crate::usage::resources()));
+            .or_insert_with(|| is_off.map(|_| crate::usage::resources()));
     }
     let registry = state.registry();
     let present: Vec<GroupVersionResource> = registry

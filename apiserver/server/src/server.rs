@@ -18,6 +18,7 @@ use crate::store::{EncryptionProviders, StoreClient, run_compaction, sync_member
 use anyhow::Context as _;
 use apiserver_core::admission::{DefaultTolerations, Plugins};
 use futures::future::BoxFuture;
+use kuberules::built_in::Disabled;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -37,6 +38,7 @@ pub struct ApiServer {
     audit: Option<Arc<AuditLog>>,
     history: Option<HistorySettings>,
     budgets: Option<Budgets>,
+    disabled: Disabled,
     syncs_members: bool,
     store_cluster: Option<u64>,
     more_encryption_keys: Vec<[u8; 32]>,
@@ -77,6 +79,7 @@ impl ApiServer {
             audit: None,
             history: None,
             budgets: None,
+            disabled: Disabled::default(),
             syncs_members: false,
             store_cluster: None,
             more_encryption_keys: Vec::new(),
@@ -154,6 +157,12 @@ impl ApiServer {
             budgets: Some(budgets),
             ..self
         }
+    }
+
+    /// Turns built-in parts off, unless the cluster already has a list of them.
+    #[must_use]
+    pub fn with_disabled(self, disabled: Disabled) -> Self {
+        Self { disabled, ..self }
     }
 
     /// Makes the server also connect to members that join the store later, at the addresses that they advertise.
@@ -399,8 +408,9 @@ impl BoundApiServer {
         background.run("token Secret loop", &state, |state| async move {
             crate::startup::sync_token_secrets(&state).await
         });
-        background.run("start-up loop", &chain, |chain| {
-            crate::startup::run(Arc::clone(&chain.state), Arc::clone(&chain.health))
+        let disabled = server.disabled;
+        background.run("start-up loop", &chain, move |chain| {
+            crate::startup::run(Arc::clone(&chain.state), Arc::clone(&chain.health), disabled)
         });
         let foreign_data = cancel.run_until_cancelled(state.store.foreign_data()).await;
         tracing::info!("the API server is shutting down");

@@ -4,6 +4,7 @@
 
 mod account_tokens;
 mod components;
+mod disabled_parts;
 mod endpoints;
 mod ensure;
 mod identity;
@@ -20,6 +21,7 @@ use crate::store::StoreError;
 use apiserver_core::ApiError;
 use apiserver_core::service_ip::first_ip;
 use ensure::ensure_all;
+use kuberules::built_in::Disabled;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -39,10 +41,10 @@ const RETRY_MAX: Duration = Duration::from_secs(3);
 const REPAIR_AT_START: Duration = Duration::from_secs(20);
 
 /// Creates the start-up objects, marks the server as started, and maintains the objects until dropped.
-pub(crate) async fn run(state: Arc<State>, health: Arc<Health>) {
+pub(crate) async fn run(state: Arc<State>, health: Arc<Health>, disabled: Disabled) {
     let mut backoff = Backoff::new(RETRY, RETRY_MAX, state.env.random.fork());
     let (mut suspects, mut repair_at) = (BTreeMap::new(), Instant::now());
-    while let Err(error) = objects(&state).await {
+    while let Err(error) = objects(&state, disabled).await {
         tracing::warn!(%error, "failed to create the start-up objects; retrying");
         // Only deletions make room in a full store, and they need a ready server. The loop below tries again.
         if error == StoreError::Full.into() {
@@ -59,6 +61,7 @@ pub(crate) async fn run(state: Arc<State>, health: Arc<Health>) {
         }
         tokio::time::sleep(backoff.delay()).await;
     }
+    disabled_parts::warn_if_overruled(&state, disabled);
     health.started.store(true, Ordering::Relaxed);
     let (mut objects_at, mut repair_at) = (Instant::now() + OBJECTS_EVERY, Instant::now() + REPAIR_EVERY);
     let mut suspects = BTreeMap::new();
@@ -74,7 +77,10 @@ pub(crate) async fn run(state: Arc<State>, health: Arc<Health>) {
             );
             if Instant::now() >= objects_at {
                 objects_at = Instant::now() + OBJECTS_EVERY;
-                log("failed to reconcile the start-up objects", objects(&state).await);
+                log(
+                    "failed to reconcile the start-up objects",
+                    objects(&state, disabled).await,
+                );
             }
             if Instant::now() >= repair_at {
                 repair_at = Instant::now() + REPAIR_EVERY;
@@ -133,12 +139,14 @@ fn log(what: &str, outcome: Result<(), ApiError>) {
     }
 }
 
-async fn objects(state: &State) -> Result<(), ApiError> {
+async fn objects(state: &State, disabled: Disabled) -> Result<(), ApiError> {
     // The server must not become ready before it serves all existing CRDs.
     crate::custom::catch_up(state).await?;
     let mut all = kubeschema::startup_objects();
     let mut objects_of = |resource: &str| all.remove(resource).unwrap_or_default();
     ensure_all(state, "", "namespaces", objects_of("namespaces")).await?;
+    // This precedes the roles, so that no component of a new cluster reads the Namespace without its list.
+    disabled_parts::seed(state, disabled).await?;
     let mut roles = objects_of("clusterroles");
     roles.push(components::controllers_role(&roles));
     roles.push(components::network_policies_role());
@@ -149,10 +157,18 @@ async fn objects(state: &State) -> Result<(), ApiError> {
     bindings.extend(components::bindings());
     policy::reconcile(state, "clusterrolebindings", bindings).await?;
     let mut roles = objects_of("roles");
-    roles.extend([components::cluster_info_role(), components::dns_role()]);
+    roles.extend([
+        components::cluster_info_role(),
+        components::dns_role(),
+        components::dns_service_role(),
+    ]);
     policy::reconcile(state, "roles", roles).await?;
     let mut bindings = objects_of("rolebindings");
-    bindings.extend([components::cluster_info_binding(), components::dns_binding()]);
+    bindings.extend([
+        components::cluster_info_binding(),
+        components::dns_binding(),
+        components::dns_service_binding(),
+    ]);
     policy::reconcile(state, "rolebindings", bindings).await?;
     for (group, resource) in [
         ("scheduling.k8s.io", "priorityclasses"),

@@ -24,10 +24,11 @@ use aggregation::Aggregation;
 use apiserver_core::custom::Crd;
 use apiserver_core::discovery::Catalog;
 use apiserver_core::openapi::OpenApi;
-use apiserver_core::{ApiError, Registry, Resource};
+use apiserver_core::{ApiError, Registry, Resource, tree};
 use configurations::Configurations;
 use crds::ServedCrds;
 use jiff::Timestamp;
+use kuberules::built_in;
 use parking_lot::{Mutex, RwLock};
 use quota_queues::QuotaQueues;
 use reachability::Reachability;
@@ -230,5 +231,13 @@ impl State {
         let cache = self.cache_of(&resource);
         self.caches.ready(&cache).await?;
         Ok(cache)
+    }
+
+    /// Returns the built-in parts that are turned off, or `None` if the list can't be read.
+    pub(crate) fn disabled_parts(&self) -> Option<built_in::Disabled> {
+        let resource = self.built_in("", "namespaces").ok()?;
+        let namespace = self.cache_of(&resource).get(built_in::NAMESPACE)?.value();
+        let list = tree::annotation(&namespace, built_in::ANNOTATION);
+        list.unwrap_or("").parse().ok()
     }
 }

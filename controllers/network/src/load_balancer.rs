@@ -5,23 +5,28 @@
 //!
 //! Invariants:
 //! - A Service never takes over a port that is in use by the node's own programs, a pod or another Service.
-//! - Addresses that other controllers assigned are left alone, so MetalLB works without configuration.
+//! - Addresses that other controllers assigned are left alone. So is a Service that asks for a certain address, or whose
+//!   addresses another controller keeps removing.
+//! - When the part `load-balancer` is turned off, only this controller's addresses and conditions are removed.
 //!
 //! Follows the rules for nodes and classes of `cloud-provider/controllers/service/controller.go` (1.36).
 
 mod plan;
 mod ports;
+mod requests;
 #[cfg(test)]
 mod tests;
 
 use crate::endpoints::service_of;
+use crate::switches;
 use controllers_runtime::action::Plan;
 use controllers_runtime::object::{Key, MetaView, Object};
 use controllers_runtime::pod_state;
 use controllers_runtime::runner::{Cache, Context, Controller, Informers, Watches};
-use k8s_openapi::api::core::v1::{Node, Pod, Service};
+use k8s_openapi::api::core::v1::{Namespace, Node, Pod, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kubeclient::Index;
+use kuberules::built_in::{NAMESPACE, Part};
 use plan::{Observed, claimed_ports, depends_on, is_balanced, node_matters, plan};
 use ports::{Port, host_ports, service_ports};
 use std::collections::BTreeMap;
@@ -32,6 +37,7 @@ const BALANCED: &str = "balanced";
 
 pub struct LoadBalancerController {
     services: Cache<Service>,
+    namespaces: Cache<Namespace>,
     nodes: Cache<Node>,
     slices: Cache<EndpointSlice>,
     pods: Cache<Pod>,
@@ -55,6 +61,7 @@ impl LoadBalancerController {
             }),
             pods_by_port: pods.index("host-port", |pod| values(host_ports(pod))),
             services,
+            namespaces: informers.of(),
             nodes: informers.of(),
             slices,
             pods,
@@ -82,6 +89,13 @@ impl Controller for LoadBalancerController {
     }
 
     fn watch(&self, watches: &mut Watches<'_>) {
+        let services = self.services.clone();
+        watches.related(&self.namespaces, move |namespace| {
+            match namespace.metadata.name() {
+                NAMESPACE => services.keys_where(is_balanced),
+                _ => Vec::new(),
+            }
+        });
         // A change to a Service or a pod may take or free ports that other Services want.
         let by_port = self.services_by_port.clone();
         watches.on(&self.services, move |change| {
@@ -144,8 +158,12 @@ impl Controller for LoadBalancerController {
         let Some(service) = self.services.get(key) else {
             return Plan::nothing();
         };
-        if !is_balanced(&service) {
+        let is_on = switches::runs(&self.namespaces, Part::LoadBalancer);
+        if !is_balanced(&service) || is_on == Some(false) {
             return plan::withdraw(&service);
+        }
+        if is_on.is_none() {
+            return Plan::nothing();
         }
         plan(&Observed {
             services: with_ports(&self.services_by_port, service_ports(&service))

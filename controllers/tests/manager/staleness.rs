@@ -4,6 +4,7 @@
 //!
 //! A seed determines everything: `TRIREME_SEEDS=60..600` runs other seeds than the first 60.
 
+mod built_in;
 mod disruption;
 mod endpoints;
 mod expiry;

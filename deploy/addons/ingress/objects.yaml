@@ -83,7 +83,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: traefik
-          image: docker.io/library/traefik:v3.7.1
+          image: docker.io/library/traefik:v3.7.13
           command: [traefik]
           args:
             - --global.checknewversion=false

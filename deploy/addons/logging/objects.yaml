@@ -51,7 +51,7 @@ spec:
         fsGroupChangePolicy: OnRootMismatch
       containers:
         - name: store
-          image: docker.io/balabit/syslog-ng:3.38.1
+          image: docker.io/balabit/syslog-ng:4.11.0
           command:
             - /usr/sbin/syslog-ng
             - --foreground
@@ -81,7 +81,7 @@ spec:
             - {name: state, mountPath: /state}
             - {name: data, mountPath: /logs}
         - name: expiry
-          image: docker.io/balabit/syslog-ng:3.38.1
+          image: docker.io/balabit/syslog-ng:4.11.0
           command: [/config/expire]
           resources:
             requests: {cpu: 5m, memory: 8Mi}
@@ -125,7 +125,7 @@ spec:
         supplementalGroups: [0]
       containers:
         - name: collector
-          image: docker.io/balabit/syslog-ng:3.38.1
+          image: docker.io/balabit/syslog-ng:4.11.0
           command:
             - /usr/sbin/syslog-ng
             - --foreground

@@ -74,7 +74,7 @@ spec:
         fsGroupChangePolicy: OnRootMismatch
       containers:
         - name: prometheus
-          image: quay.io/prometheus/prometheus:v2.34.0
+          image: quay.io/prometheus/prometheus:v3.14.0
           command: [/bin/prometheus]
           args:
             - --config.file=/config/prometheus.yaml

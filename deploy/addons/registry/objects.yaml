@@ -102,8 +102,11 @@ spec:
         fsGroupChangePolicy: OnRootMismatch
       containers:
         - name: registry
-          image: docker.io/library/registry:2.8.2
+          image: docker.io/library/registry:3.1.1
           command: [registry, serve, /config/registry.yaml]
+          env:
+            # Otherwise it keeps trying to send traces to localhost.
+            - {name: OTEL_TRACES_EXPORTER, value: none}
           ports:
             - {name: http, containerPort: 5000}
           readinessProbe:
@@ -152,7 +155,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: traefik
-          image: docker.io/library/traefik:v3.7.1
+          image: docker.io/library/traefik:v3.7.13
           command: [traefik]
           args:
             - --global.checknewversion=false

@@ -235,6 +235,7 @@ pub fn controllers(options: &Controllers) -> anyhow::Result<controllers::Config>
     let mut config = controllers::Config::new(client, &candidate(options));
     options.network.check()?;
     config.cluster_cidr = Some(options.network.pod_cidr.to_string());
+    config.cluster_dns = Some(options.network.dns()?.into());
     config.node = node;
     config.unscheduled_pod_threshold = threshold.map_or(config.unscheduled_pod_threshold, usize::from);
     config.root_ca_pem = Some(ca_pem.clone());

@@ -1,9 +1,12 @@
 //! `trireme addons`: installs other projects' programs into any cluster, from the manifests in `deploy/addons`.
+//! It also turns built-in parts off and on.
 
 mod catalog;
+mod cluster_dns;
 mod images;
 mod installation;
 mod manifest;
+mod parts;
 mod readiness;
 #[cfg(test)]
 mod tests;
@@ -13,10 +16,12 @@ pub use catalog::Wanted;
 use crate::cluster::Cluster;
 use crate::{access, profile};
 use anyhow::{Context as _, bail};
-use catalog::{ADDONS, Addon, BUILT_IN};
+use catalog::{ADDONS, Addon, BUILT_IN, Switch};
 use clap::{Args, Subcommand};
 use images::Images;
 use installation::Installation;
+use kuberules::built_in::{Disabled, Part};
+use parts::Position;
 use serde::Serialize;
 use std::time::Duration;
 use trireme_host::output::explain;
@@ -29,9 +34,9 @@ const WAIT_SECONDS: u64 = 300;
 pub enum Command {
     /// List the add-ons with their state, and the features that are built in
     List(List),
-    /// Install or update add-ons, and wait until they work
+    /// Install or update add-ons, and wait until they work; or turn built-in parts on
     Enable(Enable),
-    /// Remove add-ons; their stored data is kept
+    /// Remove add-ons, or turn built-in parts off; stored data is kept
     Disable(Disable),
 }
 
@@ -63,7 +68,7 @@ pub struct Disable {
 
 #[derive(Debug, Args)]
 struct Selection {
-    /// `ingress`, `registry`, `monitoring` or `logging`
+    /// `ingress`, `registry`, `monitoring`, `logging`, `coredns`, or a built-in part such as `load-balancer`
     #[arg(value_name = "NAME", required = true, value_delimiter = ',')]
     names: Vec<String>,
     #[command(flatten)]
@@ -82,13 +87,16 @@ pub async fn run(command: &Command) -> anyhow::Result<()> {
     }
 }
 
-/// Enables the add-ons of `trireme up --addons`. Those that are installed already keep their images.
-pub async fn after_up(profile: &str, wanted: &Wanted) -> anyhow::Result<()> {
+/// Applies `--addons` and `--disable` of `trireme up`. Add-ons that are installed already keep their images.
+pub async fn after_up(profile: &str, wanted: &Wanted, disabled: &[Part]) -> anyhow::Result<()> {
     tell_built_in(wanted);
-    if wanted.addons.is_empty() {
+    if wanted.addons.is_empty() && wanted.parts.is_empty() && disabled.is_empty() {
         return Ok(());
     }
-    let installations = installations(&Cluster::open(profile)?.client()?, wanted)?;
+    let client = Cluster::open(profile)?.client()?;
+    parts::turn(&client, &wanted.parts, Position::On).await?;
+    parts::turn(&client, disabled, Position::Off).await?;
+    let installations = installations(&client, wanted)?;
     for installation in &installations {
         if !installation.is_complete().await? {
             installation.apply(&Images::default()).await?;
@@ -102,12 +110,14 @@ async fn enable(options: &Enable) -> anyhow::Result<()> {
     let Selection { names, target, wait } = &options.selection;
     let wanted = Wanted::by_names(names)?;
     tell_built_in(&wanted);
-    if wanted.addons.is_empty() {
+    if wanted.addons.is_empty() && wanted.parts.is_empty() {
         return Ok(());
     }
-    let installations = installations(&access::open(target)?.client, &wanted)?;
+    let client = access::open(target)?.client;
+    let installations = installations(&client, &wanted)?;
     let programs = installations.iter().flat_map(Installation::images);
     options.images.check(&Vec::from_iter(programs))?;
+    parts::turn(&client, &wanted.parts, Position::On).await?;
     // All add-ons start at the same time.
     for installation in &installations {
         installation.apply(&options.images).await?;
@@ -140,10 +150,16 @@ async fn wait_for_all(installations: &[Installation], seconds: u64, which: &Whic
 async fn disable(options: &Disable) -> anyhow::Result<()> {
     let Selection { names, target, wait } = &options.selection;
     let wanted = Wanted::by_names(names)?;
-    if let Some(feature) = wanted.built_in.first() {
-        bail!("`{}` is built in and can't be disabled", feature.name);
+    for feature in &wanted.built_in {
+        match feature.switch {
+            Switch::Of(_) => {}
+            Switch::AlwaysOn => bail!("`{}` is built in and can't be disabled", feature.name),
+            Switch::NotIncluded => bail!("`{}` isn't included: {}", feature.name, feature.description),
+        }
     }
-    for installation in installations(&access::open(target)?.client, &wanted)? {
+    let client = access::open(target)?.client;
+    parts::turn(&client, &wanted.parts, Position::Off).await?;
+    for installation in installations(&client, &wanted)? {
         let name = installation.addon.name;
         let removal = installation.remove(options.delete_data, Duration::from_secs(*wait));
         let notes = removal
@@ -167,20 +183,20 @@ struct Row {
 
 /// Prints the list even if no cluster answers, because it also tells what there is to choose from.
 async fn list(options: &List) -> anyhow::Result<()> {
-    let states = match states(&options.target).await {
-        Ok(states) => states,
+    let (disabled, states) = match states(&options.target).await {
+        Ok((disabled, states)) => (Some(disabled), states),
         Err(error) => {
             eprintln!("the state of the add-ons is unknown: {}", explain(&error));
             let mut states = Vec::new();
             for addon in ADDONS {
                 states.push(("available", manifest::Manifest::of(addon)?.images()));
             }
-            states
+            (None, states)
         }
     };
     let mut rows = Vec::from_iter(BUILT_IN.iter().map(|feature| Row {
         name: feature.name,
-        state: "built in",
+        state: state_of(feature.switch, disabled),
         description: feature.description,
         images: Vec::new(),
     }));
@@ -196,20 +212,29 @@ async fn list(options: &List) -> anyhow::Result<()> {
         Output::Json => println!("{}", serde_json::to_string_pretty(&rows)?),
         Output::Text => {
             for row in rows {
-                println!("{:<20} {:<13} {}", row.name, row.state, row.description);
+                println!("{:<22} {:<13} {}", row.name, row.state, row.description);
             }
         }
     }
     Ok(())
 }
 
-async fn states(target: &Target) -> anyhow::Result<Vec<(&'static str, Vec<String>)>> {
+fn state_of(switch: Switch, disabled: Option<Disabled>) -> &'static str {
+    match (switch, disabled) {
+        (Switch::NotIncluded, _) => "not included",
+        (Switch::Of(_), None) => "available",
+        (Switch::Of(part), Some(disabled)) if disabled.contains(part) => "disabled",
+        _ => "built in",
+    }
+}
+
+async fn states(target: &Target) -> anyhow::Result<(Disabled, Vec<(&'static str, Vec<String>)>)> {
     let client = access::open(target)?.client;
     let mut states = Vec::new();
     for addon in ADDONS {
         states.push(Installation::new(&client, addon)?.state().await?);
     }
-    Ok(states)
+    Ok((parts::read(&client).await?.0, states))
 }
 
 fn installations(client: &kube::Client, wanted: &Wanted) -> anyhow::Result<Vec<Installation>> {
@@ -219,10 +244,12 @@ fn installations(client: &kube::Client, wanted: &Wanted) -> anyhow::Result<Vec<I
 
 fn tell_built_in(wanted: &Wanted) {
     for feature in &wanted.built_in {
-        println!(
-            "`{}` is built in and always on: {}",
-            feature.name, feature.description
-        );
+        let state = match feature.switch {
+            Switch::Of(_) => continue,
+            Switch::AlwaysOn => "is built in and always on",
+            Switch::NotIncluded => "isn't included",
+        };
+        println!("`{}` {state}: {}", feature.name, feature.description);
     }
 }
 

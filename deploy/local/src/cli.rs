@@ -7,6 +7,7 @@ pub mod url;
 use crate::profile::{self, regions};
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser as _};
 use clap::{Args, Parser, Subcommand};
+use kuberules::built_in::Part;
 use std::path::PathBuf;
 use std::time::Duration;
 use trireme_config::simulated_nodes::MAX_SIMULATED_NODES;
@@ -140,6 +141,9 @@ pub struct Up {
     /// Enable add-ons once the cluster runs; `trireme addons list` lists them
     #[arg(long, value_name = "NAME,NAME,...", value_delimiter = ',')]
     pub addons: Vec<String>,
+    /// Turn built-in parts off: load-balancer, network-policy, service-proxy, dns, default-storage-class, metrics
+    #[arg(long, value_name = "PART,PART,...", value_delimiter = ',')]
+    pub disable: Vec<Part>,
     /// Give pods and Services of a new cluster IPv6 addresses as well
     #[arg(long)]
     pub dual_stack: bool,

@@ -30,6 +30,7 @@ use crate::profile::{self, Machine, Profile, Role, Topology};
 use crate::{machine, network, preflight};
 use anyhow::{Context as _, bail, ensure};
 use clap::ValueEnum as _;
+use kuberules::built_in::Disabled;
 use rustix::process::Signal;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
@@ -64,6 +65,8 @@ pub struct Cluster {
     source: Option<Source>,
     /// Manifest of the network plugin to install.
     network_plugin: Option<PathBuf>,
+    /// The built-in parts that a new cluster starts without.
+    disabled: Disabled,
     env: Env,
 }
 
@@ -76,6 +79,7 @@ impl Cluster {
             program: std::env::current_exe().unwrap_or_else(|_| "trireme".into()),
             source: None,
             network_plugin: None,
+            disabled: Disabled::default(),
             env: Env::production(),
         }
     }
@@ -450,6 +454,7 @@ fn plan(mut profile: Profile, options: &Up) -> anyhow::Result<Cluster> {
     Ok(Cluster {
         source,
         network_plugin,
+        disabled: options.disable.as_slice().into(),
         ..Cluster::new(profile)
     })
 }

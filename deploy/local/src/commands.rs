@@ -5,7 +5,7 @@ use crate::cluster::fault::command;
 use crate::cluster::{self, forwarder};
 use crate::load::load_archive;
 use crate::{addons, chaos, health, listings, logs, minikube, service};
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 use std::path::Path;
 use std::process::ExitCode;
 use trireme_host::output::is_for_person;
@@ -50,8 +50,11 @@ pub fn run(command: Command) -> anyhow::Result<ExitCode> {
 async fn up(options: &Up) -> anyhow::Result<()> {
     // A wrong name is reported before anything is created.
     let wanted = addons::Wanted::by_names(&options.addons)?;
+    if let Some(part) = wanted.parts.iter().find(|part| options.disable.contains(part)) {
+        bail!("`{part}` is in both --addons and --disable");
+    }
     cluster::up(options).await?;
-    addons::after_up(&options.selected.profile, &wanted).await?;
+    addons::after_up(&options.selected.profile, &wanted, &options.disable).await?;
     if is_for_person() {
         let flag = match &*options.selected.profile {
             DEFAULT_PROFILE => String::new(),

@@ -42,6 +42,8 @@ pub fn services_and_policies_take_effect(world: &World) {
     no_service_takes_a_port_from_its_owner(world);
     a_policy_is_felt(world);
     resolvers_are_read_from_the_cluster(world);
+    an_alias_leads_to_a_service(world);
+    the_load_balancer_is_turned_off_and_on(world);
 }
 
 fn a_load_balancer_has_an_address(world: &World) {
@@ -144,6 +146,41 @@ fn resolvers_are_read_from_the_cluster(world: &World) {
     world.kubectl_until(&["events", "--namespace=kube-system"], |events| {
         events.contains("InvalidConfiguration") && events.contains("upstreamNameservers: not a JSON list")
     });
+}
+
+fn an_alias_leads_to_a_service(world: &World) {
+    let aliases = r#"{"data": {"upstreamNameservers": null, "aliases": "*.shop.test kube-dns.kube-system.svc.cluster.local"}}"#;
+    world.kubectl(&[
+        "patch",
+        "configmap",
+        "kube-dns",
+        "--namespace=kube-system",
+        "-p",
+        aliases,
+    ]);
+    let service = world.kubectl(&["get", "service", "kube-dns", "--namespace=kube-system"]);
+    assert!(service.contains("10.96.0.10"), "{service}");
+    let resolves = || {
+        let words = ["exec", "friend", "--", "/hello", "resolve", "login.shop.test"];
+        let output = world.kubectl_command(&words).output().expect("kubectl");
+        output.stdout.starts_with(b"10.96.0.10")
+    };
+    assert!(wait(resolves), "the alias doesn't resolve");
+}
+
+/// No other scenario has a load balancer.
+fn the_load_balancer_is_turned_off_and_on(world: &World) {
+    let addresses = [
+        "get",
+        "services",
+        "-A",
+        "-o",
+        "jsonpath={.items[*].status.loadBalancer.ingress[*].ip}",
+    ];
+    world.trireme(&["addons", "disable", "load-balancer"]);
+    world.kubectl_until(&addresses, |found| found.trim().is_empty());
+    world.trireme(&["addons", "enable", "load-balancer"]);
+    world.kubectl_until(&addresses, |found| !found.trim().is_empty());
 }
 
 pub fn a_cron_job_runs(world: &World) {

@@ -7,6 +7,7 @@
 //! [`resources::PodResources`] and builds a [`selector::Selector`] directly on the JSON. It decodes objects into those
 //! types only for quotas.
 
+pub mod built_in;
 pub mod folder_volumes;
 pub mod hash;
 pub mod host_ports;

@@ -14,6 +14,7 @@ use nodeagent_server_host::config::NodeAgentConfig;
 use nodeagent_server_host::host::NodeHost;
 use nodeagent_server_host::tasks::{self, supervised};
 use nodeagent_server_network::cluster_dns;
+use nodeagent_server_network::disabled_parts;
 use nodeagent_server_network::network_policy::{self, OwnPods};
 use nodeagent_server_network::nftables::{Nft, RulesetSink};
 use nodeagent_server_network::service_proxy;
@@ -32,6 +33,7 @@ use nodeagent_server_runtime::plugins;
 use nodeagent_server_runtime::probe_counts::ProbeCounts;
 use nodeagent_server_runtime::rule_states::RuleStates;
 use nodeagent_server_runtime::runtime::Runtime;
+use nodeagent_server_runtime::switches::Switches;
 use nodeagent_server_runtime::trials::Trials;
 use std::error::Error;
 use std::sync::{Arc, OnceLock};
@@ -221,6 +223,7 @@ impl NodeAgent {
             volumes_reported: watch::Sender::new(Vec::new()),
             shutting_down: CancellationToken::new(),
             rule_states: RuleStates::default(),
+            switches: Switches::default(),
             reserved,
             policy_gate: OnceLock::new(),
             zone: watch::Sender::new(None),
@@ -262,6 +265,11 @@ impl NodeAgent {
         // while no API server responds.
         let slices = service_proxy::watch_slices(&client, &env);
         if let Some(sink) = service_rules.clone() {
+            tasks.spawn(supervised(
+                "list of disabled parts",
+                shared(),
+                disabled_parts::follow,
+            ));
             let proxy = service_proxy::proxy_services(shared(), slices.store().clone(), sink);
             tasks.spawn(forever(proxy));
         }
@@ -273,10 +281,7 @@ impl NodeAgent {
                 shared(),
                 node::watch_name_servers,
             ));
-            let (context, slices, cancel) = (shared(), slices.store().clone(), cancel.clone());
-            tasks.spawn(tasks::supervise("DNS server", move || {
-                cluster_dns::serve(Arc::clone(&context), slices.clone(), cancel.clone())
-            }));
+            tasks.spawn(forever(cluster_dns::serve(shared(), slices.store().clone())));
         }
         let endpoint_slices = slices.store().clone();
         // The task that watches the API servers also keeps the EndpointSlice informer alive for the other tasks.

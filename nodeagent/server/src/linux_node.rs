@@ -8,7 +8,7 @@ use nodeagent_server_host::config::NodeAgentConfig;
 use nodeagent_server_host::host::{LinuxHost, protect_directories};
 use nodeagent_server_host::tasks;
 use nodeagent_server_host::{foreign_files, known_servers, programs, registries};
-use nodeagent_server_network::network_policy;
+use nodeagent_server_network::{disabled_parts, network_policy};
 use nodeagent_server_runtime::containerd::{self, Containerd, Importer, Preload};
 use nodeagent_server_runtime::image_records;
 use nodeagent_server_runtime::runtime::{CriRuntime, external};
@@ -106,6 +106,7 @@ async fn live(mut config: NodeAgentConfig, env: Env, cancel: CancellationToken) 
 /// The agent rebuilds these files if it can't use them.
 fn keep_foreign_state(data_dir: &Path) -> io::Result<()> {
     foreign_files::keep_state(&image_records::file(data_dir))?;
+    foreign_files::keep_state(&disabled_parts::file(data_dir))?;
     foreign_files::keep_state(&known_servers::file(data_dir))?;
     foreign_files::keep_state(&network_policy::scopes::file(data_dir))
 }

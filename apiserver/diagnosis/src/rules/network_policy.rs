@@ -8,6 +8,7 @@ use crate::kind;
 use crate::references::pod_selector;
 use crate::report::Reference;
 use crate::words::{labelled, list};
+use kuberules::built_in::Part;
 use kubeview::core_v1::{Pod, Service};
 use kubeview::networking_v1::{NetworkPolicy, NetworkPolicyPeer, NetworkPolicyPort};
 use kubeview::{List, View};
@@ -17,7 +18,8 @@ const RULE: &str = "network-policy";
 /// So many pods of a policy are examined.
 const SAMPLE: usize = 16;
 
-/// Reads the policies that isolate a pod in one direction.
+/// Reads the policies that isolate a pod in one direction. A plugin that enforces them in the agent's place may have
+/// policies of its own that allow more, so none counts then.
 fn isolating(context: &Context<'_>, pod: &Value, direction: &str) -> impl Iterator<Item = Value> {
     context
         .visible(kind::NETWORK_POLICY, metadata(pod).namespace())
@@ -26,6 +28,7 @@ fn isolating(context: &Context<'_>, pod: &Value, direction: &str) -> impl Iterat
             !Pod::new(pod).spec().host_network()
                 && spec.policy_types().contains(direction)
                 && selects(&selector(spec.pod_selector()), metadata(pod))
+                && context.runs(Part::NetworkPolicy) == Some(true)
         })
 }
 
@@ -150,6 +153,7 @@ fn egress(context: &Context<'_>, pod: &Value) -> Option<Finding> {
     // The node's own DNS server is always reachable.
     let needs_rule = || {
         matches!(Pod::new(pod).spec().dns_policy(), "None" | "Default")
+            || context.runs(Part::Dns) == Some(false)
             || context
                 .find(&kind::SERVICE.named("kube-system", "kube-dns"))
                 .is_some_and(|dns| pod_selector(&dns).is_some())

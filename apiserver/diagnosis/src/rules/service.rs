@@ -1,6 +1,6 @@
 //! Why a Service gets no traffic to its pods.
 
-use super::{network_policy, pod, refusals, workload};
+use super::{dns, network_policy, pod, refusals, workload};
 use crate::context::{
     APPLYING, Context, PATIENCE, condition, holds, is_deleted, metadata, selects, workload_of,
 };
@@ -10,6 +10,7 @@ use crate::plane::{CONTROLLERS, lease_of};
 use crate::references::{pod_selector, template};
 use crate::report::Reference;
 use crate::words::{labelled, list, scalar};
+use kuberules::built_in::Part;
 use kuberules::selector::Selector;
 use kubeview::View;
 use kubeview::apps_v1::Deployment;
@@ -25,7 +26,7 @@ pub(super) const SAMPLE: usize = 8;
 const NEIGHBOURS: usize = 100;
 
 pub(super) fn examine(context: &Context<'_>, service: &Value) -> Vec<Finding> {
-    if context.age(service) < APPLYING {
+    if context.age(service) < APPLYING || dns::is_served_by_nodes(context, service) {
         return Vec::new();
     }
     if Service::new(service).spec().type_() == "ExternalName" {
@@ -306,6 +307,10 @@ fn load_balancer(context: &Context<'_>, service: &Value) -> Option<Finding> {
     }
     let warning = context.events(service).into_iter().find(|event| event.is_warning);
     let (why, remedy) = match view.spec().load_balancer_class() {
+        None if context.runs(Part::LoadBalancer) == Some(false) => (
+            ": the built-in one is off, and no other has served it".to_owned(),
+            "Check your load balancer's controller, or run `trireme addons enable load-balancer`.",
+        ),
         _ if warning
             .as_ref()
             .is_some_and(|event| event.reason == "PortConflict") =>

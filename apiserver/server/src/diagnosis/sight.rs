@@ -10,6 +10,7 @@ use base64::Engine as _;
 use diagnosis_core::kind::{self, Kind};
 use diagnosis_core::{Attempt, Failures, Gap, Lookup, Reference, Source};
 use jiff::Timestamp;
+use kuberules::built_in::Disabled;
 use kuberules::selector::{Operator, Selector};
 use serde_json::Value;
 use std::cell::{Cell, RefCell};
@@ -328,6 +329,19 @@ impl Source for Sight<'_> {
             }
             _ => self.state.attempts.failures(attempt, object),
         }
+    }
+
+    // This needs no permission: any pod can observe which parts work.
+    fn disabled_parts(&self) -> Option<Disabled> {
+        let disabled = self.state.disabled_parts();
+        if disabled.is_none() {
+            self.gap(
+                "the list of disabled parts",
+                false,
+                "the Namespace kube-system has no readable one",
+            );
+        }
+        disabled
     }
 
     fn expiry(&self, chain: &str) -> Option<Timestamp> {

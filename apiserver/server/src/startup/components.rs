@@ -44,6 +44,7 @@ pub(super) fn controllers_role(roles: &[Value]) -> Value {
 const JOINERS: (&str, &str) = ("Group", "system:bootstrappers:kubeadm:default-node-token");
 const NODES: (&str, &str) = ("Group", "system:nodes");
 const DNS: &str = "trireme:dns";
+const DNS_SERVICE: &str = "trireme:dns-service";
 const NETWORK_POLICIES: &str = "trireme:network-policies";
 /// The name of the role and the binding that allow reading `cluster-info`.
 const CLUSTER_INFO: &str = "kubeadm:bootstrap-signer-clusterinfo";
@@ -73,6 +74,22 @@ pub(super) fn dns_role() -> Value {
 
 pub(super) fn dns_binding() -> Value {
     role_binding("kube-system", DNS, NODES)
+}
+
+/// Lets the controllers create the Service `kube-system/kube-dns`. A creation can't be limited to a name.
+pub(super) fn dns_service_role() -> Value {
+    json!({
+        "metadata": {"name": DNS_SERVICE, "namespace": "kube-system"},
+        "rules": [{"apiGroups": [""], "resources": ["services"], "verbs": ["create"]}],
+    })
+}
+
+pub(super) fn dns_service_binding() -> Value {
+    role_binding(
+        "kube-system",
+        DNS_SERVICE,
+        ("User", "system:kube-controller-manager"),
+    )
 }
 
 /// Lets nodes read what they need to enforce NetworkPolicies.

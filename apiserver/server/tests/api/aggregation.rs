@@ -228,6 +228,34 @@ async fn kubectl_top_shows_what_nodes_report_until_a_metrics_server_is_installed
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_built_in_metrics_follow_the_list_in_the_store() {
+    const NAMESPACE: &str = "/api/v1/namespaces/kube-system";
+    let mut cluster = Cluster::without_server().await;
+    for list in ["metrics", "dns"] {
+        cluster
+            .add_server_with(|server| server.with_disabled(list.parse().expect("a list")))
+            .await;
+    }
+    let client = cluster.client();
+    let (_, namespace) = client.get(NAMESPACE).await;
+    assert_eq!(
+        namespace["metadata"]["annotations"]["trireme.io/disabled"],
+        "metrics"
+    );
+    for (list, written, served) in [("metric", 422, 404), ("", 200, 200), ("metrics", 200, 404)] {
+        let patch = json!({"metadata": {"annotations": {"trireme.io/disabled": list}}});
+        let (code, response) = client
+            .typed(Method::PATCH, NAMESPACE, "application/merge-patch+json", &patch)
+            .await;
+        assert_eq!(code, written, "{response}");
+        until("the metrics API follows the list", async || {
+            client.get("/apis/metrics.k8s.io/v1beta1/nodes").await.0 == served
+        })
+        .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn requests_for_another_api_server_are_passed_on_in_the_name_of_the_user() {
     let (cluster, serving) = with_things().await;
     let client = cluster.client();

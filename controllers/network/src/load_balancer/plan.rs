@@ -1,6 +1,7 @@
 //! Chooses the addresses of a Service and writes its status.
 
 use super::ports::{HOST_PORTS, Port, Taken, describe, held_ports, node_ports, service_ports};
+use super::requests::address_request;
 use crate::endpoints::SERVICE_NAME;
 use controllers_runtime::action::{Action, Plan};
 use controllers_runtime::node_state;
@@ -17,6 +18,12 @@ use std::sync::Arc;
 const CLASS: &str = "trireme.io/node-addresses";
 /// The condition that marks Services of this controller. Its message contains the assigned addresses.
 const CONDITION: &str = "trireme.io/NodeAddresses";
+/// The condition's reason after another controller has removed the addresses once, and after the second time.
+const REASSIGNED: &str = "Reassigned";
+const CONTESTED: &str = "Contested";
+/// The condition's reason for a Service that asks for a certain address.
+const ADDRESS_REQUESTED: &str = "AddressRequested";
+const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
 const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
 /// The maximum number of addresses of a Service. Clients only try one or two, and each address needs a rule for each
 /// port on every node.
@@ -63,7 +70,7 @@ fn mark(service: &Service) -> Option<&Condition> {
 pub fn node_matters(old: &Node, new: &Node) -> bool {
     let seen = |node: &Node| {
         let ports = node.metadata.annotation(HOST_PORTS).map(str::to_owned);
-        (address(node), ports, is_eligible(node))
+        (address(node), ports, is_eligible(node), is_tainted_server(node))
     };
     seen(old) != seen(new)
 }
@@ -88,9 +95,27 @@ pub fn plan(observed: &Observed) -> Plan {
     if has_other_balancer(service) {
         return withdraw(service);
     }
+    let condition = |status: &str, reason: &str, message: String| Condition {
+        type_: CONDITION.to_owned(),
+        status: status.to_owned(),
+        reason: reason.to_owned(),
+        message,
+        last_transition_time: Time(observed.now),
+        observed_generation: service.metadata.generation,
+    };
+    if let Some((reason, why)) = left_to_others(service) {
+        let text = format!("The Service is left to another load balancer, because {why}");
+        if mark(service).is_some_and(|mark| mark.message == text) {
+            return Plan::nothing();
+        }
+        let marked = write(service, &[], Some(condition("False", reason, text.clone())));
+        return vec![marked, Action::record(service, true, reason, text)].into();
+    }
     let (chosen, conflicts) = choose(observed, &current);
     let (status, reason, message) = if !chosen.is_empty() {
-        ("True", "Assigned", served_message(&chosen))
+        let was_emptied = current.is_empty() && mark(service).is_some_and(|mark| mark.status == "True");
+        let reason = if was_emptied { REASSIGNED } else { "Assigned" };
+        ("True", reason, served_message(&chosen))
     } else if !conflicts.is_empty() {
         ("False", "PortConflict", conflicts.join("; "))
     } else {
@@ -102,14 +127,7 @@ pub fn plan(observed: &Observed) -> Plan {
     if same && chosen == current && is_recorded {
         return Plan::nothing();
     }
-    let condition = Condition {
-        type_: CONDITION.to_owned(),
-        status: status.to_owned(),
-        reason: reason.to_owned(),
-        message,
-        last_transition_time: Time(observed.now),
-        observed_generation: service.metadata.generation,
-    };
+    let condition = condition(status, reason, message);
     let mut plan = Plan::from(vec![write(service, &chosen, Some(condition))]);
     if !conflicts.is_empty() {
         let text = format!("Ports of the load balancer are taken: {}", conflicts.join("; "));
@@ -120,6 +138,26 @@ pub fn plan(observed: &Observed) -> Plan {
         plan.push(Action::record(service, false, "EnsuredLoadBalancer", text));
     }
     plan
+}
+
+/// Returns the reason and an explanation if a Service without addresses shall get none.
+///
+/// One removal of the addresses proves nothing, because the API server removes them too when the type changes. A
+/// request for an address counts only from the start, so that it doesn't cut off a Service that has been served.
+fn left_to_others(service: &Service) -> Option<(&'static str, String)> {
+    if service.spec.as_ref()?.load_balancer_class.is_some() || !addresses(service).is_empty() {
+        return None;
+    }
+    match mark(service).map(|mark| mark.reason.as_str()) {
+        Some(REASSIGNED | CONTESTED) => Some((
+            CONTESTED,
+            "the nodes' addresses were removed from its status twice".to_owned(),
+        )),
+        None | Some(ADDRESS_REQUESTED) => {
+            Some((ADDRESS_REQUESTED, format!("it has {}", address_request(service)?)))
+        }
+        Some(_) => None,
+    }
 }
 
 /// Removes this controller's condition and addresses from the Service's status, but not those of others.
@@ -184,10 +222,10 @@ fn choose(observed: &Observed, current: &[IpAddr]) -> (Vec<IpAddr>, Vec<String>)
         .iter()
         .map(AsRef::as_ref)
         .filter(|node| is_eligible(node))
-        .filter(|node| {
-            serving
-                .as_ref()
-                .is_none_or(|serving| serving.contains(node.metadata.name()))
+        .filter(|node| match &serving {
+            Some(serving) => serving.contains(node.metadata.name()),
+            // A server gets its taint when the first worker joins. Clients may be using its address by then.
+            None => !is_tainted_server(node) || address(node).is_some_and(|own| current.contains(&own)),
         })
         .collect();
     nodes.sort_by_key(|node| node.metadata.name());
@@ -220,7 +258,7 @@ fn holder<'a>(observed: &'a Observed, ports: &BTreeSet<Port>) -> Option<(Port, &
     let mut others = others.filter(|other: &&Service| other.metadata.uid() != own.uid());
     others.find_map(|other| {
         let rival = Standing::of(other);
-        let competes = is_balanced(other) && !has_other_balancer(other);
+        let competes = is_balanced(other) && !has_other_balancer(other) && left_to_others(other).is_none();
         let served = competes.then(|| service_ports(other)).into_iter().flatten();
         let served = served.filter(|port| rival.rank(port) < standing.rank(port));
         let allocated = node_ports(other).filter(|port| !standing.held.contains(port));
@@ -313,6 +351,11 @@ fn is_eligible(node: &Node) -> bool {
         && !node.metadata.is_terminating()
         && node.metadata.label(EXCLUDED).is_none()
         && node.metadata.annotation(HOST_PORTS).is_some()
+}
+
+fn is_tainted_server(node: &Node) -> bool {
+    let mut taints = node_state::taints(node).iter();
+    taints.any(|taint| taint.key == CONTROL_PLANE && taint.effect != "PreferNoSchedule")
 }
 
 fn address(node: &Node) -> Option<IpAddr> {

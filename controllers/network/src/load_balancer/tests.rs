@@ -242,3 +242,63 @@ fn external_ips_and_node_ports_keep_a_port_only_if_they_were_first() {
         assert_eq!(beside(&served, &other), Plan::nothing());
     }
 }
+
+#[test]
+fn a_controller_that_keeps_emptying_the_status_gets_the_service() {
+    let emptied = |plan: &Plan| -> Arc<Service> {
+        object(merged(
+            json!(after(plan)),
+            json!({"status": {"loadBalancer": {"ingress": []}}}),
+        ))
+    };
+    let first = plan(&observed(&service("web", 80, json!({}))));
+    let second = plan(&observed(&emptied(&first)));
+    assert_eq!(given(&second).len(), 2);
+    assert_eq!(plan(&observed(&after(&second))), Plan::nothing());
+    let third = plan(&observed(&emptied(&second)));
+    assert!(given(&third).is_empty());
+    assert_eq!(plan(&observed(&emptied(&third))), Plan::nothing());
+    let younger = service("young", 80, json!({}));
+    assert_eq!(
+        given(&beside(&younger, &after(&third))).len(),
+        2,
+        "its port is free"
+    );
+}
+
+#[test]
+fn a_new_service_that_asks_for_an_address_is_left_to_others() {
+    let annotated = |key: &str, value: &str| json!({"metadata": {"annotations": {key: value}}});
+    let azure = "service.beta.kubernetes.io/azure-load-balancer-internal";
+    let served = after(&plan(&observed(&service("web", 80, annotated(azure, "false")))));
+    for request in [
+        json!({"spec": {"loadBalancerIP": "203.0.113.1"}}),
+        annotated("metallb.io/address-pool", "a"),
+        annotated("networking.gke.io/load-balancer-type", "Internal"),
+        annotated(azure, "true"),
+    ] {
+        let left = plan(&observed(&service("web", 80, request.clone())));
+        assert!(given(&left).is_empty(), "{request}");
+        assert_eq!(plan(&observed(&after(&left))), Plan::nothing());
+        let withdrawn = service("web", 80, json!({"status": after(&left).status}));
+        assert_eq!(given(&plan(&observed(&withdrawn))).len(), 2);
+        let later = object(merged(json!(served), request.clone()));
+        assert_eq!(plan(&observed(&later)), Plan::nothing());
+        let ours = merged(
+            request,
+            json!({"spec": {"loadBalancerClass": "trireme.io/node-addresses"}}),
+        );
+        assert_eq!(given(&plan(&observed(&service("web", 80, ours)))).len(), 2);
+    }
+}
+
+#[test]
+fn a_tainted_server_gets_no_new_service() {
+    let mut world = observed(&service("web", 80, json!({})));
+    let served = after(&plan(&world));
+    let taint = json!({"key": "node-role.kubernetes.io/control-plane", "effect": "NoSchedule"});
+    world.nodes[0] = node("n1", "10.0.0.1", json!({"spec": {"taints": [taint]}}));
+    assert_eq!(given(&plan(&world)), ["10.0.0.2"]);
+    world.service = served;
+    assert_eq!(plan(&world), Plan::nothing());
+}

@@ -1,4 +1,6 @@
 //! Creates the default StorageClass of a new cluster. This happens only once, so that a user can change or delete it.
+//!
+//! Turning the part `default-storage-class` off deletes the class, unless a user has replaced it. Its volumes stay.
 
 use super::{DEFAULT_CLASS, directories};
 use controllers_runtime::action::{Action, Plan};
@@ -7,18 +9,48 @@ use controllers_runtime::runner::{Cache, Context, Controller, Informers, Watches
 use k8s_openapi::api::core::v1::Namespace;
 use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kuberules::built_in::{Disabled, NAMESPACE, Part};
 use serde_json::json;
 use std::sync::Arc;
 
 const NAME: &str = "standard";
-/// The namespace whose annotation records that the class was created.
-const NAMESPACE: &str = "kube-system";
+/// The annotation of [`NAMESPACE`] that records that the class was created.
 const MADE: &str = "trireme.io/default-storage-class";
 
 pub fn plan(namespace: &Namespace, classes: &[Arc<StorageClass>]) -> Plan {
-    if namespace.metadata.annotation(MADE).is_some() {
-        return Plan::nothing();
+    let is_off =
+        Disabled::of(&namespace.metadata).map(|disabled| disabled.contains(Part::DefaultStorageClass));
+    match (is_off, namespace.metadata.annotation(MADE)) {
+        (Ok(false), None) => create(namespace, classes),
+        (Ok(true), Some(_)) => remove(namespace, classes),
+        _ => Plan::nothing(),
     }
+}
+
+fn remove(namespace: &Namespace, classes: &[Arc<StorageClass>]) -> Plan {
+    let own = classes.iter().find(|class| is_as_created(class));
+    let mut actions = Vec::from_iter(own.map(|class| Action::delete_seen(class.as_ref())));
+    actions.push(Action::patch_seen(
+        namespace,
+        json!({"metadata": {"annotations": {MADE: null}}}),
+    ));
+    actions.into()
+}
+
+/// Whether the class is ours, apart from being the default and allowing expansion. Tools that apply a class leave a label
+/// or an annotation.
+fn is_as_created(found: &StorageClass) -> bool {
+    let meta = &found.metadata;
+    let created = StorageClass {
+        metadata: meta.clone(),
+        allow_volume_expansion: found.allow_volume_expansion,
+        ..class(true)
+    };
+    let mut marks = meta.annotations.iter().chain(&meta.labels).flatten();
+    meta.name() == NAME && *found == created && marks.all(|(key, _)| key == DEFAULT_CLASS)
+}
+
+fn create(namespace: &Namespace, classes: &[Arc<StorageClass>]) -> Plan {
     let mut actions = Vec::new();
     if !classes.iter().any(|class| class.metadata.name() == NAME) {
         let is_default = |class: &Arc<StorageClass>| class.metadata.annotation(DEFAULT_CLASS) == Some("true");
@@ -69,7 +101,7 @@ impl Controller for DefaultClassController {
 
     fn watch(&self, watches: &mut Watches<'_>) {
         watches.objects_where(&self.namespaces, |namespace| {
-            namespace.metadata.name() == NAMESPACE && namespace.metadata.annotation(MADE).is_none()
+            namespace.metadata.name() == NAMESPACE
         });
     }
 

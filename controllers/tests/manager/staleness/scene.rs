@@ -71,6 +71,7 @@ fn config(identity: &str, controllers: &[&str]) -> Config {
     let mut config = Config::new(nowhere, identity);
     config.controllers = controllers.iter().map(|&name| name.to_owned()).collect();
     config.cluster_cidr = Some("10.0.0.0/20".to_owned());
+    config.cluster_dns = Some([10, 96, 0, 10].into());
     config.root_ca_pem = Some("PEM".to_owned());
     config
 }

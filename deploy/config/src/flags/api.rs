@@ -9,6 +9,7 @@ use anyhow::{Context as _, ensure};
 use apiserver_server::{ApiServer, Plugin, Plugins, TokenSettings};
 use clap::Args;
 use history::HistoryFlags;
+use kuberules::built_in::Part;
 use serde::{Serialize, Serializer};
 use std::fmt::{self, Display, Formatter};
 use std::ops::RangeInclusive;
@@ -46,6 +47,11 @@ pub struct ApiSettings {
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     #[serde(skip_serializing_if = "Vec::is_empty", serialize_with = "names")]
     pub disable_admission_plugins: Vec<Plugin>,
+    /// Built-in parts that a new cluster starts without: load-balancer, network-policy, service-proxy, dns, default-storage-class,
+    /// metrics. `trireme addons` changes the list later
+    #[arg(long, value_name = "PARTS", value_delimiter = ',')]
+    #[serde(skip_serializing_if = "Vec::is_empty", serialize_with = "names")]
+    pub disable: Vec<Part>,
     /// Accept any serving certificate of a node, such as the self-signed one of a kubelet with default settings
     #[arg(long)]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -94,6 +100,16 @@ impl ApiSettings {
         flags
     }
 
+    /// Returns these flags for a cluster in a cloud, which has its own load balancers.
+    #[must_use]
+    pub fn in_cloud(&self) -> Self {
+        let mut flags = self.clone();
+        if flags.disable.is_empty() {
+            flags.disable.push(Part::LoadBalancer);
+        }
+        flags
+    }
+
     /// Applies the flags that aren't a part of the server's configuration.
     pub fn apply(&self, server: ApiServer) -> anyhow::Result<ApiServer> {
         let tokens = TokenSettings {
@@ -101,13 +117,14 @@ impl ApiSettings {
             audiences: self.api_audiences.clone(),
             jwks_uri: self.service_account_jwks_uri.clone(),
         };
+        let server = server.with_disabled(self.disable.as_slice().into());
         self.history
             .apply(server.with_token_settings(tokens).with_plugins(self.plugins()?))
     }
 }
 
-fn names<S: Serializer>(plugins: &[Plugin], serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.collect_seq(plugins.iter().map(Plugin::to_string))
+fn names<S: Serializer>(items: &[impl Display], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_seq(items.iter().map(ToString::to_string))
 }
 
 fn https_url(text: &str) -> anyhow::Result<String> {

@@ -1,6 +1,7 @@
 //! The add-ons, and the features that other local clusters have as add-ons but Trireme has built in.
 
 use anyhow::bail;
+use kuberules::built_in::Part;
 
 pub struct Addon {
     pub name: &'static str,
@@ -65,29 +66,88 @@ pub const ADDONS: &[Addon] = &[
         next: "print the log of a pod, or list the pods of a namespace that have one:\n\
                \x20 {kubectl} -n kube-system exec deploy/trireme-logging -- /config/show NAMESPACE [POD]",
     },
+    Addon {
+        name: "coredns",
+        description: "CoreDNS answers the cluster's DNS address from pods, as in kubeadm's clusters",
+        objects: file_of!("coredns", "objects.yaml"),
+        files: &[("Corefile", file_of!("coredns", "Corefile"))],
+        next: "add your own settings:\n\
+               \x20 {kubectl} -n kube-system create configmap coredns-custom --from-file NAME.override",
+    },
 ];
 
 pub struct BuiltIn {
     pub name: &'static str,
+    pub switch: Switch,
     pub description: &'static str,
 }
 
-const fn built_in(name: &'static str, description: &'static str) -> BuiltIn {
-    BuiltIn { name, description }
+#[derive(Clone, Copy)]
+pub enum Switch {
+    Of(Part),
+    AlwaysOn,
+    /// Scripts for minikube enable it, so the name is accepted.
+    NotIncluded,
+}
+
+const fn built_in(name: &'static str, switch: Switch, description: &'static str) -> BuiltIn {
+    BuiltIn {
+        name,
+        switch,
+        description,
+    }
 }
 
 pub const BUILT_IN: &[BuiltIn] = &[
-    built_in("dns", "every node answers the cluster's DNS address"),
+    built_in(
+        "load-balancer",
+        Switch::Of(Part::LoadBalancer),
+        "Services of type LoadBalancer get the addresses of the nodes",
+    ),
+    built_in(
+        "network-policy",
+        Switch::Of(Part::NetworkPolicy),
+        "every node enforces NetworkPolicies",
+    ),
+    built_in(
+        "service-proxy",
+        Switch::Of(Part::ServiceProxy),
+        "every node forwards Services",
+    ),
+    built_in(
+        "dns",
+        Switch::Of(Part::Dns),
+        "every node answers the cluster's DNS address",
+    ),
+    built_in(
+        "default-storage-class",
+        Switch::Of(Part::DefaultStorageClass),
+        "the StorageClass `standard`",
+    ),
+    built_in(
+        "metrics",
+        Switch::Of(Part::Metrics),
+        "the API servers serve metrics.k8s.io, for `kubectl top`",
+    ),
+    built_in(
+        "metrics-server",
+        Switch::Of(Part::Metrics),
+        "another name for `metrics`",
+    ),
     built_in(
         "storage-provisioner",
-        "StorageClass `standard`: directories on the nodes",
+        Switch::AlwaysOn,
+        "volumes that are directories on the nodes",
     ),
-    built_in("network-policy", "every node enforces NetworkPolicies"),
-    built_in("metrics-server", "`kubectl top` and autoscaling work"),
-    built_in("dashboard", "`trireme dashboard` opens the web console"),
+    built_in(
+        "dashboard",
+        Switch::AlwaysOn,
+        "`trireme dashboard` opens the web console",
+    ),
     built_in(
         "metallb",
-        "Services of type LoadBalancer get the addresses of the nodes",
+        Switch::NotIncluded,
+        "for address pools, disable `load-balancer` and install MetalLB yourself",
     ),
 ];
 
@@ -95,6 +155,8 @@ pub const BUILT_IN: &[BuiltIn] = &[
 pub struct Wanted {
     pub(super) addons: Vec<&'static Addon>,
     pub(super) built_in: Vec<&'static BuiltIn>,
+    /// The parts behind those of `built_in` that have a switch.
+    pub(crate) parts: Vec<Part>,
 }
 
 impl Wanted {
@@ -109,9 +171,15 @@ impl Wanted {
             bail!("no addon `{name}`; `trireme addons list` lists them");
         }
         let is_named = |known: &str| names.iter().any(|name| name == known);
+        let built_in = Vec::from_iter(BUILT_IN.iter().filter(|feature| is_named(feature.name)));
+        let parts = built_in.iter().filter_map(|feature| match feature.switch {
+            Switch::Of(part) => Some(part),
+            Switch::AlwaysOn | Switch::NotIncluded => None,
+        });
         Ok(Self {
             addons: ADDONS.iter().filter(|addon| is_named(addon.name)).collect(),
-            built_in: BUILT_IN.iter().filter(|feature| is_named(feature.name)).collect(),
+            parts: parts.collect(),
+            built_in,
         })
     }
 }

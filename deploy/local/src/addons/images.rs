@@ -5,7 +5,7 @@ use clap::Args;
 
 #[derive(Debug, Default, Args)]
 pub struct Images {
-    /// Use another image for `traefik`, `registry`, `prometheus` or `syslog-ng`; repeatable
+    /// Use another image for `traefik`, `registry`, `prometheus`, `syslog-ng` or `coredns`; repeatable
     #[arg(long = "image", value_name = "PROGRAM=IMAGE", value_parser = replacement)]
     pub replacements: Vec<(String, String)>,
     /// Pull the other images from this registry, under their usual paths

@@ -1,8 +1,10 @@
 //! Writes, observes and deletes the objects of one add-on in a cluster.
 //!
-//! An object belongs to the add-on if the manifest names it and it has the add-on's label. No other is written.
+//! An object belongs to the add-on if the manifest names it and it has the add-on's label. No other is written,
+//! except for the Service of the built-in DNS, which an add-on may take over.
 
 use super::catalog::Addon;
+use super::cluster_dns::ClusterDns;
 use super::images::Images;
 use super::manifest::{ADDON_LABEL, CLAIM, DEFAULT_CLASS, INGRESS_CLASS, Manifest, NAMESPACE, Object};
 use super::readiness::{Observed, Obstacle, Working};
@@ -12,6 +14,7 @@ use k8s_openapi::api::core::v1::{Event, Node, Pod};
 use k8s_openapi::api::networking::v1::IngressClass;
 use kube::api::{Api, DeleteParams, DynamicObject, ListParams, Patch, PatchParams, Preconditions};
 use kube::{Resource, ResourceExt as _};
+use kuberules::built_in::DNS_MARK;
 use serde::de::DeserializeOwned;
 use std::fmt::Debug;
 use std::time::Duration;
@@ -54,6 +57,10 @@ impl Installation {
             println!("IngressClass `{other}` stays the default");
             manifest.give_up_default_class();
         }
+        if manifest.objects.iter().any(Object::is_dns_service) {
+            let dns = ClusterDns::find(&self.client, &self.observe().await?.nodes).await;
+            manifest.set_cluster_dns(&dns.context("failed to find the cluster's DNS address and domain")?);
+        }
         let mut writes = Vec::new();
         for object in &manifest.objects {
             match self.find(object).await? {
@@ -62,6 +69,7 @@ impl Installation {
                 }
                 // A claim is used as it is, because users may choose its class and size.
                 Some(_) if object.is(CLAIM) => {}
+                Some(found) if object.is_dns_service() && is_built_in_dns(&found) => writes.push(object),
                 Some(found) if !self.owns(&found) => {
                     bail!("{object} exists and isn't part of add-on `{name}`; remove it first")
                 }
@@ -291,4 +299,9 @@ impl Installation {
     fn namespaced<K: Resource<DynamicType = (), Scope = NamespaceResourceScope>>(&self) -> Api<K> {
         Api::namespaced(self.client.clone(), NAMESPACE)
     }
+}
+
+fn is_built_in_dns(service: &DynamicObject) -> bool {
+    let (label, value) = DNS_MARK;
+    service.labels().get(label).is_some_and(|found| found == value)
 }

@@ -1,14 +1,16 @@
 //! Builds the objects of an add-on from its files, and adds what all add-ons have in common.
 
 use super::catalog::Addon;
+use super::cluster_dns::ClusterDns;
 use super::images::Images;
 use anyhow::Context as _;
 use k8s_openapi::api::core::v1::{
-    Affinity, Container, NodeAffinity, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm,
+    Affinity, Container, EnvVar, NodeAffinity, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm,
     PodTemplateSpec,
 };
 use kube::ResourceExt as _;
 use kube::api::{ApiResource, DynamicObject, GroupVersionKind};
+use kuberules::built_in::DNS_NAME;
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeMap;
@@ -80,6 +82,10 @@ impl Object {
         self.resource.kind == kind
     }
 
+    pub fn is_dns_service(&self) -> bool {
+        self.is("Service") && self.name() == DNS_NAME
+    }
+
     pub fn is_policy(&self) -> bool {
         self.is("NetworkPolicy") || self.is(ADMISSION_POLICY) || self.is(ADMISSION_BINDING)
     }
@@ -144,6 +150,20 @@ impl Manifest {
         let flag = format!("--providers.kubernetesingress.ingressclass={}", class.name());
         for container in self.containers() {
             container.args.get_or_insert_default().push(flag.clone());
+        }
+    }
+
+    /// Gives the DNS Service its address, and the containers the variable `CLUSTER_DOMAIN`.
+    pub fn set_cluster_dns(&mut self, dns: &ClusterDns) {
+        for service in self.objects.iter_mut().filter(|object| object.is_dns_service()) {
+            service.body.data["spec"]["clusterIP"] = dns.address.to_string().into();
+        }
+        for container in self.containers() {
+            container.env.get_or_insert_default().push(EnvVar {
+                name: "CLUSTER_DOMAIN".to_owned(),
+                value: Some(dns.domain.clone()),
+                value_from: None,
+            });
         }
     }
 

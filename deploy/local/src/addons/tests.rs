@@ -1,9 +1,11 @@
 mod tenants;
 
 use super::catalog::{ADDONS, Addon, Wanted};
+use super::cluster_dns::ClusterDns;
 use super::images::Images;
 use super::manifest::{ADDON_LABEL, DEFAULT_CLASS, FILES_HASH, INGRESS_CLASS, Manifest};
 use super::readiness::Observed;
+use kuberules::built_in::{Disabled, Part};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use trireme_config::simulated_nodes::SIMULATED_LABEL;
@@ -39,7 +41,7 @@ fn every_object_has_the_label_of_its_addon() {
 #[test]
 fn pods_are_unprivileged_and_stay_off_simulated_nodes() {
     let templates = Vec::from_iter(ADDONS.iter().flat_map(templates));
-    assert_eq!(templates.len(), 6);
+    assert_eq!(templates.len(), 7);
     for template in templates {
         let pod = &template["spec"];
         assert_eq!(pod["securityContext"]["runAsNonRoot"], true);
@@ -51,10 +53,11 @@ fn pods_are_unprivileged_and_stay_off_simulated_nodes() {
         for container in pod["containers"].as_array().unwrap() {
             assert!(container["resources"]["requests"]["memory"].is_string());
             assert_eq!(container["securityContext"]["readOnlyRootFilesystem"], true);
-            assert_eq!(
-                container["securityContext"]["capabilities"],
-                json!({"drop": ["ALL"]})
-            );
+            let mut capabilities = json!({"drop": ["ALL"]});
+            if container["name"] == "coredns" {
+                capabilities["add"] = json!(["NET_BIND_SERVICE"]);
+            }
+            assert_eq!(container["securityContext"]["capabilities"], capabilities);
             for port in container["ports"].as_array().into_iter().flatten() {
                 assert!(
                     port["hostPort"].is_null() || port["hostIP"] == "127.0.0.1",
@@ -106,7 +109,7 @@ fn a_named_image_takes_precedence_over_the_mirror() {
     manifest.replace_images(&images);
     assert_eq!(
         manifest.images(),
-        ["mirror.example:5000/hub/library/registry:2.8.2", "my/traefik:1"]
+        ["mirror.example:5000/hub/library/registry:3.1.1", "my/traefik:1"]
     );
     let refusal = images.check(&Manifest::of(&ADDONS[2]).unwrap().images());
     assert_eq!(
@@ -140,6 +143,40 @@ fn names_are_addons_or_built_in_or_refused() {
     let wanted = Wanted::by_names(&["logging", "dns", "logging"].map(String::from)).unwrap();
     assert_eq!((wanted.addons.len(), wanted.built_in.len()), (1, 1));
     assert!(Wanted::by_names(&["ingress", "istio"].map(String::from)).is_err());
+}
+
+#[test]
+fn every_part_has_a_switch_under_its_own_name() {
+    for part in Part::ALL {
+        let wanted = Wanted::by_names(&[part.to_string()]).unwrap();
+        assert_eq!(wanted.parts, [part]);
+        let lists = [
+            None,
+            Some(Disabled::default()),
+            Some(Disabled::default().with(part)),
+        ];
+        let states = lists.map(|list| super::state_of(wanted.built_in[0].switch, list));
+        assert_eq!(states, ["available", "built in", "disabled"]);
+    }
+    assert_eq!(Wanted::by_names(&["metallb".to_owned()]).unwrap().parts, []);
+}
+
+#[test]
+fn coredns_gets_the_address_and_the_domain_of_its_cluster() {
+    let mut manifest = Manifest::of(&ADDONS[4]).unwrap();
+    manifest.set_cluster_dns(&ClusterDns {
+        address: [10, 43, 0, 10].into(),
+        domain: "k.test".to_owned(),
+    });
+    let objects = objects(&manifest);
+    let spec = |kind: &str| &objects.iter().find(|object| object["kind"] == kind).unwrap()["spec"];
+    assert_eq!(spec("Service")["clusterIP"], "10.43.0.10");
+    let pod = &spec("Deployment")["template"];
+    assert_eq!(pod["metadata"]["labels"]["k8s-app"], "kube-dns");
+    assert_eq!(
+        pod["spec"]["containers"][0]["env"],
+        json!([{"name": "CLUSTER_DOMAIN", "value": "k.test"}])
+    );
 }
 
 #[test]

@@ -243,12 +243,18 @@ impl Cluster {
             }
             None => Start::Resume,
         };
+        let mut args = command_line::of_machine(profile, machine, start);
+        // The profile doesn't keep the list, because the store does.
+        let creates_cluster = machine.is_beside_switch() || matches!(start, Start::Bootstrap(None));
+        if creates_cluster && !self.disabled.is_empty() {
+            args.push(format!("--disable={}", self.disabled));
+        }
         self.processes.start(&Launch {
             name: &machine.name,
             entrance: machine::entrance(profile, machine),
             program: &self.program,
             environment,
-            args: command_line::of_machine(profile, machine, start),
+            args,
         })?;
         Ok(())
     }

@@ -148,7 +148,10 @@ pub fn plan(options: &Init) -> anyhow::Result<Server> {
         network: options.network.clone(),
         tolerations: options.tolerations.clone(),
         monitoring: options.monitoring.clone(),
-        api: options.api.clone(),
+        api: match machine.runtime.cloud_provider {
+            Some(_) => options.api.in_cloud(),
+            None => options.api.clone(),
+        },
         scheduling: options.scheduling.clone(),
         protection: Default::default(),
     })

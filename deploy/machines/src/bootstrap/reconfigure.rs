@@ -98,6 +98,11 @@ pub async fn apply(env: &Env, machine: &Machine, given: &GivenFlags) -> anyhow::
         Some(text),
     ) = (&server, server_text)
     {
+        if before.api.disable != after.api.disable {
+            println!(
+                "warning: --disable doesn't change a list that the cluster already has; use `trireme addons`"
+            );
+        }
         if moved.is_some() || before.shared_endpoints() != after.shared_endpoints() {
             address::certify(after, moved.map(|_| before.address))?;
         }

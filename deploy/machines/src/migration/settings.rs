@@ -72,6 +72,7 @@ const DEFAULTS: &[(&str, &str)] = &[
     ("cni", "none"),
     ("default-not-ready-toleration-seconds", "300"),
     ("default-unreachable-toleration-seconds", "300"),
+    ("disable", "load-balancer"),
     ("node-monitor-grace-period", "50s"),
     ("node-monitor-period", "5s"),
 ];

@@ -65,6 +65,7 @@ async fn nothing_of_a_cluster_with_kubeadms_defaults_is_lost() {
         ("service-cidr", json!("10.96.0.0/12")),
         ("pod-cidr", json!("10.200.0.0/16")),
         ("cni", json!("none")),
+        ("disable", json!(["load-balancer"])),
         ("default-unreachable-toleration-seconds", json!(300)),
         ("kubelet-insecure-tls", json!(true)),
         (

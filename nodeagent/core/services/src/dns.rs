@@ -6,9 +6,10 @@
 //! Invariants:
 //! - A name that has only records of another type gets an empty response, never NXDOMAIN: resolvers query for IPv6
 //!   addresses first and would give up.
-//! - Names outside the cluster's zone are never answered here.
+//! - Names outside the cluster's zone are answered here only if the administrator has listed them.
 
 mod cache;
+mod custom;
 mod encoding;
 mod forwarding;
 mod lookup;
@@ -18,6 +19,7 @@ mod wire;
 mod zone;
 
 pub use cache::DnsCache;
+pub use custom::CustomNameError;
 pub use forwarding::{Forwarding, ForwardingError};
 pub use message::{DnsOutcome, MAX_UDP_MESSAGE, finish_chase, respond, server_failure};
 pub use wire::question_name;

@@ -36,6 +36,7 @@ pub const DATA_ENTRIES: &[&str] = &[
     "api-servers.json",
     "device-claims.json",
     "device-plugins.json",
+    "disabled-parts.json",
     "image-access.json",
     "policy-scopes.json",
     "wireguard-peers.json",

@@ -20,11 +20,12 @@ use kubeclient::Store;
 use nodeagent_core::{DnsOutcome, DnsZone, Forwarding, finish_chase, respond, server_failure};
 use parking_lot::RwLock;
 use records::sync_zone;
+use std::collections::BTreeMap;
+use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use support::Env;
-use tokio_util::sync::CancellationToken;
 use upstream::{Transport, Upstream};
 
 pub const DNS_PORT: u16 = 53;
@@ -68,13 +69,19 @@ pub struct DnsServer {
     env: Env,
 }
 
-/// A handle for changing the upstream resolvers of a running server.
+/// A handle for changing the settings of a running server.
 #[derive(Clone)]
-pub struct Forwarder(Arc<Shared>);
+pub struct Settings(Arc<Shared>);
 
-impl Forwarder {
-    pub fn set(&self, forwarding: Forwarding) {
-        self.0.upstream.set_forwarding(forwarding);
+impl Settings {
+    /// Applies the data of the ConfigMap `kube-dns`.
+    ///
+    /// # Errors
+    /// When the name servers or the custom names are invalid. Their previous values stay, so that names still resolve.
+    pub fn set(&self, data: &BTreeMap<String, String>) -> anyhow::Result<()> {
+        let named = self.0.zone.write().set_custom_names(data);
+        self.0.upstream.set_forwarding(Forwarding::parse(data)?);
+        Ok(named?)
     }
 
     /// Replaces the node's own resolvers.
@@ -115,12 +122,12 @@ impl DnsServer {
         }
     }
 
-    pub fn forwarder(&self) -> Forwarder {
-        Forwarder(Arc::clone(&self.shared))
+    pub fn settings(&self) -> Settings {
+        Settings(Arc::clone(&self.shared))
     }
 
-    /// Serves UDP and TCP until cancelled.
-    pub async fn run(self, cancel: CancellationToken) -> anyhow::Result<()> {
+    /// Opens the sockets, and returns a future that serves UDP and TCP until it is dropped.
+    pub async fn listen(self) -> io::Result<impl Future<Output = ()>> {
         let mut servers = Vec::new();
         for address in &self.listen {
             // This is always a real socket, because simulated networks support only TCP.
@@ -138,8 +145,9 @@ impl DnsServer {
         );
         tracing::info!(listen = ?self.listen, "serving cluster DNS");
         // Run the server loops in the caller's task, so that a panic in any loop reaches the caller.
-        cancel.run_until_cancelled(join(records, join_all(servers))).await;
-        Ok(())
+        Ok(async move {
+            join(records, join_all(servers)).await;
+        })
     }
 }
 

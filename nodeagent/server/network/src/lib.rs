@@ -1,6 +1,7 @@
 //! The node agent's service proxy, NetworkPolicies, routes to pods and DNS server.
 
 pub mod cluster_dns;
+pub mod disabled_parts;
 pub mod dns_server;
 pub mod network_policy;
 pub mod network_rules;

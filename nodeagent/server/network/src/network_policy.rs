@@ -7,6 +7,7 @@
 //!   allow too little until the lists arrive.
 //! - Rules that another program has changed are written again at once.
 //! - The pods of other nodes are watched only while a policy of a local pod names them.
+//! - While the part `network-policy` is off, the node has no rules, as in a cluster without policies.
 
 mod peers;
 mod sandboxes;
@@ -18,6 +19,7 @@ use crate::nftables::{RECHECK, RulesetSink, TableState};
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::Pod;
 use kubeclient::Store;
+use kuberules::built_in::Part;
 use nodeagent_core::{
     POD_BRIDGE, PodModel, PodObservation, PolicyInput, PolicyPlan, Watched, bridge_rules_removal,
     exemption_rules, plan_policies, policy_rules_probe,
@@ -91,7 +93,8 @@ pub async fn isolate(
     observed: &PodObservation,
     ending: &CancellationToken,
 ) -> Result<(), NotIsolated> {
-    let Some(gate) = context.policy_gate.get().filter(|_| !model.host_network()) else {
+    let is_exempt = model.host_network() || context.switches.runs(Part::NetworkPolicy) == Some(false);
+    let Some(gate) = context.policy_gate.get().filter(|_| !is_exempt) else {
         return Ok(());
     };
     let passed = ending.run_until_cancelled(timeout(GATE_TIMEOUT, gate.pass(model, observed)));
@@ -136,7 +139,9 @@ impl Writer {
         self.watches.manifests_read().await;
         loop {
             waiting.retain(|request| !request.reply.is_closed());
-            let has_policies = self.watches.begin_round();
+            let is_on = self.context.switches.runs(Part::NetworkPolicy);
+            let listed = self.watches.begin_round();
+            let has_policies = is_on.and_then(|is_on| if is_on { listed } else { Some(false) });
             self.scopes.update(&self.context, &self.watches.policies).await;
             let pause = if let Some(has_policies) = has_policies {
                 known_at = Instant::now();
@@ -165,6 +170,7 @@ impl Writer {
                 seen = self.sink.interference(Watched::NetworkPolicies) => {
                     self.table_state = self.table_state.min(network_rules::state_after(&self.context, Rules::NetworkPolicies, seen));
                 }
+                _ = self.context.switches.changed(Part::NetworkPolicy, is_on) => {}
                 _ = requests.recv_many(&mut waiting, BACKLOG) => {}
                 () = async { self.watches.changed().await; sleep(debounce).await; } => {}
                 () = sleep(pause) => {}

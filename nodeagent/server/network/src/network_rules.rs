@@ -19,7 +19,10 @@ pub fn report(context: &Context, rules: Rules, result: &Result<(), impl Display>
         set(context, rules, &RuleState::Written);
         return;
     };
-    let message = format!("failed to write the rules for {rules:?}: {error}");
+    let message = match rules {
+        Rules::Dns => format!("failed to serve cluster DNS: {error}"),
+        _ => format!("failed to write the rules for {rules:?}: {error}"),
+    };
     if set(context, rules, &RuleState::Failed(message.clone())) {
         tracing::warn!("{message}");
     }

@@ -7,6 +7,8 @@
 //! - A table that another program has changed is written again at once.
 //! - When the proxy stops, its rules stay, so traffic continues while an agent restarts. Clients keep their
 //!   session affinity.
+//! - While the part `service-proxy` is off, the table has no Service and no port is open. The table keeps what pods need
+//!   with any proxy: the guards of the node's loopback and DNS, and masquerading for the built-in pod network.
 
 mod flows;
 mod health;
@@ -23,6 +25,7 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::runtime::watcher;
 use kube::{Api, Client};
 use kubeclient::{Change, Delivery, Informer, Store};
+use kuberules::built_in::Part;
 use nodeagent_core::{Family, HealthCheck, ProxySettings, Watched, trim_slice};
 use nodeagent_server_host::metrics::{METRICS, observe_since};
 use nodeagent_server_host::tasks;
@@ -63,11 +66,36 @@ pub fn proxy_services(
     network_rules::set_pending(&context, Rules::Services);
     Box::pin(tasks::supervise("service proxy", move || {
         network_rules::set_pending(&context, Rules::Services);
-        ServiceProxy::new(Arc::clone(&context), slices.clone(), Arc::clone(&sink)).run()
+        follow_switches(Arc::clone(&context), slices.clone(), Arc::clone(&sink))
     }))
 }
 
+/// Starts the proxy anew whenever a part that its table depends on is turned on or off.
+async fn follow_switches(context: Arc<Context>, slices: Store<EndpointSlice>, sink: Arc<dyn RulesetSink>) {
+    let switches = &context.switches;
+    loop {
+        let serves = Serves {
+            services: switches.known(Part::ServiceProxy).await,
+            dns: switches.known(Part::Dns).await,
+        };
+        tokio::select! {
+            biased;
+            _ = switches.changed(Part::ServiceProxy, Some(serves.services)) => {}
+            _ = switches.changed(Part::Dns, Some(serves.dns)) => {}
+            () = ServiceProxy::new(Arc::clone(&context), slices.clone(), Arc::clone(&sink), serves).run() => {}
+        }
+    }
+}
+
+/// What the node serves itself.
+#[derive(Clone, Copy)]
+struct Serves {
+    services: bool,
+    dns: bool,
+}
+
 struct ServiceProxy {
+    serves: Serves,
     context: Arc<Context>,
     /// One table for each address family of the cluster.
     tables: Vec<Table>,
@@ -76,25 +104,33 @@ struct ServiceProxy {
 }
 
 impl ServiceProxy {
-    fn new(context: Arc<Context>, slices: Store<EndpointSlice>, sink: Arc<dyn RulesetSink>) -> Self {
+    fn new(
+        context: Arc<Context>,
+        slices: Store<EndpointSlice>,
+        sink: Arc<dyn RulesetSink>,
+        serves: Serves,
+    ) -> Self {
         let config = &context.config;
-        let dns = config.own_dns.iter();
+        let dns = config.own_dns.iter().filter(|_| serves.dns);
         let served_locally: Vec<IpAddr> = dns.filter_map(|address| address.parse().ok()).collect();
         let networks = config.families().into_iter().map(|family| ProxySettings {
             family,
             node_name: config.node_name.clone(),
             zone: None,
             cluster_cidr: match family {
+                _ if !serves.services && config.network_plugin.is_some() => None,
                 Family::V4 => config.cluster_cidr.parse().ok(),
                 Family::V6 => config.cluster_cidr_v6.map(IpNet::V6),
             },
             service_cidr: match family {
+                _ if !serves.services => None,
                 Family::V4 => config.service_cidr.parse().ok(),
                 Family::V6 => config.service_cidr_v6.map(IpNet::V6),
             },
             served_locally: served_locally.clone(),
         });
         Self {
+            serves,
             tables: networks.map(Table::new).collect(),
             context,
             slices,
@@ -159,7 +195,9 @@ impl ServiceProxy {
                 backoff.delay()
             };
             let rested = Instant::now() + DEBOUNCE;
-            health.set(self.health_checks());
+            if self.serves.services {
+                health.set(self.health_checks());
+            }
             tokio::select! {
                 biased;
                 seen = self.sink.interference(Watched::Services) => {
@@ -186,12 +224,18 @@ impl ServiceProxy {
     }
 
     fn take_service(&mut self, change: &Change<Service>) {
+        if !self.serves.services {
+            return;
+        }
         for table in &mut self.tables {
             table.rules.set_service(&change.key, change.new.clone());
         }
     }
 
     fn take_slice(&mut self, change: &Change<EndpointSlice>) {
+        if !self.serves.services {
+            return;
+        }
         for table in &mut self.tables {
             let (old, new) = (change.old.as_deref(), change.new.clone());
             table.rules.set_slice(&change.key, old, new);

@@ -15,6 +15,7 @@ use crate::policy_gate::Gate;
 use crate::probe_counts::ProbeCounts;
 use crate::rule_states::RuleStates;
 use crate::runtime::{self, PodSummary, Runtime};
+use crate::switches::Switches;
 use crate::trials::{TRIAL_UID, Trials};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Pod, Service};
@@ -72,6 +73,7 @@ pub struct Context {
     /// Cancelled when the machine shuts down. The node then reports that it isn't ready.
     pub shutting_down: CancellationToken,
     pub rule_states: RuleStates,
+    pub switches: Switches,
     pub trials: Trials,
     /// The ranges, addresses and ports that no object gets.
     pub reserved: watch::Sender<Reservations>,

@@ -16,5 +16,6 @@ pub mod policy_gate;
 pub mod probe_counts;
 pub mod rule_states;
 pub mod runtime;
+pub mod switches;
 pub mod trials;
 pub mod unix_server;

@@ -14,6 +14,8 @@ pub enum Rules {
     /// The sysctls and the firewall rules that let the machine forward pod traffic.
     Forwarding,
     PodRoutes,
+    /// The address and the sockets of the DNS server.
+    Dns,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

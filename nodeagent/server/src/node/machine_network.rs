@@ -6,10 +6,12 @@ use nodeagent_core::{AllowedTraffic, Watched};
 use nodeagent_server_host::host::network::port_mappings::HostPortRules;
 use nodeagent_server_host::host::network::{addresses, firewall, sysctls};
 use nodeagent_server_host::tasks;
+use nodeagent_server_network::cluster_dns::own_addresses;
 use nodeagent_server_network::network_rules;
 use nodeagent_server_network::nftables::{Nft, RulesetSink as _};
 use nodeagent_server_runtime::context::Context;
 use nodeagent_server_runtime::rule_states::Rules;
+use nodeagent_server_runtime::switches::Part;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,21 +37,22 @@ pub(crate) fn reconcile_machine_network(context: Arc<Context>, nft: Nft) -> impl
 
 async fn reconcile(context: Arc<Context>, nft: Nft) {
     let config = &context.config;
-    let allowed_traffic = AllowedTraffic {
+    let mut allowed_traffic = AllowedTraffic {
         pods: match config.network_plugin {
             Some(_) => Vec::new(),
             None => config.pod_ranges(),
         },
-        dns: config
-            .own_dns
-            .iter()
-            .filter_map(|text| text.parse().ok())
-            .collect(),
+        dns: Vec::new(),
     };
     let mut host_ports = HostPortRules::new(&config.node_name, config.cni_bin_dir());
     let mut thorough_at: Option<Instant> = None;
     let mut good_at: Option<Instant> = None;
     loop {
+        let serves_dns = context.switches.runs(Part::Dns);
+        let dns = own_addresses(&context);
+        if dns != allowed_traffic.dns {
+            (allowed_traffic.dns, thorough_at) = (dns, None);
+        }
         let is_thorough = thorough_at.is_none_or(|at| at.elapsed() >= THOROUGH);
         match repair(&context, &allowed_traffic, is_thorough).await {
             Ok(mut repaired) => {
@@ -80,6 +83,7 @@ async fn reconcile(context: Arc<Context>, nft: Nft) {
                 thorough_at = None;
                 sleep(DEBOUNCE).await;
             }
+            _ = context.switches.changed(Part::Dns, serves_dns) => {}
             () = sleep(INTERVAL) => {}
         }
     }

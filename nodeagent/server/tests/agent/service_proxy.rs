@@ -422,6 +422,37 @@ fn only_clients_in_its_ranges_reach_a_load_balancer() {
     assert_eq!(world.get(CLIENT, "203.0.113.9"), None);
 }
 
+#[test]
+fn a_pod_keeps_its_address_at_a_load_balancer_with_the_local_policy() {
+    const NODE: usize = 0;
+    const P1: usize = 2;
+    const P2: usize = 3;
+    let world = World::new();
+    let server = world.inside(P2, || {
+        std::net::TcpListener::bind("10.244.1.3:8080").expect("a port")
+    });
+    let service = json!({"metadata": {"name": "web", "namespace": "ns"},
+        "spec": {"type": "LoadBalancer", "externalTrafficPolicy": "Local", "ports": [{"port": 80, "nodePort": 30080}]},
+        "status": {"loadBalancer": {"ingress": [{"ip": "203.0.113.9"}]}}});
+    let mut rules = Ruleset::new(ProxySettings {
+        node_name: "n1".to_owned(),
+        cluster_cidr: "10.244.0.0/16".parse().ok(),
+        ..ProxySettings::default()
+    });
+    rules.set_service("ns/web", serde_json::from_value(service).ok());
+    rules.set_slice("ns/web-1", None, Some(slice(&["10.244.1.3"])));
+    world.apply(&rules.full());
+    for target in ["203.0.113.9:80", "10.200.77.11:30080"] {
+        for (from, source) in [(P1, "10.244.1.2"), (P2, "10.244.1.1"), (NODE, "10.244.1.1")] {
+            let _client = world.inside(from, || {
+                std::net::TcpStream::connect(target).expect("a connection")
+            });
+            let (_, seen) = server.accept().expect("a client");
+            assert_eq!(seen.ip().to_string(), source, "from {from} to {target}");
+        }
+    }
+}
+
 /// The agent writes small changes itself; `nft` then reads the same as if it had written them.
 #[test]
 fn changes_without_nft_leave_what_nft_would() {

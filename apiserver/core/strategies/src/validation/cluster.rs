@@ -1,6 +1,7 @@
 //! Validates Namespaces and Leases (`pkg/apis/core/validation`, `pkg/apis/coordination/validation`).
 
 use apiserver_objects_core::field_error::{ErrorList, FieldError, FieldPath};
+use kuberules::built_in;
 use kubeview::View;
 use kubeview::coordination_v1::{Lease, LeaseSpec};
 use kubeview::core_v1::Namespace;
@@ -18,6 +19,18 @@ pub(super) fn namespace(object: &Value) -> ErrorList {
         .iter()
         .flat_map(|name| finalizer(name, &path))
         .collect()
+}
+
+/// Validates Trireme's list of the built-in parts that are turned off.
+pub(super) fn disabled_parts(object: &Value) -> Option<FieldError> {
+    let metadata = Namespace::new(object).metadata();
+    if metadata.name() != built_in::NAMESPACE {
+        return None;
+    }
+    let list = metadata.annotations().get(built_in::ANNOTATION)?;
+    let error = list.parse::<built_in::Disabled>().err()?;
+    let path = FieldPath::new("metadata.annotations").key(built_in::ANNOTATION);
+    Some(FieldError::invalid(&path, list, error.to_string()))
 }
 
 pub(super) fn namespace_finalize(object: &Value) -> ErrorList {

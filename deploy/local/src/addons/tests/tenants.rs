@@ -33,7 +33,7 @@ fn the_namespace_with_most_logs_loses_its_oldest_hours() {
 }
 
 #[test]
-fn only_the_ports_for_ingresses_are_open_to_all_pods() {
+fn only_the_ports_for_ingresses_and_dns_are_open_to_all_pods() {
     let mut open = Vec::new();
     for addon in ADDONS {
         let objects = objects(&Manifest::of(addon).unwrap());
@@ -56,7 +56,16 @@ fn only_the_ports_for_ingresses_are_open_to_all_pods() {
             }
         }
     }
-    assert_eq!(open, ["ingress 8000", "ingress 8443"]);
+    assert_eq!(
+        open,
+        [
+            "ingress 8000",
+            "ingress 8443",
+            "coredns 53",
+            "coredns 53",
+            "coredns 9153"
+        ]
+    );
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Looks up names in the cluster's DNS zone.
 
+use super::custom::Entry;
 use super::zone::{DNS_NAMESPACE, DNS_SERVICE, DnsZone, PortRecord, ServiceRecords, dashed};
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -43,14 +44,10 @@ pub(super) struct Host<'a> {
 impl DnsZone {
     /// Looks up a name. `labels` are in lower case, from left to right, without the root.
     pub(super) fn find<'a>(&'a self, labels: &'a [&'a str]) -> Lookup<'a> {
-        let Some(split) = labels.len().checked_sub(self.domain.len()) else {
-            return Lookup::OutOfZone;
-        };
-        let (inner, domain) = labels.split_at(split);
-        if domain != self.domain.as_slice() {
+        if !self.contains(labels) {
             return Lookup::OutOfZone;
         }
-        match inner {
+        match &labels[..labels.len() - self.domain.len()] {
             [] => Lookup::Apex,
             // Namespaces aren't watched. Each one has pod names, and those with Services have Service names.
             ["svc" | "pod"] | [_, "pod"] | [DNS_NAMESPACE, "svc"] => Lookup::NoData,
@@ -76,6 +73,26 @@ impl DnsZone {
             },
             _ => Lookup::NxDomain,
         }
+    }
+
+    /// Like [`Self::find`], and with the administrator's hosts and aliases.
+    pub(super) fn find_host<'a>(&'a self, labels: &'a [&'a str]) -> Lookup<'a> {
+        match self.find(labels) {
+            Lookup::OutOfZone => match self.custom.find(labels) {
+                Some(Entry::Addresses(all)) => {
+                    hosts(labels, all.iter().copied().map(without_ports).collect())
+                }
+                Some(Entry::Alias(target)) => Lookup::Alias(target),
+                None => Lookup::OutOfZone,
+            },
+            found => found,
+        }
+    }
+
+    /// Whether a name is in the cluster's domain.
+    pub(super) fn contains(&self, labels: &[&str]) -> bool {
+        let split = labels.len().checked_sub(self.domain.len());
+        split.is_some_and(|split| labels[split..] == *self.domain)
     }
 
     /// Looks up a name whose first `depth` labels are below the name of the Service with these `records`.

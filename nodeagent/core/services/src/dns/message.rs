@@ -49,6 +49,8 @@ pub fn respond(zone: &DnsZone, query: &[u8], over_udp: bool) -> DnsOutcome {
     let (labels, kind) = (labels(&text), question.query_type());
     let found = match kind {
         RecordType::PTR => zone.find_pointer(&labels),
+        // The other records of a custom name, such as those for mail or ACME, stay with its real name servers.
+        RecordType::A | RecordType::AAAA => zone.find_host(&labels),
         _ => zone.find(&labels),
     };
     match (found, kind) {
@@ -66,7 +68,7 @@ pub fn respond(zone: &DnsZone, query: &[u8], over_udp: bool) -> DnsOutcome {
         (found, _) => add_records(&mut reply, zone, question, &found),
     }
     reply.metadata.authoritative = true;
-    if reply.answers.is_empty() {
+    if reply.answers.is_empty() && zone.contains(&labels) {
         reply.add_authorities(authority(zone));
     }
     finish(reply, &request, over_udp)
@@ -101,7 +103,7 @@ fn follow(zone: &DnsZone, reply: &mut Message, question: &Query, target: &str) -
         let Some(name) = full_name(&target) else { break };
         reply.add_answer(record(question.name(), alias(name.clone())));
         question.set_name(name);
-        target = match zone.find(&labels(&target)) {
+        target = match zone.find_host(&labels(&target)) {
             Lookup::OutOfZone => return Some(question),
             Lookup::Alias(next) => next.to_ascii_lowercase(),
             found => {

@@ -1,14 +1,13 @@
 //! The contents of the zone: Services and EndpointSlices, reduced to what queries need.
 
+use super::custom::{CustomNameError, CustomNames};
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// The Service under which programs expect the cluster's DNS server.
-pub(super) const DNS_NAMESPACE: &str = "kube-system";
-pub(super) const DNS_SERVICE: &str = "kube-dns";
+pub(super) use kuberules::built_in::{DNS_NAME as DNS_SERVICE, NAMESPACE as DNS_NAMESPACE};
 
 /// The zone of one cluster. Keys are `namespace/name`.
 #[derive(Debug, Clone, Default)]
@@ -19,6 +18,7 @@ pub struct DnsZone {
     pub(super) services: BTreeMap<String, BTreeMap<String, ServiceRecords>>,
     /// The records of this server. They stand in for the Service `kube-dns` if the cluster has none.
     pub(super) server: Option<ServiceRecords>,
+    pub(super) custom: CustomNames,
     slices: BTreeMap<String, SliceRecords>,
     by_service: BTreeMap<String, BTreeSet<String>>,
 }
@@ -85,6 +85,15 @@ impl DnsZone {
             ports: [("dns", "udp"), ("dns-tcp", "tcp")].map(port).into(),
         });
         self
+    }
+
+    /// Takes the hosts and aliases from the data of the ConfigMap `kube-dns`.
+    ///
+    /// # Errors
+    /// When one is invalid. All previous ones stay then.
+    pub fn set_custom_names(&mut self, data: &BTreeMap<String, String>) -> Result<(), CustomNameError> {
+        self.custom = CustomNames::parse(data, &self.domain.join("."))?;
+        Ok(())
     }
 
     pub fn set_service(&mut self, key: &str, service: &Service) {

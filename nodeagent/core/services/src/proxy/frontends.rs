@@ -7,7 +7,7 @@ use super::part::{
     REJECTED, REJECTED_PORTS, SERVICES,
 };
 use super::settings::ProxySettings;
-use super::structure::{Balancing, Match, Structure};
+use super::structure::{Balancing, Masquerade, Match, Structure};
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
@@ -170,7 +170,7 @@ fn add_port(
             protocol,
             endpoints: chosen.len(),
             choice,
-            masquerade: false,
+            masquerade: Masquerade::Nobody,
         };
         add_frontend(
             part,
@@ -187,7 +187,11 @@ fn add_port(
         protocol,
         endpoints: chosen.len(),
         choice,
-        masquerade: !external_local,
+        masquerade: if external_local {
+            Masquerade::Nobody
+        } else {
+            Masquerade::Everybody
+        },
     };
     // `externalTrafficPolicy: Local` applies only to external clients. Pods and the node itself can reach any endpoint.
     let all = backends.for_policy(false);
@@ -196,7 +200,7 @@ fn add_port(
         protocol,
         endpoints: all.len(),
         choice,
-        masquerade: true,
+        masquerade: Masquerade::Nodes,
     };
     let short_cut = external_local && !all.is_empty();
     let balanced = balancer_addresses(service);

@@ -1,6 +1,6 @@
 //! The chains and maps that Services share: one for each combination of protocol, endpoint count and selection method.
 
-use nodeagent_network_core::Family;
+use nodeagent_network_core::{Family, OVERLAY, TUNNEL};
 use std::fmt::Write as _;
 
 /// Marks connections that must be masqueraded, because their clients are outside the cluster.
@@ -34,6 +34,16 @@ pub(super) enum Balancing {
     ClientAffinity(u32),
 }
 
+/// Which clients get the node's address as their source.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Masquerade {
+    Nobody,
+    /// The node itself, whose source may be the load balancer's address. Also clients behind a tunnel, because replies
+    /// to them would bypass this node. The node's pods keep their addresses, as with kube-proxy.
+    Nodes,
+    Everybody,
+}
+
 /// Identifies a shared chain that selects one of `endpoints` endpoints.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Structure {
@@ -43,7 +53,7 @@ pub(super) struct Structure {
     pub(super) protocol: &'static str,
     pub(super) endpoints: usize,
     pub(super) choice: Balancing,
-    pub(super) masquerade: bool,
+    pub(super) masquerade: Masquerade,
 }
 
 impl Structure {
@@ -56,7 +66,11 @@ impl Structure {
             Balancing::Random => String::new(),
             Balancing::ClientAffinity(seconds) => format!("_a{seconds}"),
         };
-        let masquerade = if self.masquerade { "_m" } else { "" };
+        let masquerade = match self.masquerade {
+            Masquerade::Nobody => "",
+            Masquerade::Nodes => "_n",
+            Masquerade::Everybody => "_m",
+        };
         format!("{}_{by}{}{affinity}{masquerade}", self.protocol, self.endpoints)
     }
 
@@ -136,8 +150,16 @@ impl Structure {
         let mut rule = |text: String| {
             let _ = writeln!(out, "add rule {ip} {table} {chain} {text}");
         };
-        if self.masquerade {
-            rule(format!("ct mark set {MASQUERADE_MARK:#x}"));
+        let mark = format!("ct mark set {MASQUERADE_MARK:#x}");
+        match self.masquerade {
+            Masquerade::Nobody => {}
+            Masquerade::Nodes => {
+                rule(format!("fib saddr type local {mark}"));
+                for device in [OVERLAY, TUNNEL] {
+                    rule(format!("iifname \"{device}\" {mark}"));
+                }
+            }
+            Masquerade::Everybody => rule(mark),
         }
         let (Balancing::ClientAffinity(seconds), Some(choices), Some(clients)) =
             (self.choice, choices, self.client_map())

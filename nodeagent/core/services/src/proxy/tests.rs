@@ -126,7 +126,7 @@ fn the_local_policy_keeps_the_source_and_never_leaves_the_node() {
     // Pods and the node itself still reach the remote endpoints.
     assert_eq!(
         element(&elsewhere, "inside_nodeports", "tcp . 30080"),
-        Some("goto tcp_port1_m")
+        Some("goto tcp_port1_n")
     );
     assert_eq!(
         element(&elsewhere, "services", "10.96.0.5 . tcp . 80"),

@@ -1,5 +1,7 @@
 //! NetworkPolicies with real pods, in both address families.
 
+mod switches;
+
 use super::{World, eventually, is_ready, ran_in_a_namespace};
 use serde_json::{Value, json};
 use std::process::Command;
@@ -136,6 +138,8 @@ async fn the_first_command_of_a_pod_is_isolated_also_after_a_restart_of_the_agen
     .await;
     shell("nft delete table inet own");
     world.node_is_ready().await;
+
+    switches::parts_leave_the_machine_and_return(&world).await;
 
     for name in ["server", "denied", "denied-later", "free", "behind-firewalls"] {
         world.api.delete_pod("default", name, 1);

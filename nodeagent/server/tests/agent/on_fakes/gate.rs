@@ -2,6 +2,7 @@
 
 use super::{World, eventually};
 use crate::node::faults::{Damage, sample};
+use nodeagent_core::{POLICY_TABLE, PROXY_TABLE};
 use nodeagent_server::{NodeHost as _, RulesetSink};
 use nodeagent_server_runtime::runtime::FakeRuntime;
 use serde_json::{Value, json};
@@ -54,6 +55,18 @@ impl Kernel {
     fn start_agent(self: &Arc<Self>, world: &World) {
         let agent = world.agent().with_service_rules(Arc::clone(self) as _);
         tokio::spawn(agent.run(world.cancel.clone()));
+    }
+
+    /// Waits until the last transaction that has recreated or deleted the IPv4 `table` passes the test.
+    async fn table(&self, table: &str, what: &str, test: impl Fn(&str) -> bool) {
+        let whole = format!("add table ip {table}");
+        eventually(what, || {
+            let log = self.log.lock().expect("the log");
+            log.iter()
+                .rfind(|(rules, _)| rules.contains(&whole))
+                .is_some_and(|(rules, _)| test(rules))
+        })
+        .await;
     }
 
     fn containers_at_first(&self, text: &str) -> Option<usize> {
@@ -230,9 +243,10 @@ async fn damaged_policy_scopes_and_servers_are_rebuilt() {
     let api: std::net::SocketAddr = world.server.address.parse().expect("an address");
     let slice = json!({"addressType": "IPv4", "endpoints": [{"addresses": [api.ip()]}], "ports": [{"port": api.port()}]});
     world.api.put("endpointslices", "default", "kubernetes", slice);
+    disable(&world, "dns");
     let kernel = Kernel::with_agent(&world).await;
     let host = Arc::clone(&world.host);
-    for name in ["policy-scopes.json", "api-servers.json"] {
+    for name in ["disabled-parts.json", "policy-scopes.json", "api-servers.json"] {
         let path = world.config.data_dir.join(name);
         let read = || futures::FutureExt::now_or_never(host.read_file(&path))?.ok();
         eventually(name, || read().is_some()).await;
@@ -310,4 +324,62 @@ async fn a_node_is_not_ready_with_a_harmful_pod_cidr_but_is_with_an_unexpected_o
         node_is(&world, ready).await;
     }
     event(&world, "Node", "PodRouteFailed").await;
+}
+
+fn disable(world: &World, list: &str) {
+    for name in ["default", "kube-node-lease"] {
+        world.api.put("namespaces", "", name, json!({}));
+    }
+    let namespace = json!({"metadata": {"annotations": {"trireme.io/disabled": list}}});
+    world.api.put("namespaces", "", "kube-system", namespace);
+}
+
+#[tokio::test]
+async fn the_rules_of_each_part_go_and_return_with_the_list() {
+    let world = World::new().await;
+    world
+        .api
+        .put("networkpolicies", "default", "np", policy(json!({})));
+    let service = json!({"spec": {"clusterIP": "10.96.0.77", "ports": [{"port": 80}]}});
+    world.api.put("services", "default", "s", service);
+    let kernel = Kernel::with_agent(&world).await;
+    world.pod(one_container());
+    world.phase("Running").await;
+    for off in ["network-policy", "service-proxy", "dns", ""] {
+        disable(&world, off);
+        kernel
+            .table(POLICY_TABLE, off, |rules| {
+                rules.contains(ISOLATES) == (off != "network-policy")
+            })
+            .await;
+        let (proxies, answers) = (off != "service-proxy", off != "dns");
+        let parts = [
+            "10.96.0.77",
+            &world.config.service_cidr,
+            "dnat to 10.96.0.10",
+            &world.config.cluster_cidr,
+        ];
+        kernel
+            .table(PROXY_TABLE, off, |rules| {
+                parts.map(|text| rules.contains(text)) == [proxies, proxies, answers, true]
+            })
+            .await;
+    }
+}
+
+#[tokio::test]
+async fn an_unreadable_list_changes_no_rule_and_a_restart_uses_the_saved_one() {
+    let mut world = World::new().await;
+    world
+        .api
+        .put("networkpolicies", "default", "np", policy(json!({})));
+    disable(&world, "network-policy");
+    let kernel = Kernel::with_agent(&world).await;
+    disable(&world, "?");
+    event(&world, "Node", "InvalidConfiguration").await;
+    std::mem::take(&mut world.cancel).cancel();
+    kernel.start_agent(&world);
+    world.pod(one_container());
+    world.phase("Running").await;
+    assert_eq!(kernel.containers_at_first(ISOLATES), None);
 }

@@ -40,6 +40,7 @@ pub(in super::super) fn create(group: &str, plural: &str, object: &Value) -> Err
 fn common(group: &str, plural: &str, object: &Value) -> ErrorList {
     let mut errors = finalizer_names(group, plural, object);
     errors.extend(match (group, plural) {
+        ("", "namespaces") => Vec::from_iter(cluster::disabled_parts(object)),
         ("", "configmaps") => config::config_map(object),
         ("", "secrets") => config::secret(object),
         ("", "persistentvolumes") => storage::volume(object),

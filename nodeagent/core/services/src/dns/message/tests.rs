@@ -368,3 +368,61 @@ fn what_is_gone_is_not_answered() {
         "NXDomain"
     );
 }
+
+fn customise(zone: &mut DnsZone, hosts: &str, aliases: &str) -> Result<(), String> {
+    let data = [("hosts", hosts), ("aliases", aliases)].map(|(key, text)| (key.to_owned(), text.to_owned()));
+    zone.set_custom_names(&data.into())
+        .map_err(|error| error.to_string())
+}
+
+#[test]
+fn hosts_and_aliases_answer_for_addresses_outside_the_cluster() {
+    let mut zone = zone();
+    let hosts = "# machines\n192.0.2.1 NAS nas.shop.test. # both\n\nfd00::1 nas\n192.0.2.2 *.lab.shop.test *.local example.com";
+    let aliases = "*.shop.test web.default.svc.cluster.local\nold.test example.org";
+    customise(&mut zone, hosts, aliases).expect("valid");
+    for (name, kind, expected) in [
+        ("nas.", RecordType::AAAA, "fd00::1"),
+        ("nas.shop.test.", RecordType::A, "192.0.2.1"),
+        ("nas.shop.test.", RecordType::AAAA, ""),
+        ("a.b.lab.shop.test.", RecordType::A, "192.0.2.2"),
+        (
+            "Login.shop.test.",
+            RecordType::A,
+            "10.96.0.5 | web.default.svc.cluster.local.",
+        ),
+        ("login.shop.test.", RecordType::TXT, "Forward"),
+        ("shop.test.", RecordType::A, "Forward"),
+        ("old.test.", RecordType::A, "Chase"),
+        (
+            "out.default.svc.cluster.local.",
+            RecordType::A,
+            "192.0.2.2 | example.com.",
+        ),
+        ("none.default.svc.cluster.local.", RecordType::A, "NXDomain"),
+    ] {
+        assert_eq!(ask(&zone, name, kind), expected, "{name} {kind}");
+    }
+    customise(&mut zone, "", "").expect("valid");
+    assert_eq!(ask(&zone, "nas.", RecordType::A), "Forward");
+}
+
+#[test]
+fn a_wrong_host_or_alias_is_named_and_changes_nothing() {
+    let mut zone = zone();
+    customise(&mut zone, "192.0.2.1 nas", "").expect("valid");
+    for (hosts, aliases, said) in [
+        ("\nnas 192.0.2.1", "", "hosts: line 2"),
+        ("192.0.2.1", "", "hosts: line 1"),
+        ("192.0.2.1 a.*.test", "", "isn't a DNS name"),
+        ("192.0.2.1 *.cluster.local", "", "cluster's domain"),
+        ("", "rewrite name a.test b.test", "aliases: line 1"),
+        ("", "a.test 192.0.2.1", "isn't a DNS name"),
+        ("192.0.2.1 a.test", "a.test b.test", "twice"),
+        ("", "*.a.test in.a.test", "alias of itself"),
+    ] {
+        let error = customise(&mut zone, hosts, aliases).expect_err(said);
+        assert!(error.contains(said), "{error}");
+        assert_eq!(ask(&zone, "nas.", RecordType::A), "192.0.2.1");
+    }
+}
