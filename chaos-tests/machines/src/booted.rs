@@ -47,7 +47,7 @@ mkdir -p old
 pivot_root . old
 umount -l /old
 # Hide what other tests have left on the host, because `trireme leave` would keep it. Only the overlay changes.
-rm -rf /etc/trireme /var/log/pods /var/lib/kubelet
+rm -rf /etc/trireme /var/log/pods /var/lib/kubelet /etc/cni/net.d /opt/cni/bin
 # There are no devices, consoles or logins here.
 for unit in systemd-udevd.service systemd-udev-trigger.service getty.target systemd-logind.service \
     systemd-modules-load.service systemd-sysctl.service systemd-remount-fs.service systemd-networkd.service \

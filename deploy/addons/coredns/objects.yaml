@@ -42,7 +42,7 @@ metadata:
 spec:
   replicas: 2
   selector:
-    matchLabels: {app.kubernetes.io/name: coredns, k8s-app: kube-dns}
+    matchLabels: {k8s-app: kube-dns}
   template:
     metadata:
       labels: {app.kubernetes.io/name: coredns, k8s-app: kube-dns}

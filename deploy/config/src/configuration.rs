@@ -306,9 +306,18 @@ pub fn agent(options: &Agent) -> anyhow::Result<NodeAgentConfig> {
     config.cluster_cidr_v6 = options.network.pod_cidr.v6;
     // Log collectors expect pod logs below this directory.
     config.logs_dir = "/var/log".into();
+    config.owns_kubelet_dir = !is_local_node_without_root(&config.data_dir);
     config.service_cidr = options.network.service_cidr.v4.to_string();
     config.service_cidr_v6 = options.network.service_cidr.v6;
     Ok(config)
+}
+
+/// Whether this is the data of a local cluster's node that release 77c4e30 has started. It sees the host's
+/// `/var/lib/kubelet` until its next start, which gives it another one in `root`.
+fn is_local_node_without_root(data: &std::path::Path) -> bool {
+    data.ancestors().nth(3) == Some("/var/lib/trireme".as_ref())
+        && data.parent().is_some_and(|parent| parent.ends_with("nodes"))
+        && !data.join("root").exists()
 }
 
 /// Returns the API servers that the agent saved in an earlier run, then those in its flags.
@@ -552,5 +561,12 @@ mod tests {
         assert_eq!(node.monitor_period, Duration::from_secs(5));
         let refused = Cli::try_parse_from(["trireme", "controllers", "--node-monitor-grace-period=0s"]);
         assert!(refused.is_err());
+    }
+
+    #[test]
+    fn only_a_local_node_can_lack_its_own_kubelet_directory() {
+        let lacks = |data: &str| super::is_local_node_without_root(data.as_ref());
+        assert!(lacks("/var/lib/trireme/absent/nodes/absent-1"));
+        assert!(!lacks("/var/lib/trireme-agent") && !lacks("/srv/a/nodes/b"));
     }
 }

@@ -266,6 +266,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "nodeagent-server-runtime",
         &[
+            "kuberules",
             "disk",
             "nodeagent-core",
             "nodeagent-images",
@@ -278,6 +279,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "nodeagent-server-network",
         &[
+            "kuberules",
             "disk",
             "nodeagent-core",
             "nodeagent-server-host",

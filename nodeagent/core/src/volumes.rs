@@ -124,14 +124,10 @@ pub enum VolumeError {
     /// The feature, and what to do instead.
     #[error("{0} is not supported by this node agent; {1}")]
     Unsupported(&'static str, &'static str),
-    #[error("mount options are not supported for this volume type")]
-    MountOptions,
     #[error("volume {0} has volumeMode Block, but is specified in volumeMounts")]
     MountedBlock(String),
     #[error("volume {0} has volumeMode Filesystem, but is specified in volumeDevices")]
     MappedFilesystem(String),
-    #[error("unknown storage medium {0:?}")]
-    Medium(String),
     #[error("medium: HugePages can't be used if container requests multiple huge page sizes")]
     SeveralPageSizes,
     #[error("medium {0}: hugePages storage requested, but there is no resource request for huge pages")]

@@ -21,6 +21,8 @@ const CONDITION: &str = "trireme.io/NodeAddresses";
 /// The condition's reason after another controller has removed the addresses once, and after the second time.
 const REASSIGNED: &str = "Reassigned";
 const CONTESTED: &str = "Contested";
+/// Removals that are further apart have nothing to do with each other.
+const CONTEST_SECONDS: i64 = 600;
 /// The condition's reason for a Service that asks for a certain address.
 const ADDRESS_REQUESTED: &str = "AddressRequested";
 const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
@@ -103,7 +105,7 @@ pub fn plan(observed: &Observed) -> Plan {
         last_transition_time: Time(observed.now),
         observed_generation: service.metadata.generation,
     };
-    if let Some((reason, why)) = left_to_others(service) {
+    if let Some((reason, why)) = left_to_others(service, observed) {
         let text = format!("The Service is left to another load balancer, because {why}");
         if mark(service).is_some_and(|mark| mark.message == text) {
             return Plan::nothing();
@@ -144,18 +146,24 @@ pub fn plan(observed: &Observed) -> Plan {
 ///
 /// One removal of the addresses proves nothing, because the API server removes them too when the type changes. A
 /// request for an address counts only from the start, so that it doesn't cut off a Service that has been served.
-fn left_to_others(service: &Service) -> Option<(&'static str, String)> {
+fn left_to_others(service: &Service, observed: &Observed) -> Option<(&'static str, String)> {
     if service.spec.as_ref()?.load_balancer_class.is_some() || !addresses(service).is_empty() {
         return None;
     }
+    let is_old = |mark: &Condition| {
+        observed.now.as_second() - mark.last_transition_time.0.as_second() > CONTEST_SECONDS
+    };
+    let is_of_node = |wanted: IpAddr| observed.nodes.iter().any(|node| address(node) == Some(wanted));
     match mark(service).map(|mark| mark.reason.as_str()) {
+        Some(REASSIGNED) if mark(service).is_some_and(is_old) => None,
         Some(REASSIGNED | CONTESTED) => Some((
             CONTESTED,
             "the nodes' addresses were removed from its status twice".to_owned(),
         )),
-        None | Some(ADDRESS_REQUESTED) => {
-            Some((ADDRESS_REQUESTED, format!("it has {}", address_request(service)?)))
-        }
+        None | Some(ADDRESS_REQUESTED) => Some((
+            ADDRESS_REQUESTED,
+            format!("it has {}", address_request(service, &is_of_node)?),
+        )),
         Some(_) => None,
     }
 }
@@ -217,6 +225,10 @@ fn choose(observed: &Observed, current: &[IpAddr]) -> (Vec<IpAddr>, Vec<String>)
     }
     let serving = is_local(service).then(|| nodes_with_endpoints(observed));
     let taken = Taken::new(service, observed.pods.iter().map(AsRef::as_ref));
+    let has_worker = observed
+        .nodes
+        .iter()
+        .any(|node| is_eligible(node) && !is_tainted_server(node));
     let mut nodes: Vec<&Node> = observed
         .nodes
         .iter()
@@ -225,7 +237,11 @@ fn choose(observed: &Observed, current: &[IpAddr]) -> (Vec<IpAddr>, Vec<String>)
         .filter(|node| match &serving {
             Some(serving) => serving.contains(node.metadata.name()),
             // A server gets its taint when the first worker joins. Clients may be using its address by then.
-            None => !is_tainted_server(node) || address(node).is_some_and(|own| current.contains(&own)),
+            None => {
+                !has_worker
+                    || !is_tainted_server(node)
+                    || address(node).is_some_and(|own| current.contains(&own))
+            }
         })
         .collect();
     nodes.sort_by_key(|node| node.metadata.name());
@@ -258,7 +274,8 @@ fn holder<'a>(observed: &'a Observed, ports: &BTreeSet<Port>) -> Option<(Port, &
     let mut others = others.filter(|other: &&Service| other.metadata.uid() != own.uid());
     others.find_map(|other| {
         let rival = Standing::of(other);
-        let competes = is_balanced(other) && !has_other_balancer(other) && left_to_others(other).is_none();
+        let competes =
+            is_balanced(other) && !has_other_balancer(other) && left_to_others(other, observed).is_none();
         let served = competes.then(|| service_ports(other)).into_iter().flatten();
         let served = served.filter(|port| rival.rank(port) < standing.rank(port));
         let allocated = node_ports(other).filter(|port| !standing.held.contains(port));

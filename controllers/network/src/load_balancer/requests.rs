@@ -1,6 +1,7 @@
 //! Recognises Services that ask for an address which the nodes don't have: a fixed one, one from a pool, or an internal one.
 
 use k8s_openapi::api::core::v1::Service;
+use std::net::IpAddr;
 
 /// The annotations of MetalLB, kube-vip and Cilium for addresses and pools.
 const ADDRESSES: [&str; 7] = [
@@ -14,12 +15,12 @@ const ADDRESSES: [&str; 7] = [
 ];
 
 /// Returns the field or annotation with which a Service asks for such an address.
-pub fn address_request(service: &Service) -> Option<&str> {
+pub fn address_request<'a>(service: &'a Service, is_of_node: &dyn Fn(IpAddr) -> bool) -> Option<&'a str> {
     let fixed = service
         .spec
         .as_ref()
         .and_then(|spec| spec.load_balancer_ip.as_ref());
-    if fixed.is_some_and(|address| !address.is_empty()) {
+    if fixed.is_some_and(|address| !address.is_empty() && !address.parse::<IpAddr>().is_ok_and(is_of_node)) {
         return Some("spec.loadBalancerIP");
     }
     let mut annotations = service.metadata.annotations.iter().flatten();

@@ -255,6 +255,9 @@ fn a_controller_that_keeps_emptying_the_status_gets_the_service() {
     let second = plan(&observed(&emptied(&first)));
     assert_eq!(given(&second).len(), 2);
     assert_eq!(plan(&observed(&after(&second))), Plan::nothing());
+    let mut much_later = observed(&emptied(&second));
+    much_later.now += jiff::SignedDuration::from_hours(1);
+    assert_eq!(given(&plan(&much_later)).len(), 2);
     let third = plan(&observed(&emptied(&second)));
     assert!(given(&third).is_empty());
     assert_eq!(plan(&observed(&emptied(&third))), Plan::nothing());
@@ -269,6 +272,8 @@ fn a_controller_that_keeps_emptying_the_status_gets_the_service() {
 #[test]
 fn a_new_service_that_asks_for_an_address_is_left_to_others() {
     let annotated = |key: &str, value: &str| json!({"metadata": {"annotations": {key: value}}});
+    let of_node = service("web", 80, json!({"spec": {"loadBalancerIP": "10.0.0.1"}}));
+    assert_eq!(given(&plan(&observed(&of_node))).len(), 2);
     let azure = "service.beta.kubernetes.io/azure-load-balancer-internal";
     let served = after(&plan(&observed(&service("web", 80, annotated(azure, "false")))));
     for request in [
@@ -299,6 +304,9 @@ fn a_tainted_server_gets_no_new_service() {
     let taint = json!({"key": "node-role.kubernetes.io/control-plane", "effect": "NoSchedule"});
     world.nodes[0] = node("n1", "10.0.0.1", json!({"spec": {"taints": [taint]}}));
     assert_eq!(given(&plan(&world)), ["10.0.0.2"]);
-    world.service = served;
+    let new = std::mem::replace(&mut world.service, served);
     assert_eq!(plan(&world), Plan::nothing());
+    world.service = new;
+    world.nodes.pop();
+    assert_eq!(given(&plan(&world)), ["10.0.0.1"], "no worker is left");
 }

@@ -6,6 +6,7 @@ use disk::{is_mount_point, mounts};
 use std::path::{Path, PathBuf};
 use trireme_host::files;
 
+const LOCAL_VOLUMES: &str = "volumes/kubernetes.io~local-volume";
 /// Where persistent volumes are mounted, below the directory of a pod or of a CSI driver.
 const MOUNT_POINTS: [&str; 3] = [
     r"volumes/kubernetes\.io~csi/.+/mount",
@@ -76,6 +77,20 @@ pub fn kept(ownership: &Ownership, places: &[Place]) -> anyhow::Result<Vec<PathB
 /// Unmounts what the agent and the runtime have mounted inside their trees. A mount on such a tree is the user's.
 fn unmount_pods(own: &[PathBuf]) -> anyhow::Result<()> {
     for tree in own.iter().filter(|tree| !tree.is_symlink()) {
+        for volume in files::entries(&tree.join(LOCAL_VOLUMES))? {
+            // Unmounting it here would also unmount it in the volume's own directory.
+            let points = mounts::below(&volume)?;
+            if let Some(inner) = points
+                .iter()
+                .max()
+                .filter(|last| Some(*last) != points.iter().min())
+            {
+                anyhow::bail!(
+                    "{} is mounted inside a local volume; unmount it and run this command again",
+                    inner.display()
+                );
+            }
+        }
         files::entries(tree)?
             .iter()
             .try_for_each(|entry| mounts::unmount_below(entry))?;
@@ -87,7 +102,7 @@ fn unmount_pods(own: &[PathBuf]) -> anyhow::Result<()> {
 fn unmount_devices(kubelet: &Path, own: &[PathBuf]) -> anyhow::Result<()> {
     let devices = kubelet.join("plugins/kubernetes.io/local-volume/mounts");
     for tree in own {
-        let volumes = files::entries(&tree.join("volumes/kubernetes.io~local-volume"))?;
+        let volumes = files::entries(&tree.join(LOCAL_VOLUMES))?;
         for name in volumes.iter().filter_map(|volume| volume.file_name()) {
             mounts::unmount_below(&devices.join(name))?;
             remove_if_empty(&devices.join(name));
@@ -256,6 +271,12 @@ mod tests {
             &format!("for point in {points}; do mkdir -p $point; mount --bind disk $point; done"),
         );
         let own = super::names::find(Place::Kubelet, top).unwrap();
+        shell(
+            top,
+            &format!("mkdir disk/inner; mount -t tmpfs tmpfs {POD}/{local}/a/inner"),
+        );
+        assert!(super::unmount_pods(&own).is_err());
+        shell(top, &format!("umount {POD}/{local}/a/inner"));
         super::unmount_pods(&own).unwrap();
         super::unmount_devices(top, &own).unwrap();
         let left = disk::mounts::below(top).unwrap();

@@ -89,6 +89,8 @@ fn install(files: &[(&str, &str)], script: &str) -> PathBuf {
     let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
     let marker = directory.join("installed");
     if !marker.exists() {
+        // mmdebstrap fails on what an interrupted installation has left.
+        trireme_host::files::remove_tree(&directory).expect("no leftovers");
         std::fs::create_dir_all(&directory).expect("a directory");
         for (name, text) in files {
             std::fs::write(directory.join(name), text).expect("a file");

@@ -12,10 +12,10 @@ mod sysctls;
 #[cfg(test)]
 mod tests;
 
+pub use crate::container::sysctl_name;
 pub(crate) use reported::actuated;
 pub use reported::allocated;
 pub use resize::{ResizePending, has_same_requests, resize_order, resize_pending};
-pub use sysctls::sysctl_name;
 
 use crate::container::{QosClass, needs_app_armor, qos_class};
 use crate::pod_model::is_critical;

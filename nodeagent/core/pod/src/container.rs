@@ -11,7 +11,7 @@ mod security;
 mod variables;
 
 pub(crate) use app_armor::needs_app_armor;
-pub use config::{NodeInfo, VolumePaths, container_config, linux_resources, sandbox_config};
+pub use config::{NodeInfo, VolumePaths, container_config, linux_resources, sandbox_config, sysctl_name};
 pub use downward::{field_value, resource_value};
 pub use environment::{EnvironmentSources, environment, service_environment};
 pub use references::{References, VolumeReferences, environment_files, references, volume_references};

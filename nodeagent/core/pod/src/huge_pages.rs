@@ -2,7 +2,6 @@
 //!
 //! Follows `GetHugepageLimitsFromResources` in `pkg/kubelet/kuberuntime` and `HugePageLimits` in `pkg/kubelet/cm` (1.36).
 
-use crate::container::saturating_sum;
 use k8s_openapi::api::core::v1::{Container, Pod};
 use kuberules::resources::{self, Amounts, Options, PodResources as _, Side};
 
@@ -23,7 +22,7 @@ impl HugePages {
     }
 
     pub fn total_bytes(&self) -> i64 {
-        saturating_sum(self.0.iter().map(|(_, pool)| *pool))
+        self.0.iter().map(|(_, pool)| *pool).fold(0, i64::saturating_add)
     }
 
     /// Returns the name and the quantity of each pool as a resource of the node.

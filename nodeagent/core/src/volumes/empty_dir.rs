@@ -17,13 +17,20 @@ pub enum Medium {
     },
 }
 
+impl Medium {
+    /// The kubelet refuses an unknown name, but earlier releases took it for the disk.
+    pub fn is_disk(name: &str) -> bool {
+        !matches!(name, "Memory" | "HugePages") && !name.starts_with("HugePages-")
+    }
+}
+
 pub(super) fn medium(
     model: &PodModel,
     source: &EmptyDirVolumeSource,
     sources: &EnvironmentSources,
 ) -> Result<Medium, VolumeError> {
     match source.medium.as_deref().unwrap_or_default() {
-        "" => Ok(Medium::Disk),
+        medium if Medium::is_disk(medium) => Ok(Medium::Disk),
         "Memory" => {
             let stated = [source.size_limit.as_ref(), sources.allocatable.get("memory")];
             let limits = stated
@@ -34,8 +41,7 @@ pub(super) fn medium(
             let size_bytes = limits.filter(|bytes| *bytes > 0).min();
             Ok(Medium::Memory { size_bytes })
         }
-        medium if medium == "HugePages" || medium.starts_with("HugePages-") => huge_pages(model, medium),
-        medium => Err(VolumeError::Medium(medium.to_owned())),
+        medium => huge_pages(model, medium),
     }
 }
 
@@ -96,7 +102,7 @@ mod tests {
     #[test]
     fn huge_pages_have_a_size_that_the_pod_requests() {
         let both = [json!({"hugepages-2Mi": "4Mi"}), json!({"hugepages-1Gi": "1Gi"})];
-        let of = |name: &str, limits| medium(json!({"medium": name}), limits);
+        let of = |name: &str, limits: &[Value]| medium(json!({"medium": name}), limits);
         let pages = |page_bytes| Ok(Medium::HugePages { page_bytes });
         assert_eq!(of("HugePages", &both[..1]), pages(2 << 20));
         assert_eq!(of("HugePages-1024Mi", &both), pages(1 << 30));
@@ -105,6 +111,6 @@ mod tests {
             of("HugePages-1Gi", &both[..1]),
             Err(VolumeError::NoHugePages(_))
         ));
-        assert!(matches!(of("memory", &both), Err(VolumeError::Medium(_))));
+        assert_eq!(of("memory", &both), Ok(Medium::Disk));
     }
 }

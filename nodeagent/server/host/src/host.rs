@@ -228,6 +228,8 @@ pub trait NodeHost: Send + Sync + 'static {
     async fn mount_nfs(&self, share: &NfsShare, path: &Path) -> io::Result<()>;
     /// Bind-mounts a directory, unless `target` is already a mount point. Options of file systems have no effect.
     async fn bind(&self, source: &Path, target: &Path, options: &[String]) -> io::Result<()>;
+    /// Whether something is mounted inside a directory. A link at `path` is followed.
+    async fn has_inner_mounts(&self, path: &Path) -> io::Result<bool>;
     /// Mounts a block device, unless `path` is already a mount point. A blank device is formatted first.
     async fn mount_device(&self, volume: &LocalVolume, path: &Path) -> io::Result<()>;
     /// Grows the file system that is mounted at `path` to the size of its block device.

@@ -5,7 +5,7 @@
 pub mod command;
 pub(crate) mod launcher;
 
-use Need::{Always, Encryption, LocalCluster, OwnRuntime, Plugin, SystemdCgroups};
+use Need::{Always, Encryption, LocalCluster, OwnRuntime, Plugin, SystemdCgroups, Volumes};
 use launcher::launcher_in;
 use std::fmt;
 use std::os::unix::fs::PermissionsExt as _;
@@ -39,6 +39,16 @@ pub const PROGRAMS: &[Program] = &[
     program(LocalCluster, "setsid", "util-linux"),
     program(LocalCluster, "sysctl", "procps"),
     program(LocalCluster, "kubectl", "kubernetes-client"),
+    program(Volumes, "mount", "mount"),
+    program(Volumes, "mount.nfs", "nfs-common"),
+    program(Volumes, "blkid", "util-linux"),
+    program(Volumes, "fsck", "util-linux"),
+    program(Volumes, "mkfs.ext4", "e2fsprogs"),
+    program(Volumes, "resize2fs", "e2fsprogs"),
+    program(Volumes, "mkfs.xfs", "xfsprogs"),
+    program(Volumes, "xfs_growfs", "xfsprogs"),
+    program(Volumes, "mkfs.btrfs", "btrfs-progs"),
+    program(Volumes, "btrfs", "btrfs-progs"),
 ];
 
 #[derive(Debug, Clone, Copy)]
@@ -61,6 +71,8 @@ pub enum Need {
     Encryption,
     SystemdCgroups,
     LocalCluster,
+    /// Only some volumes need it. No node is checked for it, and the pod's event names it if it is missing.
+    Volumes,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -172,7 +184,10 @@ mod tests {
         let (page, package) = (read("docs/requirements.md"), read("deploy/xtask/src/package.rs"));
         for program in PROGRAMS {
             assert!(page.contains(&format!("`{}`", program.package)), "{program}");
-            let is_optional = matches!(program.need, Need::Encryption | Need::SystemdCgroups);
+            let is_optional = matches!(
+                program.need,
+                Need::Encryption | Need::SystemdCgroups | Need::Volumes
+            );
             let mut listed = package.split(['"', ',']).map(str::trim);
             assert!(
                 is_optional || listed.any(|name| name == program.package),

@@ -39,11 +39,11 @@ pub fn follow(context: Arc<Context>) -> BoxFuture<'static, ()> {
             let namespace = informer.store().list().pop().unwrap_or_default();
             match Disabled::of(&namespace.metadata) {
                 Ok(disabled) => {
+                    set(&context, disabled);
                     let names = Vec::from_iter(disabled.parts().map(|part| part.name().to_owned()));
                     if let Err(error) = context.host.sync_state(&file, &names).await {
                         tracing::warn!(%error, "failed to save the list of disabled parts");
                     }
-                    set(&context, disabled);
                 }
                 Err(error) => {
                     let message =

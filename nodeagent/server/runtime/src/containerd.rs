@@ -9,7 +9,6 @@ mod builtin;
 mod configuration;
 mod images;
 mod importer;
-pub(crate) mod namespaces;
 mod predecessor;
 pub mod snapshotter;
 

@@ -1,11 +1,10 @@
 //! The CSI drivers on this node. Each is a separate program, usually in a pod, that serves a unix socket.
 
 mod driver;
-mod limits;
 
 pub use driver::Driver;
-pub use limits::{update_limit, update_limits};
 
+use futures::future::BoxFuture;
 use nodeagent_server_host::locks::NamedLocks;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,7 +23,7 @@ pub struct CsiDrivers {
     pub staged: Mutex<BTreeSet<String>>,
     /// Notified when a volume without pods may still be staged.
     pub unstage_due: Notify,
-    registered: Notify,
+    pub(crate) registered: Notify,
     has_new_limit: AtomicBool,
 }
 
@@ -39,8 +38,29 @@ impl CsiDrivers {
 
     pub(crate) fn insert(&self, driver: Driver) {
         self.by_name.lock().insert(driver.name().to_owned(), driver);
+        // A driver's FUSE mounts end with its process. Staging is idempotent, so the next pod repeats it.
+        self.staged.lock().clear();
         self.registered.notify_one();
         self.unstage_due.notify_one();
+    }
+
+    /// Asks a driver for its limit of volumes. The plugin watcher writes it to the CSINode.
+    pub fn update_limit<'a>(&'a self, name: &'a str) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let Some(driver) = self.get(name) else { return };
+            match driver.limit().await {
+                Ok(limit) if limit == driver.listed.allocatable => {}
+                Ok(limit) => {
+                    if let Some(driver) = self.by_name.lock().get_mut(name) {
+                        driver.listed.allocatable = limit;
+                    }
+                    self.has_new_limit.store(true, Ordering::Relaxed);
+                }
+                Err(error) => {
+                    tracing::warn!(driver = name, %error, "failed to get the volume limit of a CSI driver")
+                }
+            }
+        })
     }
 
     /// Whether a driver's limit of volumes has changed since the last call.

@@ -139,6 +139,11 @@ impl DevicePlugins {
         self.state.lock().offers.amounts()
     }
 
+    /// Whether the resource is a plugin's. While the checkpoint is damaged, any may be.
+    pub fn may_provide(&self, resource: &str) -> bool {
+        self.damage.is_some() || self.state.lock().offers.has(resource)
+    }
+
     /// Allocates devices to the containers of a pod. Existing allocations are kept.
     ///
     /// # Errors

@@ -1,5 +1,6 @@
 //! The kernel settings that a pod may change. Follows `pkg/kubelet/sysctl` (1.36).
 
+use crate::container::sysctl_name;
 use k8s_openapi::api::core::v1::PodSpec;
 
 /// Kernel settings that are namespaced and don't affect other pods (kubelet `pkg/kubelet/sysctl/safe_sysctls.go`).
@@ -24,18 +25,6 @@ pub(super) enum Forbidden {
     Unlisted(String),
     #[error("forbidden sysctl: \"{0}\" not allowed with host {1} enabled")]
     OfHost(String, &'static str),
-}
-
-/// Returns a sysctl's name with dots as separators. If the first separator is a slash, dots are part of names, so the
-/// two are swapped (see sysctl.d(5)).
-pub fn sysctl_name(name: &str) -> String {
-    let is_path = name.chars().find(|c| matches!(c, '.' | '/')) == Some('/');
-    let swapped = name.chars().map(|c| match c {
-        '/' if is_path => '.',
-        '.' if is_path => '/',
-        other => other,
-    });
-    swapped.collect()
 }
 
 /// `allowed` has only sysctls of the network and IPC namespaces. A final `*` matches any rest.

@@ -7,7 +7,6 @@ use super::resources::{PodCgroups, container_resources, qos_class};
 use super::security::{ImageUser, has_strict_groups, seccomp, security_context};
 use super::variables::{MAX_PROCESS_BYTES, expand};
 use super::{ConfigError, QosClass};
-use crate::admission::sysctl_name;
 use crate::cgroup_driver::CgroupDriver;
 use crate::huge_pages::HugePages;
 use crate::limits::{Budget, TooLarge};
@@ -223,6 +222,18 @@ fn effective_class(container: &PodContainer, class: QosClass) -> QosClass {
     } else {
         class
     }
+}
+
+/// Returns a sysctl's name with dots as separators. If the first separator is a slash, dots are part of names, so the
+/// two are swapped (see sysctl.d(5)).
+pub fn sysctl_name(name: &str) -> String {
+    let is_path = name.chars().find(|c| matches!(c, '.' | '/')) == Some('/');
+    let swapped = name.chars().map(|c| match c {
+        '/' if is_path => '.',
+        '.' if is_path => '/',
+        other => other,
+    });
+    swapped.collect()
 }
 
 fn pod_labels(model: &PodModel) -> BTreeMap<String, String> {

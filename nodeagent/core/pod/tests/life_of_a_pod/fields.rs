@@ -48,7 +48,9 @@ fn fields(owner: &'static str) -> Vec<(Field, Option<&'static str>)> {
         .lines()
         .skip_while(|line| line.split(' ').next() != Some(&header));
     let mut all = Vec::new();
-    for line in lines.skip(1).take_while(|line| !line.starts_with('@')) {
+    let lines = lines.skip(1).take_while(|line| !line.starts_with('@'));
+    // A field's line starts with its number.
+    for line in lines.filter(|line| line.starts_with(char::is_numeric)) {
         let words: Vec<&str> = line.split(' ').collect();
         match (words[1], words[2].split_once("core.v1.").map(|(_, inner)| inner)) {
             ("*", Some(inner)) => all.extend(fields(inner)),

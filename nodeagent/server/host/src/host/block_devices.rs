@@ -78,7 +78,8 @@ fn is_idle(device: &Path) -> io::Result<bool> {
 }
 
 fn is_blank(device: &Path) -> io::Result<bool> {
-    let probed = output("blkid", &["-p"], device)?;
+    // A partition's entry in its disk's table says nothing about its content.
+    let probed = output("blkid", &["-p", "--no-part-details"], device)?;
     match probed.status.code() {
         Some(0) => Ok(false),
         Some(NO_SIGNATURE) if probed.stderr.is_empty() => Ok(true),
@@ -128,14 +129,36 @@ fn failure(program: &str, output: &Output) -> io::Error {
 
 #[cfg(test)]
 mod tests {
-    use super::{LocalVolume, fs, mount};
+    use super::{File, LocalVolume, Path, format, fs, is_blank, mount, output, run};
+
+    /// Returns a disk of 2 MiB with one blank partition.
+    fn partitioned() -> Vec<u8> {
+        let mut disk = vec![0; 2 << 20];
+        disk[450..462].copy_from_slice(&[0x83, 0, 0, 0, 8, 0, 0, 0, 0, 15, 0, 0]);
+        disk[510..512].copy_from_slice(&[0x55, 0xaa]);
+        disk
+    }
+
+    #[test]
+    fn as_root_a_partition_is_blank_until_it_has_a_file_system() {
+        let image = tempfile::NamedTempFile::new().unwrap();
+        fs::write(image.path(), partitioned()).unwrap();
+        let attached = output("losetup", &["-fP", "--show"], image.path()).unwrap();
+        let name = str::from_utf8(&attached.stdout).unwrap().trim();
+        let (disk, partition) = (Path::new(name), format!("{name}p1"));
+        // The kernel may not read partition tables by itself.
+        let scanned = run("partx", &["-u"], disk);
+        // The device is freed when its last user is gone, even if the test fails.
+        let _open = File::open(disk).unwrap();
+        run("losetup", &["-d"], disk).and(scanned).unwrap();
+        assert!(!is_blank(disk).unwrap() && is_blank(partition.as_ref()).unwrap());
+        format(partition.as_ref(), "ext4").unwrap();
+        assert!(!is_blank(partition.as_ref()).unwrap());
+    }
 
     #[test]
     fn a_device_with_partitions_or_for_a_reader_is_never_formatted() {
-        let blank = vec![0; 2 << 20];
-        let mut partitioned = blank.clone();
-        partitioned[450..462].copy_from_slice(&[0x83, 0, 0, 0, 1, 0, 0, 0, 99, 0, 0, 0]);
-        partitioned[510..512].copy_from_slice(&[0x55, 0xaa]);
+        let (blank, partitioned) = (vec![0; 2 << 20], partitioned());
         for (content, fs_type, read_only, refusal) in [
             (&partitioned, "ext4", false, "mount failed"),
             (&blank, "ext4", true, "unformatted"),

@@ -313,6 +313,10 @@ impl NodeHost for FakeHost {
         self.write_file(target, options.join(",").as_bytes(), 0o644).await
     }
 
+    async fn has_inner_mounts(&self, _path: &Path) -> io::Result<bool> {
+        Ok(false)
+    }
+
     /// A simulated machine has no block devices.
     async fn mount_device(&self, _volume: &LocalVolume, _path: &Path) -> io::Result<()> {
         Err(rustix::io::Errno::NOTBLK.into())

@@ -297,6 +297,15 @@ impl NodeHost for LinuxHost {
         blocking(move || mounts::bind(&source, &target, &options)).await
     }
 
+    async fn has_inner_mounts(&self, path: &Path) -> io::Result<bool> {
+        let path = path.to_owned();
+        blocking(move || {
+            let path = path.canonicalize()?;
+            Ok(disk::mounts::below(&path)?.iter().any(|point| *point != path))
+        })
+        .await
+    }
+
     async fn mount_device(&self, volume: &LocalVolume, path: &Path) -> io::Result<()> {
         let (volume, path) = (volume.clone(), path.to_owned());
         blocking(move || block_devices::mount(&volume, &path)).await

@@ -142,7 +142,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let [source, inner, target] =
             ["source", "source/inner", "target"].map(|name| directory.path().join(name));
-        let mount = |path| {
+        let mount = |path: &std::path::Path| {
             fs::create_dir(path)
                 .and_then(|()| tmpfs(path, None, "mode=0755"))
                 .unwrap()

@@ -99,13 +99,13 @@ impl RulesetSink for Nft {
 
     async fn end_flows_of(&self, address: IpAddr) -> io::Result<()> {
         let end = |side: &'static str| async move {
+            let list = format!("conntrack -L {side} {address}");
+            if tools::read(&list).await?.is_empty() {
+                return Ok(());
+            }
             let outcome = tools::run(&format!("conntrack -D {side} {address}"), "").await?;
-            // `conntrack` exits with an error if there was nothing to delete, which counts as success here.
-            if !outcome.success
-                && tools::read(&format!("conntrack -L {side} {address}"))
-                    .await?
-                    .is_empty()
-            {
+            // `conntrack` also fails if the flows have ended meanwhile.
+            if !outcome.success && tools::read(&list).await?.is_empty() {
                 return Ok(());
             }
             outcome.checked().map(drop)

@@ -39,14 +39,16 @@ const EPHEMERAL: [&str; 6] = [
 
 pub(super) struct PodDirectory {
     own: PathBuf,
-    /// The one with the kubelet's layout. If that is a kubelet's, this equals `own`.
+    /// The one with the kubelet's layout. If that isn't this node's, this equals `own`.
     public: PathBuf,
 }
 
 impl PodDirectory {
     pub async fn find(context: &Context, uid: &str) -> io::Result<Self> {
         let (own, mut public) = (context.pod_dir(uid), kubelet_pods(context).join(uid));
-        if context.host.status(&public.join(OF_A_KUBELET)).await?.is_some() {
+        if !context.config.owns_kubelet_dir
+            || context.host.status(&public.join(OF_A_KUBELET)).await?.is_some()
+        {
             public.clone_from(&own);
         }
         Ok(Self { own, public })
@@ -107,14 +109,20 @@ impl PodDirectory {
         Ok(())
     }
 
-    /// Removes the volumes that no other pod shares a mount with, and then the record of all volumes.
+    pub async fn remove_ephemeral(&self, context: &Context) -> io::Result<()> {
+        for dir in self.roots() {
+            for plugin in EPHEMERAL {
+                context.host.remove_tree(&dir.join(of_plugin(plugin))).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes the links to devices and the NFS mounts, and then the record of all volumes.
     pub async fn remove_volumes(&self, context: &Context) -> io::Result<()> {
         for dir in self.roots() {
             remove_mount_points(context, &dir.join(DEVICES), 2).await?;
             remove_mount_points(context, &dir.join(of_plugin("nfs")), 1).await?;
-            for plugin in EPHEMERAL {
-                context.host.remove_tree(&dir.join(of_plugin(plugin))).await?;
-            }
             context.host.remove_if_empty(&dir.join(VOLUMES)).await?;
         }
         remove_entries(context, &self.own, &[VOLUMES_RECORD]).await

@@ -130,6 +130,8 @@ impl PodVolumes {
         let dir = PodDirectory::find(context, &model.uid).await?;
         // The mount of a subPath keeps its volume's file system busy, so it goes before the driver is called.
         dir.remove_sub_paths(context).await?;
+        // This frees a full disk even while a driver is away, and makes room for the records of staged volumes.
+        dir.remove_ephemeral(context).await?;
         csi::release(context, model).await?;
         for root in dir.roots() {
             local::release(context, &model.uid, root).await?;
@@ -291,6 +293,14 @@ async fn set_up(
     let dir = || PodDirectory::create(context, &model.uid);
     match volume_plan(model, volume, &sources)? {
         VolumePlan::EmptyDir(medium) => {
+            let stated = volume
+                .empty_dir
+                .as_ref()
+                .and_then(|empty| empty.medium.as_deref());
+            if let Some(unknown) = stated.filter(|stated| medium == Medium::Disk && !stated.is_empty()) {
+                let text = format!("The volume {name} has the unknown medium {unknown:?}, so it is on disk.");
+                context.warn(model, None, "UnknownMedium", &text);
+            }
             make_empty_dir(context, &dir().await?, name, EmptyDirOptions { medium, group }).await
         }
         VolumePlan::HostPath { path, kind } => {

@@ -5,6 +5,8 @@
 //!   directory.
 //! - The agent sees only the sandboxes and containers with its node's label, and removes only images that it pulled.
 
+mod namespaces;
+
 use super::{CriRuntime, Runtime as _};
 use anyhow::Context as _;
 use futures::future::BoxFuture;
@@ -149,7 +151,7 @@ pub fn remove_pods(config: &NodeAgentConfig) -> BoxFuture<'_, anyhow::Result<()>
             remove_configuration(&dir, &config.node_name)
                 .with_context(|| format!("failed to remove {}", dir.join(CNI_FILE).display()))?;
         } else if let Some(shared) = &config.containerd.shared_cni {
-            let removed = crate::containerd::namespaces::remove(&config.runtime_dir()).await;
+            let removed = namespaces::remove(&config.runtime_dir()).await;
             removed.context("failed to remove the network namespaces of the node's pods")?;
             cni_directories::clear(shared, &config.node_name)
                 .context("failed to remove the node's CNI files")?;

@@ -2,6 +2,7 @@
 
 use super::layouts::uid;
 use super::{World, eventually, is_ready, ran_in_a_namespace};
+use rustix::thread::{CapabilitySet, capabilities};
 use serde_json::{Value, json};
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
@@ -46,6 +47,7 @@ async fn a_disk_is_formatted_once_shared_grown_and_released() {
     // The kernel frees the device when its last user is gone, even if the test fails.
     let _open = fs::File::open(&device).expect("a device");
     shell(root, &format!("losetup -d {device}"));
+    shell(root, "mkdir -p outer/inner; mount -t tmpfs tmpfs outer/inner");
     let agent = world.start();
     world.node_is_ready().await;
     let volumes = [
@@ -60,14 +62,15 @@ async fn a_disk_is_formatted_once_shared_grown_and_released() {
             "raw",
             json!({"local": {"path": device}, "volumeMode": "Block"}),
         ),
+        claim(&world, "outer", json!({"local": {"path": root.join("outer")}})),
         json!({"name": "work", "emptyDir": {}}),
     ];
-    let script = "echo x >> /disk/file; echo > /work/file; cat /proc/mounts; echo done; trap exit TERM; sleep 1000 & wait";
+    let script = "echo x >> /disk/file; echo > /work/file > /outer/inner/file; cat /proc/mounts; echo done; trap exit TERM; sleep 1000 & wait";
     let spec = |group: u32| {
         json!({"nodeName": config.node_name, "securityContext": {"fsGroup": group}, "volumes": volumes,
             "containers": [{"name": "c", "image": "localhost/test/busybox:1", "command": ["sh", "-c", script],
                 "volumeDevices": [{"name": "raw", "devicePath": "/dev/raw"}],
-                "volumeMounts": [{"name": "disk", "mountPath": "/disk", "subPath": "db"},
+                "volumeMounts": [{"name": "disk", "mountPath": "/disk", "subPath": "db"}, {"name": "outer", "mountPath": "/outer"},
                     {"name": "link", "mountPath": "/link"}, {"name": "work", "mountPath": "/work"}]}]})
     };
     world.pod(spec(1000));
@@ -108,16 +111,29 @@ async fn a_disk_is_formatted_once_shared_grown_and_released() {
     shell(root, &format!("truncate -s 32M disk; losetup -c {device}"));
     let larger = json!({"spec": {"capacity": {"storage": "32Mi"}}});
     world.api.change("persistentvolumes", "", "pv-disk", larger);
-    eventually("the claim's new size", || {
+    let reported = || {
         world
             .api
             .get("persistentvolumeclaims", "default", "disk")
-            .unwrap()["status"]["capacity"]["storage"]
-            == "32Mi"
-    })
-    .await;
-    let size = rustix::fs::statvfs(&mount).unwrap();
-    assert!(size.f_blocks * size.f_frsize > 16 << 20);
+            .unwrap()["status"]
+            .clone()
+    };
+    // Without this capability, the kernel doesn't grow a mounted ext4.
+    if capabilities(None)
+        .unwrap()
+        .effective
+        .contains(CapabilitySet::SYS_RESOURCE)
+    {
+        eventually("the new size", || reported()["capacity"]["storage"] == "32Mi").await;
+        let size = rustix::fs::statvfs(&mount).unwrap();
+        assert!(size.f_blocks * size.f_frsize > 16 << 20);
+    } else {
+        eventually("the refusal", || {
+            reported()["conditions"].to_string().contains("resize2fs failed")
+        })
+        .await;
+        assert_eq!(reported()["capacity"]["storage"], "16Mi");
+    }
 
     world.delete_pod(1).await;
     assert_eq!(
@@ -127,6 +143,7 @@ async fn a_disk_is_formatted_once_shared_grown_and_released() {
         ),
         ""
     );
+    shell(root, "mountpoint outer/inner; ls outer/inner/file");
     world.pod(spec(3000));
     eventually("the data of all three pods", || has_lines(3)).await;
     assert_eq!(groups(), [3000; 2]);

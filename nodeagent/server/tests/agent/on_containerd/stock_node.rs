@@ -14,7 +14,7 @@ fn shell(script: &str) -> String {
 /// Appends a plugin that notes each pod's namespace. Like Istio's, it fails for a pod that the API doesn't have.
 fn chain_plugin(cni: &NetworkPlugin, notes: &Path) {
     let script = format!(
-        "#!/bin/sh\ncase $CNI_COMMAND$CNI_ARGS in ADD*trireme-trial*) exit 1;; esac\nprintf %s \"$CNI_NETNS\" > {}\nexec {}\n",
+        "#!/bin/sh\ncase $CNI_COMMAND$CNI_ARGS in ADD*trireme-trial*) exit 1;; ADD*) printf %s \"$CNI_NETNS\" > {};; esac\nexec {}\n",
         notes.display(),
         programs::find_plugin("portmap").expect("installed").display()
     );
@@ -86,7 +86,10 @@ async fn a_chained_plugin_a_drop_in_and_the_kubelets_settings_reach_a_pod() {
     assert!(limits.lines().any(|limit| limit == "321"), "{limits}");
     assert!(shell("tc qdisc").contains("rate 10Mbit"));
     let namespace = fs::read_to_string(path("notes")).expect("the plugin has run");
-    assert!(namespace.starts_with("/var/run/netns/") && Path::new(&namespace).exists());
+    assert!(
+        namespace.starts_with("/var/run/netns/") && Path::new(&namespace).exists(),
+        "{namespace}"
+    );
     world.cancel.cancel();
     agent.await.expect("a task").expect("a clean end");
 

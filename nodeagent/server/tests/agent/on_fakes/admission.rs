@@ -18,7 +18,7 @@ impl World {
         spec["nodeName"] = json!("n1");
         spec["containers"] = containers(cpu);
         spec["volumes"] = json!([{"name": "work", "emptyDir": {}}]);
-        let metadata = json!({"name": name, "namespace": "default", "uid": name});
+        let metadata = json!({"name": name, "namespace": "default", "uid": name, "generation": 1});
         self.api.put(
             "pods",
             "default",
@@ -31,7 +31,7 @@ impl World {
     }
 
     fn request_cpu(&self, name: &str, cpu: &str) {
-        let patch = json!({"metadata": {"generation": 2}, "spec": {"containers": containers(cpu)}});
+        let patch = json!({"spec": {"containers": containers(cpu)}});
         self.api.change("pods", "default", name, patch);
     }
 

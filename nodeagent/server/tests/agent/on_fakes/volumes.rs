@@ -101,7 +101,7 @@ async fn new_pods_get_the_kubelets_layout_but_old_files_and_those_of_a_kubelet_s
         Vec::from_iter(volumes.chain([dir.join("etc-hosts")]))
     };
     let stock = |dir| layout(dir, "empty-dir/e configmap/m secret/s downward-api/d nfs/pv");
-    let old = layout(
+    let mut old = layout(
         own.join("old"),
         "empty-dir/e projected/m projected/s projected/d nfs/data",
     );
@@ -110,6 +110,8 @@ async fn new_pods_get_the_kubelets_layout_but_old_files_and_those_of_a_kubelet_s
     for file in old.iter().chain(&foreign) {
         write(&world, file).await;
     }
+    // An old emptyDir stays where it is, and is mounted at the kubelet's path.
+    let stored = std::mem::replace(&mut old[0], stock(public.join("old")).remove(0));
     let _agent = world.start();
     for (name, wanted) in [
         ("new", stock(public.join("new"))),
@@ -118,12 +120,46 @@ async fn new_pods_get_the_kubelets_layout_but_old_files_and_those_of_a_kubelet_s
     ] {
         pod(&world, name, &volumes);
         assert_eq!(runs(&world, name).await[..wanted.len()], wanted);
+        if name == "old" {
+            let record = world.host.read_file(&own.join("old/volumes.json")).await.unwrap();
+            assert!(String::from_utf8_lossy(&record).contains(stored.to_str().unwrap()));
+            assert!(world.host.is_mount_point(&wanted[0]).await.unwrap());
+        }
         ends(&world, name).await;
     }
     let mut left = world.host.paths();
     left.retain(|path| path.starts_with(&own) || path.starts_with(&public));
     foreign.sort();
     assert_eq!(left, foreign);
+}
+
+#[tokio::test]
+async fn a_node_without_its_own_kubelet_directory_keeps_a_pods_files_with_its_data() {
+    let mut world = World::new().await;
+    world.config.owns_kubelet_dir = false;
+    let _agent = world.start();
+    pod(&world, "p", &[json!({"name": "e", "emptyDir": {}})]);
+    for source in runs(&world, "p").await {
+        assert!(source.starts_with(world.config.pods_dir()), "{source:?}");
+    }
+}
+
+#[tokio::test]
+async fn fields_that_earlier_releases_ignored_only_cause_warnings() {
+    let mut world = World::new().await;
+    let _agent = world.start();
+    let [claimed] = claim(
+        &world,
+        json!({"hostPath": {"path": "/data"}, "mountOptions": ["hard"]}),
+    );
+    pod(
+        &world,
+        "p",
+        &[claimed, json!({"name": "e", "emptyDir": {"medium": "ssd"}})],
+    );
+    assert_eq!(runs(&world, "p").await[0], Path::new("/data"));
+    world.warning("UnsupportedMountOption", "pv").await;
+    world.warning("UnknownMedium", "ssd").await;
 }
 
 #[tokio::test]
@@ -174,7 +210,7 @@ async fn a_failed_call_is_undone_only_if_it_may_have_had_an_effect() {
         ("publish", Code::InvalidArgument, "stage publish unstage"),
         ("publish", Code::Aborted, "stage publish unpublish unstage"),
     ];
-    futures::future::join_all(cases.map(async |(call, code, wanted)| {
+    futures::future::join_all(cases.map(|(call, code, wanted)| async move {
         let (mut world, driver, volumes) = with_driver().await;
         driver.fail(Some((call, code)));
         let _agent = world.start();
@@ -217,6 +253,19 @@ async fn a_volume_that_cannot_be_unstaged_holds_up_no_pod_and_stays_attached_ove
     .await;
     assert_eq!(story(&driver), ["stage publish unpublish unstage"; 2].join(" "));
     assert!(!driver.calls().concat().contains("foreign"));
+}
+
+#[tokio::test]
+async fn a_failing_driver_does_not_keep_a_deleted_pods_files_on_the_disk() {
+    let (mut world, driver, [claimed]) = with_driver().await;
+    driver.fail(Some(("unpublish", Code::Internal)));
+    let _agent = world.start();
+    pod(&world, "p", &[json!({"name": "e", "emptyDir": {}}), claimed]);
+    let file = runs(&world, "p").await[0].join("file");
+    write(&world, &file).await;
+    world.api.delete_pod("default", "p", 1);
+    world.warning("FailedUnMount", "rpc error").await;
+    assert!(!world.host.paths().contains(&file));
 }
 
 #[tokio::test]

@@ -24,6 +24,8 @@ enum SharingError {
 /// Prepares the directories for the agent's containerd. If the built-in network can't share them, it gets private ones.
 pub fn prepare(config: &mut NodeAgentConfig) -> io::Result<()> {
     if let Some(plugin) = &config.network_plugin {
+        // The node may have had the built-in network before.
+        cni::remove_configuration(&plugin.conf_dir, &config.node_name)?;
         write_launchers(&plugin.bin_dir)?;
     } else if let Some(shared) = &config.containerd.shared_cni
         && let Err(error) = share(shared, config)
@@ -122,6 +124,17 @@ mod tests {
                 assert_eq!(dir.join(file).exists(), *name != "trireme-a", "{file}");
             }
         }
+    }
+
+    #[test]
+    fn the_built_in_network_makes_way_for_a_plugin() {
+        let dir = tempfile::tempdir().unwrap();
+        let dir = dir.path();
+        fs::write(dir.join(CNI_FILE), r#"{"name": "trireme-a"}"#).unwrap();
+        let mut config = NodeAgentConfig::new("a", [10, 0, 0, 1].into(), dir.into(), dir.into());
+        config.network_plugin = Some(both(dir));
+        prepare(&mut config).unwrap();
+        assert!(!dir.join(CNI_FILE).exists());
     }
 
     #[test]

@@ -150,13 +150,12 @@ impl PodManager {
             let cached = || context.own_node.cache.get()?.get(&context.config.node_name);
             let node = round.fresh.clone().or_else(cached)?;
             // The devices of plugins are counted when they are allocated, which can wait for an absent plugin.
-            let of_plugins = context.device_plugins.amounts();
             for (name, amount) in node
                 .status
                 .iter()
                 .flat_map(|status| status.capacity.iter().flatten())
             {
-                if is_extended_resource(name) && !of_plugins.contains_key(name) {
+                if is_extended_resource(name) && !context.device_plugins.may_provide(name) {
                     state.allocatable.insert(name.clone(), amount.clone());
                 }
             }

@@ -100,7 +100,18 @@ async fn mount(
             return local::set_up(context, model, dir, volume, source).await;
         }
         PersistentSource::HostPath { path, .. } if volume.is_block => (path, "BlockDevice"),
-        PersistentSource::HostPath { path, kind } => {
+        PersistentSource::HostPath {
+            path,
+            kind,
+            has_options,
+        } => {
+            if *has_options {
+                let text = format!(
+                    "The volume {} is a hostPath, so its mountOptions don't apply.",
+                    volume.name
+                );
+                context.warn(model, None, "UnsupportedMountOption", &text);
+            }
             if provisioned::make(context, Path::new(path), &bound.metadata).await? && !volume.read_only {
                 local::apply_fs_group(context, model, volume, Path::new(path)).await?;
             }

@@ -14,7 +14,8 @@ use k8s_openapi::api::storage::v1::{CSIDriver, CSIDriverSpec, VolumeAttachment, 
 use kube::api::Api;
 use nodeagent_core::{CsiRecord, CsiVolume, PodModel};
 use nodeagent_server_runtime::context::Context;
-use nodeagent_server_runtime::csi::{Driver, update_limit, update_limits};
+use nodeagent_server_runtime::csi::Driver;
+use nodeagent_server_runtime::plugins::update_limits;
 use proto::csi::{CapacityRange, NodeExpandVolumeRequest, NodePublishVolumeRequest, NodeStageVolumeRequest};
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
@@ -220,7 +221,10 @@ pub(super) async fn release(context: &Context, model: &PodModel) -> Result<(), M
             None => csi_records::remove(context, &dir, MOUNT).await?,
         }
     }
-    context.host.remove_if_empty(&all).await?;
+    // These are the directories up to the pod's own, which may exist only for CSI volumes.
+    for dir in all.ancestors().take(3) {
+        context.host.remove_if_empty(dir).await?;
+    }
     Ok(())
 }
 
@@ -322,7 +326,7 @@ async fn attached(
         if error.error_code == Some(tonic::Code::ResourceExhausted as i32)
             && driver_spec.node_allocatable_update_period_seconds.is_some()
         {
-            update_limit(context, &record.driver).await;
+            context.csi_drivers.update_limit(&record.driver).await;
             return Err(MountError::AttachLimit(error.message.unwrap_or_default()));
         }
         if started.elapsed() >= ATTACH_TIMEOUT {

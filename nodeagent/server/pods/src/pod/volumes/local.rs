@@ -22,7 +22,8 @@ pub(super) async fn set_up(
 ) -> Result<MountedVolume, MountError> {
     let (host, target) = (&context.host, dir.volume(PLUGIN, &volume.name));
     let mut source = PathBuf::from(&local.path);
-    if is_device(context, local).await? {
+    let is_device = is_device(context, local).await?;
+    if is_device {
         // This directory tells `release` about the device, also after a crash.
         host.create_directory(&target).await?;
         source = device_mount(context, &volume.name);
@@ -35,6 +36,16 @@ pub(super) async fn set_up(
         options.push("ro".to_owned());
     } else if !host.is_mount_point(&target).await? {
         apply_fs_group(context, model, volume, &source).await?;
+    }
+    // A bind mount would show empty directories in place of data that earlier releases have shown. The end of a recursive
+    // one would unmount that data on the machine too. So the runtime gets the directory itself.
+    if !is_device && host.has_inner_mounts(&source).await? {
+        let text = format!(
+            "The volume {} has mounts inside {}, so its mountOptions don't apply, and backup programs don't find it.",
+            volume.name, local.path
+        );
+        context.warn(model, None, "NestedMounts", &text);
+        return Ok(mounted_at(&source, false));
     }
     host.bind(&source, &target, &options).await?;
     Ok(MountedVolume {

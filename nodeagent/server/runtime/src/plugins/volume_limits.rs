@@ -8,7 +8,6 @@ use k8s_openapi::api::storage::v1::CSIDriver;
 use kube::Api;
 use kubeclient::Informer;
 use std::collections::BTreeMap;
-use std::sync::atomic::Ordering;
 use tokio::time::{Instant, sleep};
 
 /// Runs until dropped. A node without drivers watches nothing.
@@ -29,30 +28,10 @@ pub fn update_limits(context: &Context) -> BoxFuture<'_, ()> {
                     .or_insert_with(Instant::now);
                 if period.is_some_and(|seconds| at.elapsed().as_secs() >= seconds.unsigned_abs()) {
                     *at = Instant::now();
-                    update_limit(context, driver.name()).await;
+                    drivers.update_limit(driver.name()).await;
                 }
             }
             sleep(context.config.status_interval).await;
-        }
-    })
-}
-
-/// Asks a driver for its limit. The plugin watcher writes it to the CSINode.
-pub fn update_limit<'a>(context: &'a Context, name: &'a str) -> BoxFuture<'a, ()> {
-    Box::pin(async move {
-        let drivers = &context.csi_drivers;
-        let Some(driver) = drivers.get(name) else { return };
-        match driver.limit().await {
-            Ok(limit) if limit == driver.listed.allocatable => {}
-            Ok(limit) => {
-                if let Some(driver) = drivers.by_name.lock().get_mut(name) {
-                    driver.listed.allocatable = limit;
-                }
-                drivers.has_new_limit.store(true, Ordering::Relaxed);
-            }
-            Err(error) => {
-                tracing::warn!(driver = name, %error, "failed to get the volume limit of a CSI driver")
-            }
         }
     })
 }
