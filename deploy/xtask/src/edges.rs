@@ -50,6 +50,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("disk", &[]),
     ("duration", &[]),
     ("log-limit", &[]),
+    ("netlink", &[]),
     ("generators", &[]),
     ("chaos-compat", &["chaos-bench", "results"]),
     ("cron", &["duration"]),
@@ -235,14 +236,18 @@ const ALLOWED: &[(&str, &[&str])] = &[
         ],
     ),
     ("nodeagent-pod-core", &["kuberules", "quantity"]),
-    ("nodeagent-network-core", &["nodeagent-pod-core", "kuberules"]),
+    (
+        "nodeagent-network-core",
+        &["netlink", "nodeagent-pod-core", "kuberules"],
+    ),
     (
         "nodeagent-services-core",
-        &["nodeagent-network-core", "kuberules"],
+        &["netlink", "nodeagent-network-core", "kuberules"],
     ),
     (
         "nodeagent-core",
         &[
+            "netlink",
             "nodeagent-pod-core",
             "nodeagent-network-core",
             "nodeagent-services-core",
@@ -254,6 +259,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "nodeagent-server-host",
         &[
+            "netlink",
             "duration",
             "disk",
             "nodeagent-core",
@@ -279,6 +285,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "nodeagent-server-network",
         &[
+            "netlink",
             "kuberules",
             "disk",
             "nodeagent-core",
