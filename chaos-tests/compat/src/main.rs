@@ -2,6 +2,7 @@
 
 mod apidiff;
 mod e2e;
+mod nodediff;
 mod run;
 
 use clap::Parser;
@@ -13,6 +14,8 @@ enum Task {
     Apidiff(apidiff::Options),
     /// Run upstream's end-to-end tests on a new local cluster
     E2e(e2e::Options),
+    /// Run the same scenarios on a kubelet and on the agent, and count those that are alike
+    Nodediff(nodediff::Options),
 }
 
 #[tokio::main(flavor = "current_thread")]
@@ -23,6 +26,7 @@ async fn main() -> anyhow::Result<()> {
         match &task {
             Task::Apidiff(options) => apidiff::run(options).await,
             Task::E2e(options) => e2e::run(options).await,
+            Task::Nodediff(options) => nodediff::run(options).await,
         }
     };
     // Dropping the work ends its servers.

@@ -23,6 +23,7 @@ mod full_disk;
 mod images;
 mod leader_loss;
 mod leaders;
+mod like_a_kubelet;
 mod monitoring;
 mod namespaces;
 mod network_plugin;

@@ -48,6 +48,7 @@ tasks:
   vm [SCENARIO...] test the package on Debian machines under QEMU; [--binary FILE] [--previous FILE] [--containers]; needs root
   addons [--binary FILE]  run the four add-ons from images of their real programs; needs root and micromamba
   apidiff --binary FILE  compare the API's responses with kube-apiserver's; --help lists the options; needs root
+  nodediff --binary FILE  compare the node agent with a kubelet; --help lists the options; needs root
   e2e conformance|beyond-conformance|slow-and-storage --binary FILE  run upstream's end-to-end tests;
                    --help lists the options; needs root
   fix              format the code and apply the suggestions of lints
@@ -98,7 +99,7 @@ fn run() -> anyhow::Result<()> {
         ["package", options @ ..] => package::run(root, options),
         ["fix"] => verify::fix(root),
         all @ ["gen-proto" | "gen-kubeschema" | "gen-openapi", ..] => run_crate(root, "generators", all),
-        all @ ["apidiff" | "e2e", ..] => run_crate(root, "chaos-compat", all),
+        all @ ["apidiff" | "nodediff" | "e2e", ..] => run_crate(root, "chaos-compat", all),
         [] => bail!("no task given\n{TASKS}"),
         other => bail!("unknown task {other:?}\n{TASKS}"),
     }

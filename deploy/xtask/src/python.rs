@@ -1,4 +1,4 @@
-//! Lints and type-checks the Python package `apidiff`. The settings are in `setup.cfg` beside it.
+//! Lints and type-checks the Python packages `apidiff` and `nodediff`. The settings are in `setup.cfg` beside them.
 
 use crate::shell;
 use std::path::Path;
@@ -11,6 +11,6 @@ pub fn check(root: &Path) -> anyhow::Result<()> {
         // Another Python on the PATH wouldn't see Debian's packages.
         let mut python = Command::new("/usr/bin/python3");
         python.current_dir(root.join("chaos-tests/compat"));
-        shell::run(python.args(["-m", checker, "apidiff"]))
+        shell::run(python.args(["-m", checker, "apidiff", "nodediff"]))
     })
 }
