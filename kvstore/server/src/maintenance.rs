@@ -159,6 +159,11 @@ impl MaintenanceState {
         .kept()
     }
 
+    /// Makes the next call of `file_bytes` ask the engine.
+    pub fn forget_file_bytes(&self) {
+        *self.size.lock() = None;
+    }
+
     /// The size of the engine's files in bytes, cached for up to a second.
     pub fn file_bytes(&self, engine: &dyn Engine) -> u64 {
         let mut size = self.size.lock();

@@ -96,16 +96,26 @@ impl maintenance_server::Maintenance for MaintenanceService {
         }))
     }
 
-    /// The engine reclaims space automatically. This call only starts a run at once, and doesn't wait for it to end.
+    /// Returns when the space of all compacted versions is free. Reads and writes continue meanwhile.
     async fn defragment(
         &self,
         request: Request<DefragmentRequest>,
     ) -> Result<Response<DefragmentResponse>, Status> {
         self.shared.access.require_admin(&request).await?;
         let begun = Instant::now();
-        self.shared.reclaimer.start();
+        let store = &self.shared.store;
+        let wanted = Meta::read(&*store.view()).map_err(status::unreadable)?.compacted;
+        let mut compacted = store.maintenance.compacted();
+        let work = async {
+            let is_compacted = compacted.wait_for(|done| *done >= wanted).await.is_ok();
+            is_compacted && self.shared.reclaimer.run().await
+        };
+        if self.shared.cancel.run_until_cancelled(work).await != Some(true) {
+            return Err(status::stopped());
+        }
+        store.maintenance.forget_file_bytes();
         let took = begun.elapsed().as_secs_f64();
-        self.shared.store.metrics.state.defrag.observe(took);
+        store.metrics.state.defrag.observe(took);
         // etcd's response has no header either.
         Ok(Response::new(DefragmentResponse::default()))
     }

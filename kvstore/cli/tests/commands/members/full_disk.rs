@@ -209,6 +209,19 @@ fn deletions_commit_although_all_three_disks_are_full() {
 }
 
 #[test]
+fn the_space_is_free_when_a_defragmentation_returns() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let [seat] = Seat::cluster(directory.path());
+    let _member = seat.start();
+    assert!((0..3).all(|number| put(&seat, &format!("large{number}"), LARGE)));
+    seat.ctl(&["del", "large", "--prefix"]);
+    assert!(put(&seat, "small", 10));
+    seat.ctl(&["compact", &status(&seat, "Revision").to_string()]);
+    seat.ctl(&["defrag"]);
+    assert!(status(&seat, "DBSize") < 1 << 20);
+}
+
+#[test]
 fn a_flush_that_finds_no_space_at_all_waits_for_it() {
     let disk = Disk::new(160);
     let [seat] = Seat::cluster(&disk.path);
@@ -217,8 +230,13 @@ fn a_flush_that_finds_no_space_at_all_waits_for_it() {
     let member = seat.start();
     assert!(put(&seat, "before", 500));
     disk.fill();
-    seat.ctl(&["defrag"]);
+    let mut defrag = seat.etcdctl().arg("defrag").spawn().expect("etcdctl");
     assert!(wait(|| member.says("the store waits for space")));
+    assert_eq!(
+        defrag.try_wait().expect("a state"),
+        None,
+        "nothing is reclaimed yet"
+    );
     // A part of a reserve is enough.
     let filler = File::options()
         .write(true)
@@ -228,7 +246,7 @@ fn a_flush_that_finds_no_space_at_all_waits_for_it() {
         .set_len(filler.metadata().expect("a size").len() - (8 << 20))
         .expect("shortened");
     drop(filler);
-    assert!(wait(|| member.says("reclaimed disk space")));
+    assert!(defrag.wait().expect("it ends").success());
     disk.clear();
     assert!(wait(|| put(&seat, "after", 500)));
     assert_eq!(member.terminate(), Some(0));
