@@ -35,8 +35,13 @@ struct Entry {
     rest: Option<String>,
     overlap: Option<String>,
     delay: Option<String>,
-    percent: Option<u8>,
+    /// A number, with or without `%`.
+    percent: Option<String>,
     iops: Option<u32>,
+}
+
+fn percentage(text: &str) -> Option<u8> {
+    yaml::from_slice(text.strip_suffix('%').unwrap_or(text).as_bytes()).ok()
 }
 
 impl Plan {
@@ -147,9 +152,9 @@ impl Entry {
                 delay if delay.as_millis() > 0 && delay <= LONGEST_DELAY => Ok(Fault::Delay(delay)),
                 _ => refuse("`delay` must be between 1ms and 10s"),
             },
-            Kind::Loss => match self.percent.unwrap_or(LOSS_PERCENT) {
-                percent @ 1..=99 => Ok(Fault::Loss(percent)),
-                _ => refuse("`percent` must be between 1 and 99; `cut` drops everything"),
+            Kind::Loss => match self.percent.as_deref().map_or(Some(LOSS_PERCENT), percentage) {
+                Some(percent @ 1..=99) => Ok(Fault::Loss(percent)),
+                _ => refuse("`percent` must be a whole number between 1 and 99; `cut` drops everything"),
             },
             Kind::SlowDisk => match self.iops.unwrap_or(IOPS) {
                 // The minimum is 2, because Linux rejects a limit of 1 IOPS.
@@ -225,6 +230,15 @@ faults:
             [0, 1, 2]
         );
         assert!(read(text, Some(39)).unwrap_err().contains("at least 40.0 s"));
+    }
+
+    #[test]
+    fn a_percentage_may_have_its_sign() {
+        let lines = |percent: &str| {
+            let text = format!("faults: [{{fault: loss, target: node, for: 1s, percent: {percent}}}]");
+            read(&text, None).unwrap().lines()
+        };
+        assert_eq!(lines("25%"), lines("25"));
     }
 
     #[test]
