@@ -90,11 +90,12 @@ impl Scheduling {
         };
         let text = files::read(file)?;
         let read = || {
+            let document = yaml::Document::parse(text.as_bytes())?;
             // kube-scheduler refuses a repeated key, but earlier releases have started with one.
-            for part in yaml::Document::parse(text.as_bytes())?.ignored() {
+            for part in document.ignored() {
                 tracing::warn!(%part, "a part of the scheduler's configuration is ignored");
             }
-            anyhow::Ok(Configuration::read(&yaml::from_slice(text.as_bytes())?)?)
+            anyhow::Ok(Configuration::read(&document.root)?)
         };
         read().with_context(|| format!("in {}", file.display()))
     }

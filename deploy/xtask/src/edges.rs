@@ -164,7 +164,10 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "diagnosis-core",
         ],
     ),
-    ("scheduler-core", &["kuberules", "quantity", "apiserver-cel"]),
+    (
+        "scheduler-core",
+        &["kuberules", "quantity", "apiserver-cel", "yaml"],
+    ),
     (
         "scheduler-server",
         &["support", "kubeclient", "kubeschema", "scheduler-core"],

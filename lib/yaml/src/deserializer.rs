@@ -24,11 +24,15 @@ pub struct Object<T> {
     pub ignored: Vec<Error>,
 }
 
-pub(crate) fn deserialize<T: DeserializeOwned>(root: &Node, strings: Strings) -> Result<Object<T>, Error> {
+pub(crate) fn deserialize<T: DeserializeOwned>(
+    root: &Node,
+    path: &str,
+    strings: Strings,
+) -> Result<Object<T>, Error> {
     let unknown = RefCell::default();
     let cursor = Cursor {
         node: root,
-        path: "",
+        path,
         strings,
         unknown: &unknown,
     };

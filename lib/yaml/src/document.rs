@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 /// # Errors
 /// When the text isn't YAML, exceeds a limit, or doesn't fit the type.
 pub fn from_slice<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
-    Ok(deserialize(&Document::parse(bytes)?.root, Strings::Coerced)?.value)
+    Ok(deserialize(&Document::parse(bytes)?.root, "", Strings::Coerced)?.value)
 }
 
 /// Like [`from_slice`], but doesn't ignore any part of the file. Whether unknown fields are errors depends on `T`.
@@ -17,7 +17,7 @@ pub fn from_slice<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
 /// # Errors
 /// As `from_slice`, and also when a key is repeated or a second document has content.
 pub fn from_slice_strict<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
-    Ok(deserialize(&Document::parse(bytes)?.into_strict()?, Strings::Coerced)?.value)
+    Ok(deserialize(&Document::parse(bytes)?.into_strict()?, "", Strings::Coerced)?.value)
 }
 
 /// Reads a file as upstream's decoder of Kubernetes objects does.
@@ -26,9 +26,19 @@ pub fn from_slice_strict<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> 
 /// As [`from_slice`], and when a string field has a number or a boolean.
 pub fn object_from_slice<T: DeserializeOwned>(bytes: &[u8]) -> Result<Object<T>, Error> {
     let document = Document::parse(bytes)?;
-    let mut object = deserialize(&document.root, Strings::Exact)?;
+    let mut object = deserialize(&document.root, "", Strings::Exact)?;
     object.ignored.extend(document.ignored());
     Ok(object)
+}
+
+impl Node {
+    /// Reads this part of a file as [`from_slice`] does.
+    ///
+    /// # Errors
+    /// When it doesn't fit the type. The error's location begins with `path`.
+    pub fn read<T: DeserializeOwned>(&self, path: &str) -> Result<T, Error> {
+        Ok(deserialize(self, path, Strings::Coerced)?.value)
+    }
 }
 
 impl Document {

@@ -66,6 +66,55 @@ impl Node {
         }
     }
 
+    /// Returns the value at a path such as `rules[0].users`. If it is missing, returns its nearest parent.
+    pub fn nearest(&self, path: &str) -> &Self {
+        let mut node = self;
+        for step in path.split(['.', '[', ']']).filter(|step| !step.is_empty()) {
+            let child = match &node.content {
+                Content::Scalar(_) => None,
+                Content::List(items) => step.parse::<usize>().ok().and_then(|index| items.get(index)),
+                Content::Map(Map(all)) => all
+                    .iter()
+                    .rfind(|(key, _)| key.text() == step)
+                    .map(|(_, value)| value),
+            };
+            let Some(child) = child else { break };
+            node = child;
+        }
+        node
+    }
+
+    /// Returns a copy without the fields that are null, or an empty list or map. Go can't tell them from absent ones.
+    #[must_use]
+    pub fn without_empty(&self) -> Self {
+        let content = match &self.content {
+            Content::Scalar(_) => return self.clone(),
+            Content::List(items) => Content::List(items.iter().map(Self::without_empty).collect()),
+            Content::Map(Map(all)) => {
+                let mut seen = BTreeSet::new();
+                let last_first = all.iter().rev().filter(|&(key, _)| seen.insert(key.text()));
+                let mut kept: Vec<_> = last_first
+                    .map(|(key, value)| (key.clone(), value.without_empty()))
+                    .collect();
+                kept.retain(|(_, value)| !value.is_empty());
+                kept.reverse();
+                Content::Map(Map(kept.into()))
+            }
+        };
+        Self {
+            line: self.line,
+            content,
+        }
+    }
+
+    fn is_empty(&self) -> bool {
+        match &self.content {
+            Content::Scalar(scalar) => scalar.is_null(),
+            Content::List(items) => items.is_empty(),
+            Content::Map(Map(all)) => all.is_empty(),
+        }
+    }
+
     /// The error for a value at `path` that isn't of the `expected` type.
     pub fn mismatch(&self, path: &str, expected: &str) -> Error {
         let found = match &self.content {

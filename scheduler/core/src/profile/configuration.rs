@@ -1,11 +1,12 @@
 //! Reads a `KubeSchedulerConfiguration`. A setting that would change decisions in a way that this scheduler can't
 //! follow is refused by name. Follows `pkg/scheduler/apis/config/{v1,validation}` (1.36).
 
-use super::defaults::{UNWEIGHTED, are_default_arguments, remove_empty};
+use super::defaults::{UNWEIGHTED, are_default_arguments};
 use super::{DEFAULT_SCHEDULER, Profile, Profiles, Resource, SCORES, Strategy};
 use serde::Deserialize;
-use serde::de::{DeserializeOwned, IgnoredAny};
+use serde::de::IgnoredAny;
 use serde_json::Value;
+use yaml::Node;
 
 const API_VERSION: &str = "kubescheduler.config.k8s.io/v1";
 const KIND: &str = "KubeSchedulerConfiguration";
@@ -37,14 +38,19 @@ pub enum ConfigurationError {
     #[error("this isn't a {KIND} of {API_VERSION}")]
     Kind,
     /// A field has the wrong type, or is unknown or unsupported.
-    #[error("{place}: {error}")]
-    Field { place: String, error: serde_json::Error },
-    #[error("{place}: {why}")]
-    Value { place: String, why: &'static str },
+    #[error(transparent)]
+    Field(#[from] yaml::Error),
+    #[error("line {line}: {place}: {why}")]
+    Value {
+        line: usize,
+        place: String,
+        why: &'static str,
+    },
 }
 
+/// `place` is a path, which a colon and a name may follow. [`Configuration::read`] looks up its line.
 fn refused<T>(place: String, why: &'static str) -> Result<T, ConfigurationError> {
-    Err(ConfigurationError::Value { place, why })
+    Err(ConfigurationError::Value { line: 0, place, why })
 }
 
 fn percentage(given: Option<i64>, place: &str) -> Result<Option<u8>, ConfigurationError> {
@@ -55,19 +61,12 @@ fn percentage(given: Option<i64>, place: &str) -> Result<Option<u8>, Configurati
     }
 }
 
-fn parse<T: DeserializeOwned>(value: &Value, place: &str) -> Result<T, ConfigurationError> {
-    T::deserialize(value).map_err(|error| ConfigurationError::Field {
-        place: place.to_owned(),
-        error,
-    })
-}
-
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 struct Document {
     api_version: String,
     kind: String,
-    profiles: Vec<Value>,
+    profiles: Vec<GivenProfile>,
     leader_election: LeaderElection,
     client_connection: Option<IgnoredAny>,
     parallelism: Option<IgnoredAny>,
@@ -172,27 +171,29 @@ struct Point {
 
 impl Configuration {
     /// # Errors
-    /// When the document is invalid, or has a setting that isn't supported. The error names the setting.
-    pub fn read(document: &Value) -> Result<Self, ConfigurationError> {
-        let mut document = document.clone();
-        remove_empty(&mut document);
-        let given: Document = parse(&document, KIND)?;
+    /// When the document is invalid, or has a setting that isn't supported. The error has its line and key.
+    pub fn read(document: &Node) -> Result<Self, ConfigurationError> {
+        let mut result = Self::validate(&document.without_empty());
+        if let Err(ConfigurationError::Value { line, place, .. }) = &mut result {
+            *line = document.nearest(place.split(':').next().unwrap_or_default()).line;
+        }
+        result
+    }
+
+    fn validate(document: &Node) -> Result<Self, ConfigurationError> {
+        let given: Document = document.read("")?;
         if given.api_version != API_VERSION || given.kind != KIND {
             return Err(ConfigurationError::Kind);
         }
         let shared = percentage(given.percentage_of_nodes_to_score, "percentageOfNodesToScore")?.unwrap_or(0);
         let mut profiles: Vec<Profile> = Vec::new();
-        for (index, value) in given.profiles.iter().enumerate() {
+        let are_several = given.profiles.len() > 1;
+        for (index, read) in given.profiles.into_iter().enumerate() {
             let place = format!("profiles[{index}]");
-            let read: GivenProfile = parse(value, &place)?;
-            if read
-                .scheduler_name
-                .as_ref()
-                .map_or(given.profiles.len() > 1, String::is_empty)
-            {
+            if read.scheduler_name.as_ref().map_or(are_several, String::is_empty) {
                 return refused(format!("{place}.schedulerName"), "a name is required");
             }
-            let profile = read.profile(&place, shared)?;
+            let profile = read.profile(document, &place, shared)?;
             if profiles.iter().any(|known| known.name == profile.name) {
                 return refused(format!("{place}.schedulerName"), "another profile has this name");
             }
@@ -246,7 +247,12 @@ impl Configuration {
 }
 
 impl GivenProfile {
-    fn profile(self, place: &str, shared_percentage: u8) -> Result<Profile, ConfigurationError> {
+    fn profile(
+        self,
+        document: &Node,
+        place: &str,
+        shared_percentage: u8,
+    ) -> Result<Profile, ConfigurationError> {
         let own = percentage(
             self.percentage_of_nodes_to_score,
             &format!("{place}.percentageOfNodesToScore"),
@@ -289,7 +295,8 @@ impl GivenProfile {
             }
         }
         for (index, config) in self.plugin_config.iter().enumerate() {
-            let place = format!("{place}.pluginConfig: {}", config.name);
+            let path = format!("{place}.pluginConfig[{index}]");
+            let place = format!("{path}: {}", config.name);
             if self.plugin_config[..index]
                 .iter()
                 .any(|other| other.name == config.name)
@@ -305,10 +312,11 @@ impl GivenProfile {
                     "only NodeResourcesFit can have other arguments than its default ones",
                 );
             }
+            let path = format!("{path}.args");
             if !config.args.is_null()
-                && let Some(strategy) = parse::<FitArgs>(&config.args, &place)?.scoring_strategy
+                && let Some(strategy) = document.nearest(&path).read::<FitArgs>(&path)?.scoring_strategy
             {
-                strategy.apply(&mut profile, &format!("{place}: scoringStrategy"))?;
+                strategy.apply(&mut profile, &format!("{path}.scoringStrategy"))?;
             }
         }
         Ok(profile)

@@ -42,20 +42,3 @@ pub(super) fn are_default_arguments(plugin: &str, args: &Value) -> bool {
     args.as_object()
         .map_or(args.is_null(), |args| args.iter().all(is_default))
 }
-
-/// Removes the fields that are null, or an empty list or map. Go can't tell them from absent ones.
-pub(super) fn remove_empty(value: &mut Value) {
-    match value {
-        Value::Array(items) => items.iter_mut().for_each(remove_empty),
-        Value::Object(fields) => fields.retain(|_, field| {
-            remove_empty(field);
-            match field {
-                Value::Null => false,
-                Value::Array(items) => !items.is_empty(),
-                Value::Object(fields) => !fields.is_empty(),
-                _ => true,
-            }
-        }),
-        _ => {}
-    }
-}

@@ -5,7 +5,12 @@ use std::sync::Arc;
 
 fn read(profiles: &Value) -> Result<Configuration, String> {
     let document = json!({"apiVersion": "kubescheduler.config.k8s.io/v1", "kind": "KubeSchedulerConfiguration", "profiles": profiles});
-    Configuration::read(&document).map_err(|error| error.to_string())
+    parse(&document.to_string())
+}
+
+fn parse(text: &str) -> Result<Configuration, String> {
+    let document = yaml::Document::parse(text.as_bytes()).expect("YAML");
+    Configuration::read(&document.root).map_err(|error| error.to_string())
 }
 
 fn fit(name: &str, strategy: &Value) -> Value {
@@ -64,7 +69,7 @@ fn a_sample_of_equal_nodes_is_scored_and_a_rare_node_is_still_found() {
             {"schedulerName": "all", "percentageOfNodesToScore": 100},
         ],
     });
-    let mut cluster = Cluster::with_profiles(Configuration::read(&document).expect("valid").profiles);
+    let mut cluster = Cluster::with_profiles(parse(&document.to_string()).expect("valid").profiles);
     for number in 0..1000 {
         let gpus = if number == 77 { "1" } else { "0" };
         let allocatable = json!({"cpu": "10", "memory": "10Gi", "pods": "9", "example.com/gpu": gpus});
@@ -180,5 +185,27 @@ fn empty_fields_and_spelled_out_defaults_change_nothing() {
         json!({"plugins": {"multiPoint": {"enabled": enabled}}, "pluginConfig": configured}),
     ] {
         assert_eq!(read(&json!([profile])), read(&json!([])));
+    }
+}
+
+#[test]
+fn a_mistake_has_its_line_and_key() {
+    let head = "apiVersion: kubescheduler.config.k8s.io/v1\nkind: KubeSchedulerConfiguration\nprofiles:\n- schedulerName: a";
+    for (rest, place) in [
+        (
+            "plugins:\n    score: {disabled: all}",
+            "line 6: profiles[0].plugins.score.disabled: expected a list",
+        ),
+        (
+            "percentageOfNodesToScore: 101",
+            "line 5: profiles[0].percentageOfNodesToScore: not in",
+        ),
+        (
+            "pluginConfig:\n  - name: NodeResourcesFit\n    args: {scoringStrategy: {type: Most}}",
+            "line 7: profiles[0].pluginConfig[0].args.scoringStrategy.type: unknown",
+        ),
+    ] {
+        let error = parse(&format!("{head}\n  {rest}")).expect_err(place);
+        assert!(error.starts_with(place), "{error}");
     }
 }
