@@ -8,6 +8,7 @@
 //! types only for quotas.
 
 pub mod built_in;
+pub mod dns_settings;
 pub mod folder_volumes;
 pub mod hash;
 pub mod host_ports;

@@ -75,9 +75,9 @@ pub use nodeagent_pod_core::{
     references, resolv_conf, resolve_port, sandbox_config, service_environment, volume_references,
 };
 pub use nodeagent_services_core::{
-    ClientMap, DnsCache, DnsOutcome, DnsZone, Forwarding, ForwardingError, HealthCheck, MAX_UDP_MESSAGE,
-    PROXY_TABLE, ProxySettings, Ruleset, RulesetChange, ServiceLimitError, StaleFlow, UdpEndpoints,
-    control_plane_bypass, finish_chase, netlink_outcome, question_name, respond, server_failure,
+    ClientMap, DnsCache, DnsOutcome, DnsZone, HealthCheck, MAX_UDP_MESSAGE, PROXY_TABLE, ProxySettings,
+    Ruleset, RulesetChange, ServiceLimitError, StaleFlow, UdpEndpoints, control_plane_bypass, finish_chase,
+    netlink_outcome, question_name, respond, server_failure,
 };
 pub use port_check::{NOT_LISTENING, PortCheck, ServiceTargets, listens_at, proxied_endpoints};
 pub use registries::{Registries, RegistriesError, RegistriesFile, toml_string};

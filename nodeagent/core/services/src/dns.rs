@@ -9,9 +9,7 @@
 //! - Names outside the cluster's zone are answered here only if the administrator has listed them.
 
 mod cache;
-mod custom;
 mod encoding;
-mod forwarding;
 mod lookup;
 mod message;
 mod records;
@@ -19,8 +17,6 @@ mod wire;
 mod zone;
 
 pub use cache::DnsCache;
-pub use custom::CustomNameError;
-pub use forwarding::{Forwarding, ForwardingError};
 pub use message::{DnsOutcome, MAX_UDP_MESSAGE, finish_chase, respond, server_failure};
 pub use wire::question_name;
 pub use zone::DnsZone;

@@ -4,8 +4,7 @@ mod dns;
 mod proxy;
 
 pub use dns::{
-    CustomNameError, DnsCache, DnsOutcome, DnsZone, Forwarding, ForwardingError, MAX_UDP_MESSAGE,
-    finish_chase, question_name, respond, server_failure,
+    DnsCache, DnsOutcome, DnsZone, MAX_UDP_MESSAGE, finish_chase, question_name, respond, server_failure,
 };
 pub use proxy::{
     ClientMap, HEADLESS, HealthCheck, MASQUERADE_MARK, PROXY_LABELS, ProxySettings, Ruleset, RulesetChange,

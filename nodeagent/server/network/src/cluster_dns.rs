@@ -13,6 +13,7 @@ use kube::api::Api;
 use kube::runtime::watcher;
 use kubeclient::{EventKind, Informer, Store};
 use kuberules::built_in::{DNS_NAME, NAMESPACE, Part};
+use kuberules::dns_settings::INVALID;
 use nodeagent_core::DnsSettings;
 use nodeagent_server_host::host::network::addresses;
 use nodeagent_server_host::tasks;
@@ -109,9 +110,7 @@ async fn watch_config_map(context: &Context, settings: &Settings) {
             Err(error) => {
                 tracing::warn!(%error, "failed to apply all of the ConfigMap {NAMESPACE}/{DNS_NAME}");
                 let (object, kind) = (map.object_ref(&()), EventKind::Warning);
-                context
-                    .recorder
-                    .event(object, kind, "InvalidConfiguration", error.to_string());
+                context.recorder.event(object, kind, INVALID, error.to_string());
             }
         }
     }

@@ -17,7 +17,7 @@ use futures::future::{join, join_all};
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kubeclient::Store;
-use nodeagent_core::{DnsOutcome, DnsZone, Forwarding, finish_chase, respond, server_failure};
+use nodeagent_core::{DnsOutcome, DnsZone, finish_chase, respond, server_failure};
 use parking_lot::RwLock;
 use records::sync_zone;
 use std::collections::BTreeMap;
@@ -77,11 +77,17 @@ impl Settings {
     /// Applies the data of the ConfigMap `kube-dns`.
     ///
     /// # Errors
-    /// When the name servers or the custom names are invalid. Their previous values stay, so that names still resolve.
+    /// Returns the first mistake. Everything that is valid has been applied nevertheless.
     pub fn set(&self, data: &BTreeMap<String, String>) -> anyhow::Result<()> {
         let named = self.0.zone.write().set_custom_names(data);
-        self.0.upstream.set_forwarding(Forwarding::parse(data)?);
-        Ok(named?)
+        let forwarded = self
+            .0
+            .upstream
+            .set_forwarding(data)
+            .into_iter()
+            .map(anyhow::Error::from);
+        let mut mistakes = forwarded.chain(named.into_iter().map(anyhow::Error::from));
+        mistakes.next().map_or(Ok(()), Err)
     }
 
     /// Replaces the node's own resolvers.

@@ -1,7 +1,7 @@
 //! Looks up names in the cluster's DNS zone.
 
-use super::custom::Entry;
 use super::zone::{DNS_NAMESPACE, DNS_SERVICE, DnsZone, PortRecord, ServiceRecords, dashed};
+use kuberules::dns_settings::Entry;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 

@@ -6,9 +6,8 @@ use super::records::{add_records, alias, authority, full_name, record};
 use super::zone::DnsZone;
 use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::{DNSClass, RecordType};
+use kuberules::dns_settings::MAX_ALIASES;
 
-/// The longest chain of ExternalName Services that is followed, as in CoreDNS.
-const MAX_ALIASES: usize = 11;
 /// The largest UDP response that we send or accept: a size that is never fragmented.
 pub const MAX_UDP_MESSAGE: u16 = 1232;
 /// The largest UDP response for a client without EDNS.

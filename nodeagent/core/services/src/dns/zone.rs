@@ -1,8 +1,8 @@
 //! The contents of the zone: Services and EndpointSlices, reduced to what queries need.
 
-use super::custom::{CustomNameError, CustomNames};
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
+use kuberules::dns_settings::{CustomNameError, CustomNames};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -87,13 +87,12 @@ impl DnsZone {
         self
     }
 
-    /// Takes the hosts and aliases from the data of the ConfigMap `kube-dns`.
-    ///
-    /// # Errors
-    /// When one is invalid. All previous ones stay then.
-    pub fn set_custom_names(&mut self, data: &BTreeMap<String, String>) -> Result<(), CustomNameError> {
-        self.custom = CustomNames::parse(data, &self.domain.join("."))?;
-        Ok(())
+    /// Takes the valid hosts and aliases from the data of the ConfigMap `kube-dns`, and returns its mistakes.
+    #[must_use]
+    pub fn set_custom_names(&mut self, data: &BTreeMap<String, String>) -> Vec<CustomNameError> {
+        let (names, mistakes) = CustomNames::parse(data, &self.domain.join("."));
+        self.custom = names;
+        mistakes
     }
 
     pub fn set_service(&mut self, key: &str, service: &Service) {

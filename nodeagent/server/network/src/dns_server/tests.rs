@@ -4,7 +4,7 @@ use super::upstream::{Transport, Upstream};
 use super::{DnsServerConfig, Shared, sync_zone, tcp, udp};
 use k8s_openapi::api::core::v1::Service;
 use kubeclient::Writer;
-use nodeagent_core::{DnsZone, Forwarding};
+use nodeagent_core::DnsZone;
 use parking_lot::RwLock;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -179,8 +179,7 @@ async fn a_domain_has_resolvers_of_its_own_and_answers_are_remembered() {
     let world = world(vec![usual]).await;
     let stubs = format!(r#"{{"acme.local": ["{special}"]}}"#);
     let data = BTreeMap::from([("stubDomains".to_owned(), stubs)]);
-    let forwarding = Forwarding::parse(&data).expect("good");
-    world.shared.upstream.set_forwarding(forwarding);
+    world.shared.upstream.set_forwarding(&data);
     for _ in 0..3 {
         assert!(
             ask(world.address, "db.acme.local")
@@ -192,7 +191,7 @@ async fn a_domain_has_resolvers_of_its_own_and_answers_are_remembered() {
     let asked = [usually_asked, specially_asked].map(|count| count.load(Ordering::Relaxed));
     assert_eq!(asked, [1, 1]);
     // The resolvers have changed, so the cache is cleared.
-    world.shared.upstream.set_forwarding(Forwarding::default());
+    world.shared.upstream.set_forwarding(&BTreeMap::new());
     assert!(
         ask(world.address, "db.acme.local")
             .await

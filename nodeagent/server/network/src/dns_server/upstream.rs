@@ -2,7 +2,8 @@
 //! responses.
 
 use super::tcp::{read_message, write_message};
-use nodeagent_core::{DnsCache, Forwarding, question_name};
+use kuberules::dns_settings::{Forwarding, ForwardingError};
+use nodeagent_core::{DnsCache, question_name};
 use parking_lot::{Mutex, RwLock};
 use std::collections::BTreeMap;
 use std::io;
@@ -57,10 +58,11 @@ impl Upstream {
         }
     }
 
-    /// Replaces the resolvers. Cached responses of the previous ones are discarded.
-    pub(super) fn set_forwarding(&self, forwarding: Forwarding) {
-        *self.forwarding.write() = forwarding;
+    /// Takes the resolvers from the ConfigMap's data, clears the caches, and returns the mistakes.
+    pub(super) fn set_forwarding(&self, data: &BTreeMap<String, String>) -> Vec<ForwardingError> {
+        let mistakes = self.forwarding.write().update(data);
         self.clear_caches();
+        mistakes
     }
 
     /// Replaces the node's own resolvers, and clears the caches.

@@ -371,8 +371,8 @@ fn what_is_gone_is_not_answered() {
 
 fn customise(zone: &mut DnsZone, hosts: &str, aliases: &str) -> Result<(), String> {
     let data = [("hosts", hosts), ("aliases", aliases)].map(|(key, text)| (key.to_owned(), text.to_owned()));
-    zone.set_custom_names(&data.into())
-        .map_err(|error| error.to_string())
+    let mistakes = zone.set_custom_names(&data.into());
+    mistakes.first().map_or(Ok(()), |first| Err(first.to_string()))
 }
 
 #[test]
@@ -408,9 +408,7 @@ fn hosts_and_aliases_answer_for_addresses_outside_the_cluster() {
 }
 
 #[test]
-fn a_wrong_host_or_alias_is_named_and_changes_nothing() {
-    let mut zone = zone();
-    customise(&mut zone, "192.0.2.1 nas", "").expect("valid");
+fn a_wrong_host_or_alias_is_named_and_the_others_work() {
     for (hosts, aliases, said) in [
         ("\nnas 192.0.2.1", "", "hosts: line 2"),
         ("192.0.2.1", "", "hosts: line 1"),
@@ -419,9 +417,17 @@ fn a_wrong_host_or_alias_is_named_and_changes_nothing() {
         ("", "rewrite name a.test b.test", "aliases: line 1"),
         ("", "a.test 192.0.2.1", "isn't a DNS name"),
         ("192.0.2.1 a.test", "a.test b.test", "twice"),
-        ("", "*.a.test in.a.test", "alias of itself"),
+        ("", "*.a.test in.a.test", "loop"),
+        ("", "x.test y.test\ny.test x.test", "x.test leads into a loop"),
     ] {
-        let error = customise(&mut zone, hosts, aliases).expect_err(said);
+        let mut zone = zone();
+        let (hosts, aliases) = (
+            format!("{hosts}\n192.0.2.1 nas"),
+            format!("{aliases}\nold.test example.org"),
+        );
+        let error = customise(&mut zone, &hosts, &aliases).expect_err(said);
+        assert_eq!(ask(&zone, "old.test.", RecordType::A), "Chase");
+        assert_eq!(ask(&zone, "x.test.", RecordType::A), "Forward");
         assert!(error.contains(said), "{error}");
         assert_eq!(ask(&zone, "nas.", RecordType::A), "192.0.2.1");
     }

@@ -5,14 +5,16 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
 const DNS_PORT: u16 = 53;
-const STUB_DOMAINS: &str = "stubDomains";
-const UPSTREAM_NAMESERVERS: &str = "upstreamNameservers";
+pub(super) const STUB_DOMAINS: &str = "stubDomains";
+pub(super) const UPSTREAM_NAMESERVERS: &str = "upstreamNameservers";
+
+/// Resolvers by stub domain. A key holds the domain's labels in reverse order.
+type Stubs = BTreeMap<Vec<String>, Vec<SocketAddr>>;
 
 /// Resolvers by domain.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Forwarding {
-    /// Resolvers by stub domain. A key holds the domain's labels in reverse order.
-    stubs: BTreeMap<Vec<String>, Vec<SocketAddr>>,
+    stubs: Stubs,
     /// The resolvers for all other domains. If it is empty, the node's own are used.
     upstreams: Vec<SocketAddr>,
 }
@@ -29,27 +31,25 @@ pub enum ForwardingError {
 }
 
 impl Forwarding {
-    /// Parses the data of the `kube-dns` ConfigMap.
-    pub fn parse(data: &BTreeMap<String, String>) -> Result<Self, ForwardingError> {
-        let text = |field: &str| data.get(field).filter(|text| !text.trim().is_empty());
-        let mut forwarding = Self::default();
-        if let Some(text) = text(STUB_DOMAINS) {
-            let field = STUB_DOMAINS;
-            let domains: BTreeMap<String, Vec<String>> =
-                serde_json::from_str(text).map_err(|_| ForwardingError::NotDomains { field })?;
-            for (domain, servers) in domains {
-                let labels = domain.trim_matches('.').to_ascii_lowercase();
-                let labels = labels.rsplit('.').map(str::to_owned).collect();
-                forwarding.stubs.insert(labels, addresses(field, &servers)?);
-            }
+    /// Applies the ConfigMap's data, and returns its mistakes. An invalid key keeps its previous value, so that names
+    /// still resolve.
+    #[must_use]
+    pub fn update(&mut self, data: &BTreeMap<String, String>) -> Vec<ForwardingError> {
+        let text = |field: &str| {
+            data.get(field)
+                .map(String::as_str)
+                .filter(|text| !text.trim().is_empty())
+        };
+        let mut mistakes = Vec::new();
+        match stubs(text(STUB_DOMAINS).unwrap_or("{}")) {
+            Ok(valid) => self.stubs = valid,
+            Err(mistake) => mistakes.push(mistake),
         }
-        if let Some(text) = text(UPSTREAM_NAMESERVERS) {
-            let field = UPSTREAM_NAMESERVERS;
-            let servers: Vec<String> =
-                serde_json::from_str(text).map_err(|_| ForwardingError::NotServers { field })?;
-            forwarding.upstreams = addresses(field, &servers)?;
+        match upstreams(text(UPSTREAM_NAMESERVERS).unwrap_or("[]")) {
+            Ok(valid) => self.upstreams = valid,
+            Err(mistake) => mistakes.push(mistake),
         }
-        Ok(forwarding)
+        mistakes
     }
 
     /// Returns the resolvers of the longest matching stub domain, or else the upstream ones. An empty result means
@@ -63,6 +63,26 @@ impl Forwarding {
         let longest = matching.max_by_key(|(domain, _)| domain.len());
         longest.map_or(&self.upstreams, |(_, servers)| servers)
     }
+}
+
+fn stubs(text: &str) -> Result<Stubs, ForwardingError> {
+    let field = STUB_DOMAINS;
+    let domains: BTreeMap<String, Vec<String>> =
+        serde_json::from_str(text).map_err(|_| ForwardingError::NotDomains { field })?;
+    let mut stubs = Stubs::new();
+    for (domain, servers) in domains {
+        let labels = domain.trim_matches('.').to_ascii_lowercase();
+        let labels = labels.rsplit('.').map(str::to_owned).collect();
+        stubs.insert(labels, addresses(field, &servers)?);
+    }
+    Ok(stubs)
+}
+
+fn upstreams(text: &str) -> Result<Vec<SocketAddr>, ForwardingError> {
+    let field = UPSTREAM_NAMESERVERS;
+    let servers: Vec<String> =
+        serde_json::from_str(text).map_err(|_| ForwardingError::NotServers { field })?;
+    addresses(field, &servers)
 }
 
 fn addresses(field: &'static str, texts: &[String]) -> Result<Vec<SocketAddr>, ForwardingError> {
@@ -84,12 +104,17 @@ mod tests {
     use super::Forwarding;
     use std::collections::BTreeMap;
 
-    fn parse(stubs: &str, upstreams: &str) -> Result<Forwarding, String> {
+    fn update(forwarding: &mut Forwarding, stubs: &str, upstreams: &str) -> Option<String> {
         let data = BTreeMap::from([
             ("stubDomains".to_owned(), stubs.to_owned()),
             ("upstreamNameservers".to_owned(), upstreams.to_owned()),
         ]);
-        Forwarding::parse(&data).map_err(|error| error.to_string())
+        forwarding.update(&data).first().map(ToString::to_string)
+    }
+
+    fn parse(stubs: &str, upstreams: &str) -> Result<Forwarding, String> {
+        let mut forwarding = Forwarding::default();
+        update(&mut forwarding, stubs, upstreams).map_or(Ok(forwarding), Err)
     }
 
     fn resolvers_for(forwarding: &Forwarding, name: &str) -> Vec<String> {
@@ -110,6 +135,14 @@ mod tests {
         assert_eq!(resolvers_for(&forwarding, "notacme.local"), ["192.0.2.53:53"]);
         let none = parse("", "").expect("good");
         assert!(resolvers_for(&none, "example.com").is_empty(), "the node's own");
+    }
+
+    #[test]
+    fn an_invalid_key_keeps_its_servers_while_the_other_changes() {
+        let mut forwarding = parse(r#"{"acme.local": ["10.1.0.1"]}"#, "").expect("good");
+        assert!(update(&mut forwarding, "{", r#"["192.0.2.53"]"#).is_some());
+        assert_eq!(resolvers_for(&forwarding, "acme.local"), ["10.1.0.1:53"]);
+        assert_eq!(resolvers_for(&forwarding, "example.com"), ["192.0.2.53:53"]);
     }
 
     #[test]

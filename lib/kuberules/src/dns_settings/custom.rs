@@ -1,25 +1,27 @@
 //! Names outside the cluster's zone that the administrator defines, in the keys `hosts` and `aliases` of the ConfigMap
 //! `kube-system/kube-dns`.
 
-use kuberules::names::is_dns1123_label;
+use crate::names::is_dns1123_label;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-const HOSTS: &str = "hosts";
-const ALIASES: &str = "aliases";
+pub(super) const HOSTS: &str = "hosts";
+pub(super) const ALIASES: &str = "aliases";
 const MAX_NAME: usize = 253;
+/// The longest chain of aliases that a query follows, as in CoreDNS.
+pub const MAX_ALIASES: usize = 11;
 
 /// Entries by their name in lower case. A name that begins with `*.` stands for all names below the rest.
 #[derive(Debug, Clone, Default)]
-pub(super) struct CustomNames(BTreeMap<String, Entry>);
+pub struct CustomNames(BTreeMap<String, Entry>);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Entry {
+pub enum Entry {
     Addresses(Vec<IpAddr>),
     Alias(String),
 }
 
-/// Why the hosts or aliases are invalid.
+/// Why a host or an alias is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CustomNameError {
     #[error("{HOSTS}: line {0} isn't an IP address followed by names")]
@@ -32,48 +34,70 @@ pub enum CustomNameError {
     InCluster(String),
     #[error("{ALIASES}: {0} is defined twice")]
     Repeated(String),
-    #[error("{ALIASES}: {0} is an alias of itself")]
+    #[error("{ALIASES}: {0} leads into a loop, or through more than {MAX_ALIASES} aliases")]
     Loop(String),
 }
 
 impl CustomNames {
-    pub(super) fn parse(data: &BTreeMap<String, String>, domain: &str) -> Result<Self, CustomNameError> {
-        let mut names = Self::default();
+    /// Returns the valid entries, and the mistakes in the others.
+    pub fn parse(data: &BTreeMap<String, String>, domain: &str) -> (Self, Vec<CustomNameError>) {
+        let (mut names, mut mistakes) = (Self::default(), Vec::new());
         for (number, words) in lines(data, HOSTS) {
-            let address = words[0].parse().ok().filter(|_| words.len() > 1);
-            let address = address.ok_or(CustomNameError::NotAHost(number))?;
-            for word in &words[1..] {
-                let entry = names.0.entry(pattern(word, domain)?);
-                if let Entry::Addresses(all) = entry.or_insert(Entry::Addresses(Vec::new())) {
-                    all.push(address);
-                }
+            let Some(address) = words[0].parse::<IpAddr>().ok().filter(|_| words.len() > 1) else {
+                mistakes.push(CustomNameError::NotAHost(number));
+                continue;
+            };
+            for host in &words[1..] {
+                mistakes.extend(names.add_host(host, address, domain).err());
             }
         }
         for (number, words) in lines(data, ALIASES) {
-            let [alias, target] = words[..] else {
-                return Err(CustomNameError::NotAnAlias(number));
-            };
-            if names
-                .0
-                .insert(pattern(alias, domain)?, Entry::Alias(name(target)?))
-                .is_some()
-            {
-                return Err(CustomNameError::Repeated(alias.to_owned()));
-            }
+            mistakes.extend(match words[..] {
+                [alias, target] => names.add_alias(alias, target, domain).err(),
+                _ => Some(CustomNameError::NotAnAlias(number)),
+            });
         }
-        for entry in names.0.values() {
-            if let Entry::Alias(target) = entry
-                && !is_within(target, domain)
-                && names.find(&Vec::from_iter(target.split('.'))) == Some(entry)
-            {
-                return Err(CustomNameError::Loop(target.clone()));
-            }
+        let endless = names
+            .0
+            .iter()
+            .filter(|(_, entry)| names.is_endless(entry, domain));
+        let endless: Vec<String> = endless.map(|(alias, _)| alias.clone()).collect();
+        for alias in endless {
+            names.0.remove(&alias);
+            mistakes.push(CustomNameError::Loop(alias));
         }
-        Ok(names)
+        (names, mistakes)
+    }
+
+    fn add_host(&mut self, host: &str, address: IpAddr, domain: &str) -> Result<(), CustomNameError> {
+        let entry = self.0.entry(pattern(host, domain)?);
+        if let Entry::Addresses(all) = entry.or_insert(Entry::Addresses(Vec::new())) {
+            all.push(address);
+        }
+        Ok(())
+    }
+
+    fn add_alias(&mut self, alias: &str, target: &str, domain: &str) -> Result<(), CustomNameError> {
+        let alias = pattern(alias, domain)?;
+        if self.0.contains_key(&alias) {
+            return Err(CustomNameError::Repeated(alias));
+        }
+        self.0.insert(alias, Entry::Alias(name(target)?));
+        Ok(())
+    }
+
+    fn is_endless(&self, first: &Entry, domain: &str) -> bool {
+        let mut chain = std::iter::successors(Some(first), |entry| match entry {
+            Entry::Alias(target) if !is_within(target, domain) => {
+                self.find(&Vec::from_iter(target.split('.')))
+            }
+            _ => None,
+        });
+        matches!(chain.nth(MAX_ALIASES), Some(Entry::Alias(_)))
     }
 
     /// Returns the entry of exactly this name, or else that of the longest wildcard.
-    pub(super) fn find(&self, labels: &[&str]) -> Option<&Entry> {
+    pub fn find(&self, labels: &[&str]) -> Option<&Entry> {
         if self.0.is_empty() {
             return None;
         }
