@@ -1,7 +1,7 @@
 //! Reads the kernel's table of mounts, and unmounts. No deletion relies on this table for its safety.
 
 use rustix::io::Errno;
-use rustix::mount::{UnmountFlags, unmount};
+use rustix::mount::{MountPropagationFlags, UnmountFlags, mount_change, unmount};
 use std::io;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
@@ -14,6 +14,38 @@ struct Mount<'a> {
     /// The directory within the source file system that forms the root of this mount.
     root: PathBuf,
     point: PathBuf,
+    /// Whether mounts and unmounts inside it propagate to its peers.
+    is_shared: bool,
+}
+
+impl<'a> Mount<'a> {
+    /// Returns the device and the directory that this mount covers.
+    fn place(&self, all: &[Self]) -> Option<(&'a [u8], PathBuf)> {
+        let parent = all.iter().find(|parent| parent.id == self.parent)?;
+        let rest = self.point.strip_prefix(&parent.point).ok()?;
+        Some((parent.device, parent.root.join(rest)))
+    }
+
+    fn is_bound_on_itself(&self, all: &[Self]) -> bool {
+        self.place(all) == Some((self.device, self.root.clone()))
+    }
+
+    /// Returns this mount and the copies that propagation has made of it.
+    fn copies<'b>(&self, all: &'b [Self]) -> Vec<&'b Self> {
+        let place = self.place(all);
+        all.iter()
+            .filter(|other| {
+                other.device == self.device && other.root == self.root && other.place(all) == place
+            })
+            .collect()
+    }
+}
+
+/// Whether `directory` is on a mount with shared propagation.
+pub fn is_shared(directory: &Path) -> io::Result<bool> {
+    let id = crate::tree::mount_id(std::fs::File::open(directory)?)?.to_string();
+    let table = table()?;
+    Ok(mounts(&table).any(|mount| mount.id == id.as_bytes() && mount.is_shared))
 }
 
 /// Returns the mount points at or below `directory`, most recent first. A link at `directory` isn't followed.
@@ -21,23 +53,73 @@ pub fn below(directory: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(mounts_below(&table()?, &resolved(directory)))
 }
 
-/// Unmounts everything at or below `directory`, innermost first.
+/// Unmounts everything at or below `directory`, innermost first. What is mounted inside the source of a bind mount
+/// stays mounted there.
 ///
 /// # Errors
 /// Fails if something is still mounted afterwards.
 pub fn unmount_below(directory: &Path) -> io::Result<()> {
     let directory = resolved(directory);
-    let mut points = mounts_below(&table()?, &directory);
-    while let Some(point) = points.first() {
-        points.iter().try_for_each(|point| detach(point))?;
-        // Read the table again, because unmounting may have uncovered other mounts.
-        let left = mounts_below(&table()?, &directory);
-        if left.len() >= points.len() {
-            return Err(still_mounted(point, Errno::BUSY));
+    let mut before = usize::MAX;
+    // Unmounting may uncover other mounts.
+    loop {
+        let table = table()?;
+        let mut points = mounts_below(&table, &directory);
+        match points.first() {
+            None => return Ok(()),
+            Some(point) if points.len() >= before => return Err(still_mounted(point, Errno::BUSY)),
+            Some(_) => before = points.len(),
         }
-        points = left;
+        if points.len() > 1
+            && let Some(tied) = tied_to_source(&table, &directory)?
+        {
+            for point in &tied {
+                mount_change(point, MountPropagationFlags::PRIVATE | MountPropagationFlags::REC)
+                    .map_err(|error| still_mounted(point, error))?;
+            }
+            points = tied;
+        }
+        points.iter().try_for_each(|point| detach(point))?;
     }
-    Ok(())
+}
+
+/// Finds a bind mount below `directory` that has an inner mount in common with its source. Unmounting that would
+/// propagate to the source, so the bind mount and its copies must become private first. Returns their mount points.
+///
+/// # Errors
+/// Fails if one of them is covered, so that no path leads to it.
+fn tied_to_source(table: &[u8], directory: &Path) -> io::Result<Option<Vec<PathBuf>>> {
+    let all: Vec<_> = mounts(table).collect();
+    let is_below = |mount: &Mount<'_>| mount.point.starts_with(directory);
+    for outer in all
+        .iter()
+        .filter(|outer| is_below(outer) && outer.is_shared && !outer.is_bound_on_itself(&all))
+    {
+        for inner in all
+            .iter()
+            .filter(|inner| inner.parent == outer.id && !inner.is_bound_on_itself(&all))
+        {
+            let copies = outer.copies(&all);
+            let in_source = inner
+                .copies(&all)
+                .into_iter()
+                .find(|other| !is_below(other) && copies.iter().all(|copy| copy.id != other.parent));
+            let Some(in_source) = in_source else { continue };
+            let points: Vec<_> = copies.iter().map(|copy| copy.point.clone()).collect();
+            if points
+                .iter()
+                .any(|point| all.iter().filter(|mount| mount.point == *point).count() > 1)
+            {
+                return Err(io::Error::other(format!(
+                    "failed to unmount {}: that would also unmount {}; unmount it first",
+                    outer.point.display(),
+                    in_source.point.display()
+                )));
+            }
+            return Ok(Some(points));
+        }
+    }
+    Ok(None)
 }
 
 /// Undoes a bind mount of `directory` onto itself. Any other mount at that path is left alone.
@@ -94,6 +176,9 @@ fn mounts(table: &[u8]) -> impl DoubleEndedIterator<Item = Mount<'_>> {
             device: fields.next()?,
             root: unescape(fields.next()?),
             point: unescape(fields.next()?),
+            is_shared: fields
+                .take_while(|field| *field != b"-")
+                .any(|field| field.starts_with(b"shared:")),
         })
     })
 }
@@ -105,15 +190,9 @@ fn mounts_below(table: &[u8], directory: &Path) -> Vec<PathBuf> {
 }
 
 fn is_bound_on_itself(table: &[u8], directory: &Path) -> bool {
-    let Some(mount) = mounts(table).rfind(|mount| mount.point == directory) else {
-        return false;
-    };
-    mounts(table).any(|parent| {
-        let covered = directory
-            .strip_prefix(&parent.point)
-            .map(|rest| parent.root.join(rest));
-        parent.id == mount.parent && parent.device == mount.device && covered.as_ref() == Ok(&mount.root)
-    })
+    let all: Vec<_> = mounts(table).collect();
+    let top = all.iter().rfind(|mount| mount.point == directory);
+    top.is_some_and(|mount| mount.is_bound_on_itself(&all))
 }
 
 /// Decodes the three-digit octal escapes that the kernel uses for whitespace and backslashes.
@@ -157,6 +236,37 @@ mod tests {
         let bound =
             ["/a/k", "/b/k", "/c/k", "/d"].map(|path| is_bound_on_itself(table.as_bytes(), Path::new(path)));
         assert_eq!(bound, [true, false, false, false]);
+    }
+
+    #[test]
+    fn as_root_a_mount_inside_the_source_of_a_bind_mount_stays() {
+        for (before, inner, is_removed) in [
+            ("true", "source/inner", true),
+            ("mount --bind pods alias", "source/inner", true),
+            ("mount --bind pods pods", "source/inner", false),
+            ("true", "source", false),
+        ] {
+            let directory = tempfile::tempdir().unwrap();
+            let path = |name: &str| directory.path().join(name);
+            let script = format!(
+                "mount -t tmpfs --make-shared tmpfs \"$0\"; cd \"$0\"; mkdir -p source/inner pods/volume alias; {before}; \
+                 mount --bind source pods/volume; mount -t tmpfs tmpfs {inner}"
+            );
+            let mounted = std::process::Command::new("sh")
+                .args(["-ec", &script])
+                .arg(directory.path())
+                .status();
+            assert!(mounted.unwrap().success(), "this test needs root");
+            let removed =
+                unmount_below(&path("pods/volume")).and_then(|()| std::fs::remove_dir(path("pods/volume")));
+            let is_kept = crate::is_mount_point(&path(inner)).unwrap();
+            unmount_below(directory.path()).unwrap();
+            assert_eq!(
+                (is_kept, removed.is_ok()),
+                (true, is_removed),
+                "{before}: {removed:?}"
+            );
+        }
     }
 
     /// Reproduces the mounts under systemd, where a volume is listed twice.

@@ -148,7 +148,7 @@ fn mount_id_of_parent(path: &Path) -> io::Result<u64> {
 }
 
 /// The device number wouldn't do, because a bind mount has that of its source.
-fn mount_id(file: impl AsFd) -> io::Result<u64> {
+pub(crate) fn mount_id(file: impl AsFd) -> io::Result<u64> {
     match statx(
         &file,
         c"",

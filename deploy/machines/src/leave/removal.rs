@@ -77,20 +77,6 @@ pub fn kept(ownership: &Ownership, places: &[Place]) -> anyhow::Result<Vec<PathB
 /// Unmounts what the agent and the runtime have mounted inside their trees. A mount on such a tree is the user's.
 fn unmount_pods(own: &[PathBuf]) -> anyhow::Result<()> {
     for tree in own.iter().filter(|tree| !tree.is_symlink()) {
-        for volume in files::entries(&tree.join(LOCAL_VOLUMES))? {
-            // Unmounting it here would also unmount it in the volume's own directory.
-            let points = mounts::below(&volume)?;
-            if let Some(inner) = points
-                .iter()
-                .max()
-                .filter(|last| Some(*last) != points.iter().min())
-            {
-                anyhow::bail!(
-                    "{} is mounted inside a local volume; unmount it and run this command again",
-                    inner.display()
-                );
-            }
-        }
         files::entries(tree)?
             .iter()
             .try_for_each(|entry| mounts::unmount_below(entry))?;
@@ -106,6 +92,14 @@ fn unmount_devices(kubelet: &Path, own: &[PathBuf]) -> anyhow::Result<()> {
         for name in volumes.iter().filter_map(|volume| volume.file_name()) {
             mounts::unmount_below(&devices.join(name))?;
             remove_if_empty(&devices.join(name));
+        }
+    }
+    for map in names::matching(kubelet, r"plugins/kubernetes\.io~.+/volumeDevices/.+/UID")? {
+        if own.iter().any(|tree| tree.file_name() == map.file_name()) {
+            mounts::unmount_below(&map)?;
+            if map.is_file() && map.metadata()?.len() == 0 {
+                std::fs::remove_file(&map)?;
+            }
         }
     }
     Ok(())
@@ -270,13 +264,9 @@ mod tests {
             top,
             &format!("for point in {points}; do mkdir -p $point; mount --bind disk $point; done"),
         );
+        let map = POD.replace("pods", "plugins/kubernetes.io~local-volume/volumeDevices/c");
         let own = super::names::find(Place::Kubelet, top).unwrap();
-        shell(
-            top,
-            &format!("mkdir disk/inner; mount -t tmpfs tmpfs {POD}/{local}/a/inner"),
-        );
-        assert!(super::unmount_pods(&own).is_err());
-        shell(top, &format!("umount {POD}/{local}/a/inner"));
+        shell(top, &format!("mkdir -p {map}; mount --bind disk {map}"));
         super::unmount_pods(&own).unwrap();
         super::unmount_devices(top, &own).unwrap();
         let left = disk::mounts::below(top).unwrap();

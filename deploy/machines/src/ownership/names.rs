@@ -88,6 +88,8 @@ pub fn directories(place: Place) -> &'static [&'static str] {
         Place::Kubelet => &[
             r"plugins/kubernetes\.io/local-volume/mounts",
             r"plugins/kubernetes\.io/csi|local-volume",
+            r"plugins/kubernetes\.io~.+/volumeDevices/.+",
+            r"plugins/kubernetes\.io~.+/volumeDevices",
             "plugins/.+",
             "pods|plugins|plugins_registry|device-plugins|pod-resources",
         ],
