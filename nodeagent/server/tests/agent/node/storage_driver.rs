@@ -9,14 +9,14 @@ use proto::csi::node_service_capability::{Rpc, Type, rpc};
 use proto::csi::volume_capability::AccessType;
 use proto::csi::{
     NodeExpandVolumeRequest, NodeExpandVolumeResponse, NodeGetCapabilitiesRequest,
-    NodeGetCapabilitiesResponse, NodeGetInfoRequest, NodeGetInfoResponse, NodePublishVolumeRequest,
-    NodePublishVolumeResponse, NodeServiceCapability, NodeStageVolumeRequest, NodeStageVolumeResponse,
-    NodeUnpublishVolumeRequest, NodeUnpublishVolumeResponse, NodeUnstageVolumeRequest,
-    NodeUnstageVolumeResponse, Topology,
+    NodeGetCapabilitiesResponse, NodeGetInfoRequest, NodeGetInfoResponse, NodeGetVolumeStatsRequest,
+    NodeGetVolumeStatsResponse, NodePublishVolumeRequest, NodePublishVolumeResponse, NodeServiceCapability,
+    NodeStageVolumeRequest, NodeStageVolumeResponse, NodeUnpublishVolumeRequest, NodeUnpublishVolumeResponse,
+    NodeUnstageVolumeRequest, NodeUnstageVolumeResponse, Topology, VolumeUsage, volume_usage::Unit,
 };
 use proto::plugins::registration_server::{Registration, RegistrationServer};
 use proto::plugins::{InfoRequest, PluginInfo, RegistrationStatus, RegistrationStatusResponse};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex};
 use tonic::{Code, Request, Response, Status};
@@ -26,6 +26,7 @@ use tower::Service as _;
 pub struct StorageDriver {
     calls: Arc<Mutex<Vec<String>>>,
     failure: Arc<Mutex<Option<(&'static str, Code)>>>,
+    paths: Arc<Mutex<Vec<PathBuf>>>,
     lost_slots: Arc<AtomicI64>,
 }
 
@@ -67,6 +68,15 @@ impl StorageDriver {
 
     pub fn lose_a_slot(&self) {
         self.lost_slots.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Returns the path that each call so far was about.
+    pub fn paths(&self) -> Vec<PathBuf> {
+        self.paths.lock().expect("paths").clone()
+    }
+
+    fn note_path(&self, path: &str) {
+        self.paths.lock().expect("paths").push(path.into());
     }
 
     fn note(&self, call: String) -> Result<(), Status> {
@@ -119,7 +129,11 @@ impl Node for StorageDriver {
         &self,
         _: Request<NodeGetCapabilitiesRequest>,
     ) -> Result<Response<NodeGetCapabilitiesResponse>, Status> {
-        let abilities = [rpc::Type::StageUnstageVolume, rpc::Type::ExpandVolume];
+        let abilities = [
+            rpc::Type::StageUnstageVolume,
+            rpc::Type::ExpandVolume,
+            rpc::Type::GetVolumeStats,
+        ];
         let ability = |ability| NodeServiceCapability {
             r#type: Some(Type::Rpc(Rpc {
                 r#type: ability as i32,
@@ -135,6 +149,7 @@ impl Node for StorageDriver {
         request: Request<NodeStageVolumeRequest>,
     ) -> Result<Response<NodeStageVolumeResponse>, Status> {
         let request = request.into_inner();
+        self.note_path(&request.staging_target_path);
         let device = request.publish_context.get("device").cloned().unwrap_or_default();
         self.note(format!("stage {} {device}", request.volume_id))?;
         Ok(Response::new(NodeStageVolumeResponse {}))
@@ -145,6 +160,7 @@ impl Node for StorageDriver {
         request: Request<NodePublishVolumeRequest>,
     ) -> Result<Response<NodePublishVolumeResponse>, Status> {
         let request = request.into_inner();
+        self.note_path(&request.target_path);
         let pod = request.volume_context.get("csi.storage.k8s.io/pod.name");
         let pod = pod.cloned().unwrap_or_default();
         let access = request.volume_capability.and_then(|c| c.access_type);
@@ -163,6 +179,20 @@ impl Node for StorageDriver {
         Ok(Response::new(NodePublishVolumeResponse {}))
     }
 
+    async fn node_get_volume_stats(
+        &self,
+        request: Request<NodeGetVolumeStatsRequest>,
+    ) -> Result<Response<NodeGetVolumeStatsResponse>, Status> {
+        self.note_path(&request.get_ref().volume_path);
+        let usage = [(Unit::Inodes, 1), (Unit::Bytes, 100)].map(|(unit, scale)| VolumeUsage {
+            available: 5 * scale,
+            total: 9 * scale,
+            used: 3 * scale,
+            unit: unit as i32,
+        });
+        Ok(Response::new(NodeGetVolumeStatsResponse { usage: usage.into() }))
+    }
+
     async fn node_expand_volume(
         &self,
         request: Request<NodeExpandVolumeRequest>,
@@ -179,6 +209,7 @@ impl Node for StorageDriver {
         &self,
         request: Request<NodeUnpublishVolumeRequest>,
     ) -> Result<Response<NodeUnpublishVolumeResponse>, Status> {
+        self.note_path(&request.get_ref().target_path);
         self.note(format!("unpublish {}", request.into_inner().volume_id))?;
         Ok(Response::new(NodeUnpublishVolumeResponse {}))
     }
@@ -187,6 +218,7 @@ impl Node for StorageDriver {
         &self,
         request: Request<NodeUnstageVolumeRequest>,
     ) -> Result<Response<NodeUnstageVolumeResponse>, Status> {
+        self.note_path(&request.get_ref().staging_target_path);
         self.note(format!("unstage {}", request.into_inner().volume_id))?;
         Ok(Response::new(NodeUnstageVolumeResponse {}))
     }
