@@ -60,8 +60,7 @@ pub async fn run(options: &Options) -> anyhow::Result<()> {
         version: results::version_of(&options.e2e_test)?,
     };
     let sides = vec![Side::trireme(&options.run.binary)?, tests];
-    let name = options.suite.results_name();
-    let directory = options.run.create_directory(name)?;
+    let directory = options.run.create_directory("e2e")?;
     let registry = Registry::start(&directory, &options.images).await?;
     let parameters = json!({
         "focus": options.focus, "skip": options.skip, "procs": options.procs, "images": registry.digests,
@@ -74,20 +73,21 @@ pub async fn run(options: &Options) -> anyhow::Result<()> {
         &registry.mirrors(),
     )
     .await?;
-    let mut is_whole = options.part.is_none() && options.focus.is_none() && options.skip.is_none();
+    let is_unfiltered = options.focus.is_none() && options.skip.is_none();
     let mut is_success = true;
     for part in parts {
         let outcome = test(options, part, &cluster, &directory).await?;
         println!("{}: {outcome}", part.name);
-        is_whole &= outcome.is_complete();
         is_success &= outcome.is_success(options.suite);
-        results.rounds.push(Round {
+        results.rounds = vec![Round {
             row: part.name.to_owned(),
             side: 0,
             figures: outcome.figures(),
-        });
+        }];
+        let name = format!("e2e-{}", part.name);
+        let is_whole = is_unfiltered && outcome.is_complete();
+        options.run.record(&name, &results, &directory, is_whole)?;
     }
-    options.run.record(name, &results, &directory, is_whole)?;
     ensure!(is_success, "not all tests passed");
     Ok(())
 }

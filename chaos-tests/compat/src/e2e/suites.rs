@@ -131,14 +131,6 @@ const SLOW_AND_STORAGE: &[Part] = &[
 ];
 
 impl Suite {
-    pub fn results_name(self) -> &'static str {
-        match self {
-            Self::Conformance => "e2e-conformance",
-            Self::BeyondConformance => "e2e-beyond-conformance",
-            Self::SlowAndStorage => "e2e-slow-and-storage",
-        }
-    }
-
     /// Returns the flags for `trireme up`.
     pub fn cluster_flags(self) -> &'static [&'static str] {
         match self {
