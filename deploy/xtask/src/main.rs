@@ -49,7 +49,7 @@ tasks:
   addons [--binary FILE]  run the four add-ons from images of their real programs; needs root and micromamba
   apidiff --binary FILE  compare the API's responses with kube-apiserver's; --help lists the options; needs root
   nodediff --binary FILE  compare the node agent with a kubelet; --help lists the options; needs root
-  e2e conformance|beyond-conformance|slow-and-storage --binary FILE  run upstream's end-to-end tests;
+  e2e conformance|beyond-conformance|slow-and-storage|csi-mock --binary FILE  run upstream's end-to-end tests;
                    --help lists the options; needs root
   fix              format the code and apply the suggestions of lints
   bench            measure the time, memory and CPU that a cluster takes; [--release]; needs root

@@ -11,6 +11,8 @@ pub enum Suite {
     BeyondConformance,
     /// Slow and serial tests, and those of volumes, devices and load balancers
     SlowAndStorage,
+    /// The calls that a CSI driver gets, and what follows from its responses
+    CsiMock,
 }
 
 /// One run of ginkgo. A test must match the labels and one of the focus patterns, and none of the skipped ones.
@@ -130,12 +132,20 @@ const SLOW_AND_STORAGE: &[Part] = &[
     },
 ];
 
+/// The labels leave out snapshots, whose controller is an add-on, and `SELinux`, which the nodes must enforce.
+const CSI_MOCK: &[Part] = &[Part {
+    name: "csi-mock",
+    labels: "!Disruptive && Feature: isEmpty",
+    focus: &["CSI Mock", "MutableCSINodeAllocatableCount"],
+    ..EVERYTHING
+}];
+
 impl Suite {
     /// Returns the flags for `trireme up`.
     pub fn cluster_flags(self) -> &'static [&'static str] {
         match self {
             Self::Conformance => &["--topology=ha-stacked", "--nodes=2"],
-            Self::BeyondConformance | Self::SlowAndStorage => &["--nodes=3"],
+            Self::BeyondConformance | Self::SlowAndStorage | Self::CsiMock => &["--nodes=3"],
         }
     }
 
@@ -145,6 +155,7 @@ impl Suite {
             Self::Conformance => CONFORMANCE,
             Self::BeyondConformance => BEYOND_CONFORMANCE,
             Self::SlowAndStorage => SLOW_AND_STORAGE,
+            Self::CsiMock => CSI_MOCK,
         };
         let selected = Vec::from_iter(
             all.iter()
