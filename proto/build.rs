@@ -20,6 +20,7 @@ const SECRET: [&str; 9] = [
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo:rerun-if-changed=etcd");
     println!("cargo:rerun-if-changed=cri");
+    println!("cargo:rerun-if-changed=containerd");
     println!("cargo:rerun-if-changed=csi");
     println!("cargo:rerun-if-changed=dra");
     println!("cargo:rerun-if-changed=devices");
@@ -32,6 +33,18 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
     std::fs::write(out.join("etcd.descriptors"), etcd.encode_to_vec())?;
     compile("cri", &["runtime.proto"])?;
+    compile(
+        "containerd",
+        &[
+            "content.proto",
+            "diff.proto",
+            "images.proto",
+            "leases.proto",
+            "namespaces.proto",
+            "snapshots.proto",
+            "types.proto",
+        ],
+    )?;
     compile("csi", &["csi.proto", "pluginregistration.proto"])?;
     compile("dra", &["dra.proto"])?;
     compile("devices", &["deviceplugin.proto", "podresources.proto"])?;
@@ -46,6 +59,7 @@ fn compile(folder: &str, files: &[&str]) -> Result<FileDescriptorSet, Box<dyn st
     // Keys and values use `Bytes`, so that they aren't copied on their way from the socket to the raft log.
     tonic_prost_build::configure()
         .bytes(".")
+        .build_server(folder != "containerd")
         .skip_debug(SECRET)
         .compile_fds(descriptors.clone())?;
     Ok(descriptors)

@@ -52,6 +52,46 @@ pub mod cri {
     tonic::include_proto!("runtime.v1");
 }
 
+/// The part of containerd's own API that handles images.
+pub mod containerd {
+    pub mod types {
+        tonic::include_proto!("containerd.types");
+    }
+
+    pub mod services {
+        pub mod content {
+            pub mod v1 {
+                tonic::include_proto!("containerd.services.content.v1");
+            }
+        }
+        pub mod diff {
+            pub mod v1 {
+                tonic::include_proto!("containerd.services.diff.v1");
+            }
+        }
+        pub mod images {
+            pub mod v1 {
+                tonic::include_proto!("containerd.services.images.v1");
+            }
+        }
+        pub mod leases {
+            pub mod v1 {
+                tonic::include_proto!("containerd.services.leases.v1");
+            }
+        }
+        pub mod namespaces {
+            pub mod v1 {
+                tonic::include_proto!("containerd.services.namespaces.v1");
+            }
+        }
+        pub mod snapshots {
+            pub mod v1 {
+                tonic::include_proto!("containerd.services.snapshots.v1");
+            }
+        }
+    }
+}
+
 /// The part of the Container Storage Interface v1 that nodes use.
 pub mod csi {
     tonic::include_proto!("csi.v1");

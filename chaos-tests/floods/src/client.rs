@@ -48,6 +48,7 @@ impl Client {
         Ok(self.tls.connect(ENDPOINT, Box::new(stream)).await?)
     }
 
+    #[allow(clippy::disallowed_methods, reason = "the test controls the connection")]
     pub async fn send(
         &mut self,
         method: Method,

@@ -25,7 +25,7 @@ pub fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Logs(options) => single_threaded()?.block_on(logs::show(&options)),
         Command::Service(options) => single_threaded()?.block_on(service::show(&options)),
         Command::Image(Image::Load { target, archive }) => {
-            read_archive(&archive).and_then(|archive| load_archive(&target, &archive))
+            read_archive(&archive).and_then(|archive| load_archive(&target, archive))
         }
         Command::Image(Image::Build(options)) => minikube::build_image(&options),
         Command::Image(Image::List(options)) => listings::images(&options),

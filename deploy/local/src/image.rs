@@ -1,23 +1,17 @@
 //! Lists, imports, exports and removes container images on the nodes of a local cluster.
 
+pub use nodeagent_containerd::full_name;
+
+use nodeagent_containerd::{Archive, Client};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::path::Path;
 use trireme_host::command;
+use trireme_host::runtime::single_threaded;
 
-/// The containerd namespace in which the CRI keeps images and containers.
-const CRI_NAMESPACE: &str = "k8s.io";
-
-/// Imports an archive (an OCI layout, or the output of `docker save`) into the runtime at `socket`. Returns the names
-/// of its images.
-pub fn import(socket: &Path, archive: &[u8]) -> anyhow::Result<Vec<String>> {
-    let text = ctr(socket, &["images", "import", "-"], archive)?;
-    // `ctr` prints lines such as `unpacking docker.io/library/x:1 (sha256:...)...done`.
-    let unpacked = text.lines().filter_map(|line| line.strip_prefix("unpacking "));
-    Ok(unpacked
-        .filter_map(|rest| rest.split_whitespace().next())
-        .map(str::to_owned)
-        .collect())
+/// Imports an archive into the runtime at `socket`. Returns the names of its images.
+pub fn import(socket: &Path, archive: &Archive) -> anyhow::Result<Vec<String>> {
+    Ok(single_threaded()?.block_on(async { Client::new(socket).import(archive).await })?)
 }
 
 /// A name under which a runtime has an image.
@@ -46,34 +40,27 @@ impl Listed {
 
 /// Returns the images in the runtime at `socket`.
 pub fn list(socket: &Path) -> anyhow::Result<Vec<Listed>> {
-    let text = ctr(socket, &["images", "ls"], &[])?;
-    // The columns after the header start with the name, the media type and the digest.
-    let parse = |line: &str| {
-        let mut words = line.split_whitespace().map(str::to_owned);
-        Some(Listed {
-            name: words.next()?,
-            digest: words.nth(1)?,
-        })
-    };
-    Ok(text.lines().skip(1).filter_map(parse).collect())
+    let images = single_threaded()?.block_on(async { Client::new(socket).list().await })?;
+    Ok(images
+        .into_iter()
+        .map(|(name, digest)| Listed { name, digest })
+        .collect())
 }
 
-/// Writes the named images of the runtime at `socket` to an archive.
-pub fn export(socket: &Path, names: &[&str], archive: &Path) -> anyhow::Result<()> {
-    ctr(
-        socket,
-        &[&["images", "export", &archive.to_string_lossy()], names].concat(),
-        &[],
-    )
-    .map(drop)
+/// Returns an archive with an image of the runtime at `socket`.
+pub fn export(socket: &Path, name: &str) -> anyhow::Result<Vec<u8>> {
+    Ok(single_threaded()?.block_on(async { Client::new(socket).export(name).await })?)
 }
 
 /// Removes the images with these names from the runtime at `socket`, which has `listed`.
 pub fn remove(socket: &Path, listed: &[Listed], names: &BTreeSet<String>) -> anyhow::Result<()> {
-    match &references(listed, names)[..] {
-        [] => Ok(()),
-        references => ctr(socket, &[&["images", "rm", "--sync"], references].concat(), &[]).map(drop),
-    }
+    single_threaded()?.block_on(async {
+        let client = Client::new(socket);
+        for name in references(listed, names) {
+            client.remove(name).await?;
+        }
+        Ok(())
+    })
 }
 
 /// Returns the names, and the IDs and digests of the images that lose their last tag. Those would keep the layers.
@@ -93,21 +80,6 @@ fn references<'a>(listed: &'a [Listed], names: &BTreeSet<String>) -> Vec<&'a str
         .iter()
         .filter(|image| names.contains(&image.name) || is_unused(image));
     removed.map(|image| image.name.as_str()).collect()
-}
-
-/// Completes a name as Docker does: `app` is `docker.io/library/app:latest`.
-pub fn full_name(name: &str) -> String {
-    let (registry, path) = match name.split_once('/') {
-        Some((host, path)) if host.contains(['.', ':']) || host == "localhost" => (host, path),
-        _ => ("docker.io", name),
-    };
-    let library = if registry == "docker.io" && !path.contains('/') {
-        "library/"
-    } else {
-        ""
-    };
-    let tag = if path.contains(':') { "" } else { ":latest" };
-    format!("{registry}/{library}{path}{tag}")
 }
 
 /// Returns the names of the images in an archive: those in its OCI index, and those in the manifest of `docker save`.
@@ -142,29 +114,10 @@ fn names_of(index: &Value, manifest: &Value) -> BTreeSet<String> {
         .collect()
 }
 
-fn ctr(socket: &Path, args: &[&str], input: &[u8]) -> anyhow::Result<String> {
-    let socket = socket.to_string_lossy();
-    let mut all = vec!["--address", &socket, "--namespace", CRI_NAMESPACE];
-    all.extend(args);
-    command::run_with_input("ctr", &all, input)
-}
-
 #[cfg(test)]
 mod tests {
-    use super::{Listed, full_name, names_of, references};
+    use super::{Listed, names_of, references};
     use serde_json::json;
-
-    #[test]
-    fn names_are_completed_as_docker_does() {
-        for (short, full) in [
-            ("app", "docker.io/library/app:latest"),
-            ("docker.io/app:1", "docker.io/library/app:1"),
-            ("my/app:1", "docker.io/my/app:1"),
-            ("localhost:5000/app", "localhost:5000/app:latest"),
-        ] {
-            assert_eq!(full_name(short), full);
-        }
-    }
 
     #[test]
     fn the_images_of_an_archive_have_the_names_that_containerd_gives_them() {

@@ -57,6 +57,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("yaml", &[]),
     ("kubeconfig", &["yaml"]),
     ("kubestream", &["support"]),
+    ("http-client", &["support"]),
     ("test-os", &[]),
     ("test-ports", &[]),
     ("test-machines", &[]),
@@ -146,6 +147,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "apiserver-server",
         &[
+            "http-client",
             "kuberules",
             "disk",
             "delta",
@@ -259,6 +261,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         ],
     ),
     ("nodeagent-images", &[]),
+    ("nodeagent-containerd", &["disk", "proto", "support"]),
     (
         "nodeagent-server-host",
         &[
@@ -275,6 +278,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "nodeagent-server-runtime",
         &[
+            "nodeagent-containerd",
             "kuberules",
             "disk",
             "nodeagent-core",
@@ -301,6 +305,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "nodeagent-server-pods",
         &[
+            "http-client",
             "disk",
             "nodeagent-core",
             "nodeagent-server-host",
@@ -317,6 +322,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "nodeagent-server",
         &[
+            "http-client",
             "disk",
             "nodeagent-core",
             "nodeagent-server-host",

@@ -30,6 +30,11 @@ pub trait Network: Send + Sync + 'static {
         let _ = address;
         Err(io::ErrorKind::Unsupported.into())
     }
+
+    /// Returns an environment variable such as `HTTPS_PROXY`. Only the real network has proxies.
+    fn proxy_variable(&self, _name: &str) -> Option<String> {
+        None
+    }
 }
 
 /// A bound listener.
@@ -75,6 +80,10 @@ impl Network for TokioNetwork {
         let socket = tokio::net::UdpSocket::bind((any, 0)).await?;
         socket.connect(target).await?;
         Ok(socket.local_addr()?.ip())
+    }
+
+    fn proxy_variable(&self, name: &str) -> Option<String> {
+        std::env::var(name).ok()
     }
 }
 

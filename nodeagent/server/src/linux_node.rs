@@ -76,7 +76,7 @@ async fn live(mut config: NodeAgentConfig, env: Env, cancel: CancellationToken) 
     let (images, preloading) = preload(
         &config,
         &runtime,
-        Importer::Ctr(config.runtime_socket()),
+        Importer::Containerd(config.runtime_socket()),
         Arc::clone(&ready),
     );
     // containerd has its own cancellation token, so that it is stopped only after the agent has finished.

@@ -10,9 +10,6 @@ use anyhow::Context as _;
 use apiserver_core::tree;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use bytes::Bytes;
-use http_body_util::{BodyExt as _, Empty, Limited};
-use hyper_util::rt::TokioIo;
 use jsonwebtoken::jwk::JwkSet;
 use jsonwebtoken::{Algorithm, DecodingKey, Validation};
 use serde_json::Value;
@@ -199,31 +196,13 @@ impl Oidc {
         Ok(serde_json::from_slice(&keys)?)
     }
 
-    async fn get(&self, url: &str) -> anyhow::Result<Bytes> {
-        let uri: http::Uri = url.parse().with_context(|| format!("invalid URL {url:?}"))?;
-        anyhow::ensure!(
-            uri.scheme_str() == Some("https"),
-            "{url:?} isn't an https:// address"
-        );
-        let host = uri.host().context("the OIDC issuer's URL has no host")?;
-        let address = format!("{host}:{}", uri.port_u16().unwrap_or(443));
-        let fetching = async {
-            let stream = self.env.net.connect(&address).await?;
-            let stream = self.tls.connect(&address, stream).await?;
-            let (mut sender, connection) =
-                hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-            support::panics::spawn("backend connection", connection);
-            let path = uri.path_and_query().map_or("/", |path| path.as_str());
-            let authority = uri.authority().map_or(host, |authority| authority.as_str());
-            let request = http::Request::get(path).header(http::header::HOST, authority);
-            let response = sender.send_request(request.body(Empty::<Bytes>::new())?).await?;
-            anyhow::ensure!(response.status().is_success(), "{}", response.status());
-            let body = Limited::new(response.into_body(), MAX_RESPONSE_BYTES)
-                .collect()
-                .await;
-            let body = body.map_err(|error| anyhow::anyhow!("{error}"))?;
-            Ok::<Bytes, anyhow::Error>(body.to_bytes())
-        };
+    async fn get(&self, url: &str) -> anyhow::Result<Vec<u8>> {
+        let fetching = Box::pin(http_client::fetch(
+            &*self.env.net,
+            &self.tls,
+            url,
+            MAX_RESPONSE_BYTES,
+        ));
         let fetched_body = tokio::time::timeout(FETCH_TIMEOUT, fetching).await;
         fetched_body
             .context("timed out waiting for a response")?

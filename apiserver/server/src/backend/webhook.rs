@@ -70,7 +70,7 @@ async fn connect(state: &State, target: &Target) -> Result<Connection, String> {
     let tls = state.webhooks.pool.tls(target)?;
     let stream = match &target.route {
         Route::Direct => {
-            let connected = state.env.net.connect(&target.host).await;
+            let connected = http_client::dial_https(&*state.env.net, &target.host).await;
             connected.map_err(|error| format!("dial tcp {}: {error}", target.host))?
         }
         Route::Service {

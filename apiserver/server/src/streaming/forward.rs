@@ -91,14 +91,7 @@ pub(super) async fn send(
     stream: BoxedIo,
     request: Request<Body>,
 ) -> Result<http::Response<Incoming>, ApiError> {
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
-        .await
-        .map_err(failed)?;
-    support::panics::spawn("backend connection", async move {
-        if let Err(error) = connection.with_upgrades().await {
-            tracing::debug!(%error, "a connection to a backend ended with an error");
-        }
-    });
+    let mut sender = http_client::open::<Body>(stream).await.map_err(failed)?;
     sender.send_request(request).await.map_err(failed)
 }
 
@@ -147,11 +140,9 @@ pub(crate) async fn exchange(
     request: Request<Body>,
 ) -> Result<(http::response::Parts, Bytes), ApiError> {
     let broken = |error: &dyn std::fmt::Display| ApiError::service_unavailable(error.to_string());
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
+    let mut sender = http_client::open::<Body>(stream)
         .await
         .map_err(|error| broken(&error))?;
-    // The connection task ends when `sender` is dropped.
-    support::panics::spawn("backend connection", connection);
     let backend_response = sender.send_request(request).await;
     let (parts, body) = backend_response.map_err(|error| broken(&error))?.into_parts();
     let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await;

@@ -3,8 +3,7 @@
 use super::target::Target;
 use bytes::Bytes;
 use http_body_util::Full;
-use hyper::client::conn::http1::{SendRequest, handshake};
-use hyper_util::rt::TokioIo;
+use hyper::client::conn::http1::SendRequest;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use support::BoxedIo;
@@ -92,13 +91,5 @@ pub(crate) async fn open(
             .map_err(|error| format!("tls: {error}"))?,
         None => stream,
     };
-    let (sender, connection) = handshake(TokioIo::new(stream))
-        .await
-        .map_err(|error| error.to_string())?;
-    support::panics::spawn("backend connection", async move {
-        if let Err(error) = connection.await {
-            tracing::debug!(%error, "a connection to a webhook ended with an error");
-        }
-    });
-    Ok(sender)
+    http_client::open(stream).await.map_err(|error| error.to_string())
 }

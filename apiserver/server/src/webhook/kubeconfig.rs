@@ -246,7 +246,10 @@ impl ReviewServer {
     }
 
     async fn connect(&self) -> Result<Connection, String> {
-        let stream = self.env.net.connect(&self.host).await;
+        let stream = match self.security {
+            Some(_) => http_client::dial_https(&*self.env.net, &self.host).await,
+            None => self.env.net.connect(&self.host).await,
+        };
         let stream = stream.map_err(|error| format!("dial tcp {}: {error}", self.host))?;
         let tls = self.security.as_ref().map(Security::tls).transpose();
         let tls = tls.map_err(|error| format!("{error:#}"))?;

@@ -420,6 +420,7 @@ pub struct Client {
 
 impl Client {
     /// An HTTP/1.1 connection. It must be polled for requests to be sent.
+    #[allow(clippy::disallowed_methods, reason = "the test controls the connection")]
     pub async fn connect(
         &self,
     ) -> (

@@ -390,7 +390,7 @@ async fn issuer(cluster: &Cluster, key: &rcgen::KeyPair) -> String {
     let encode = |bytes: &[u8]| base64::engine::general_purpose::URL_SAFE_NO_PAD.encode(bytes);
     let keys = json!({"keys": [{"kty": "EC", "crv": "P-256", "kid": "k", "alg": "ES256",
         "x": encode(&point[1..33]), "y": encode(&point[33..65])}]});
-    let discovery = json!({"issuer": issuer, "jwks_uri": format!("{issuer}/keys")});
+    let discovery = json!({"issuer": issuer, "jwks_uri": format!("{issuer}/moved")});
     let tls = ServerTls::new(&cluster.issue("issuer", "x", Usage::Server), None, false).expect("TLS");
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
@@ -407,7 +407,15 @@ async fn issuer(cluster: &Cluster, key: &rcgen::KeyPair) -> String {
                 &discovery
             }
             .to_string();
-            let response = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+            let status = if head.starts_with(b"GET /moved ") {
+                "302 Found\r\nlocation: keys"
+            } else {
+                "200 OK"
+            };
+            let response = format!(
+                "HTTP/1.1 {status}\r\ncontent-length: {}\r\n\r\n{body}",
+                body.len()
+            );
             stream.write_all(response.as_bytes()).await.expect("an answer");
             stream.flush().await.expect("an answer");
         }

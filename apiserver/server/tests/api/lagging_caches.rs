@@ -18,6 +18,7 @@ struct StalledWatches(Arc<AtomicBool>);
 
 #[async_trait::async_trait]
 impl Network for StalledWatches {
+    #[allow(clippy::disallowed_methods, reason = "the test controls the connection")]
     async fn connect(&self, address: &str) -> io::Result<BoxedIo> {
         let store = TokioIo::new(TokioNetwork.connect(address).await?);
         let handshake = hyper::client::conn::http2::handshake::<_, _, Incoming>(TokioExecutor::new(), store);

@@ -86,6 +86,7 @@ async fn lists_of_any_size_have_the_same_items_in_every_encoding() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[allow(clippy::disallowed_methods, reason = "the test controls the connection")]
 async fn a_user_who_reads_nothing_holds_little_memory_and_then_gets_429() {
     let cluster = Cluster::start().await;
     let admin = cluster.client();

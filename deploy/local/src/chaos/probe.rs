@@ -7,14 +7,10 @@ use crate::cli::url::Url;
 use crate::cluster::Cluster;
 use crate::service::node_ports;
 use anyhow::{Context as _, bail, ensure};
-use bytes::Bytes;
 use chaos_engine::{Journal, SeriesId};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use http::header::{HOST, USER_AGENT};
-use http::{Request, Uri};
-use http_body_util::{BodyExt as _, Empty};
-use hyper_util::rt::TokioIo;
+use http::Uri;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -88,31 +84,16 @@ impl Probe {
         if let Some(tls) = &self.tls {
             stream = tls.connect(&format!("{}:443", authority.host()), stream).await?;
         }
-        let query = self.url.query().map(|query| format!("?{query}"));
-        let request = Request::get(format!("{}{}", self.url.path(), query.unwrap_or_default()))
-            .header(HOST, authority.as_str())
-            .header(USER_AGENT, "trireme-chaos")
-            .body(Empty::<Bytes>::new())?;
-        let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-        let exchange = async move {
-            let mut response = sender.send_request(request).await?;
-            let status = response.status();
-            ensure!(
-                status.is_success() || status.is_redirection(),
-                "the response has status {status}"
-            );
-            while response.frame().await.transpose()?.is_some() {}
-            Ok(())
-        };
-        let driven = async {
-            // Connection errors also make `exchange` fail, so they are ignored here.
-            let _reported = connection.await;
-            std::future::pending().await
-        };
-        tokio::select! {
-            answer = exchange => answer,
-            never = driven => never,
-        }
+        let url = http_client::Url::parse(&self.url.to_string())?;
+        let headers = http_client::headers(&[], "trireme-chaos")?;
+        let mut response = http_client::get_over(stream, &url, headers).await?;
+        let status = response.status();
+        ensure!(
+            status.is_success() || status.is_redirection(),
+            "the response has status {status}"
+        );
+        while response.chunk().await?.is_some() {}
+        Ok(())
     }
 }
 

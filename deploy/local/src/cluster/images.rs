@@ -6,6 +6,8 @@ use super::Cluster;
 use crate::image;
 use crate::profile::{self, Machine, Profile};
 use anyhow::{Context as _, ensure};
+use bytes::Bytes;
+use nodeagent_containerd::Archive;
 use sha2::{Digest as _, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
@@ -70,11 +72,11 @@ pub fn remove_images(profile: &str, given: &[String]) -> anyhow::Result<()> {
 
 impl Cluster {
     /// Imports an image archive into every node, and keeps it for future nodes. Returns the names of its images.
-    pub fn load_image(&self, archive: &[u8]) -> anyhow::Result<Vec<String>> {
-        let mut names = Vec::new();
+    pub fn load_image(&self, archive: &Bytes) -> anyhow::Result<Vec<String>> {
+        let (mut names, contents) = (Vec::new(), Archive::from_bytes(archive.clone())?);
         // Import first, so that an archive that a runtime rejects isn't kept.
         for machine in self.profile.with_runtime() {
-            names = image::import(&self.runtime_socket(machine), archive)
+            names = image::import(&self.runtime_socket(machine), &contents)
                 .with_context(|| format!("failed to import the archive on node {}", machine.name))?;
         }
         let file = self.keep(archive)?;
@@ -112,13 +114,7 @@ impl Cluster {
                 let mut having = runtimes.iter();
                 let having = having.find(|(_, listed)| listed.iter().any(|image| image.name == *other));
                 if let Some((socket, _)) = having {
-                    let exported = self
-                        .profile
-                        .directory()
-                        .join(format!("exported-{}.tar", std::process::id()));
-                    image::export(socket, &[other], &exported)?;
-                    self.keep(&std::fs::read(&exported)?)?;
-                    files::remove(&exported)?;
+                    self.keep(&image::export(socket, other)?)?;
                 }
             }
             for directory in directories.iter().filter(|directory| directory.exists()) {

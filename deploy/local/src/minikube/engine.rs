@@ -31,7 +31,7 @@ pub fn build(options: &Build) -> anyhow::Result<()> {
         .output()
         .with_context(|| format!("failed to start {engine}"))?;
     ensure!(saved.status.success(), "{engine} save failed ({})", saved.status);
-    load::load_archive(&options.target, &saved.stdout)
+    load::load_archive(&options.target, saved.stdout)
 }
 
 /// Always fails. In minikube, `docker-env` points the Docker client at an engine inside the cluster, but Trireme has no

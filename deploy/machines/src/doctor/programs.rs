@@ -199,7 +199,7 @@ mod tests {
         let finding = judge(&missing);
         assert_eq!(
             (finding.verdict, &*finding.message),
-            (Verdict::Error, "missing: containerd, ctr, runc")
+            (Verdict::Error, "missing: containerd, runc")
         );
         assert!(repair(&missing, true).ends_with("recommends containerd runc"));
         assert!(!repair(&missing, false).contains("apt-get"));

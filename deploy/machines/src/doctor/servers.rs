@@ -11,8 +11,8 @@ use futures::StreamExt as _;
 use futures::future::join_all;
 use jiff::{SignedDuration, Timestamp};
 use std::io::{self, ErrorKind};
+use std::os::fd::AsFd as _;
 use std::time::Duration;
-use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
@@ -24,7 +24,6 @@ const PATIENCE: Duration = Duration::from_secs(3);
 const AT_ONCE: usize = 200;
 /// Bytes of padding that make the request fill a jumbo frame, so that an MTU problem on the path shows up.
 const PADDING: usize = 9000;
-const LONGEST_HEAD: u64 = 16 << 10;
 /// Certificates are backdated by this much, so a smaller clock skew doesn't invalidate them.
 const TOLERATED: SignedDuration = SignedDuration::from_mins(5);
 const NOTICEABLE: SignedDuration = SignedDuration::from_secs(2);
@@ -84,31 +83,19 @@ async fn contact(server: &str) -> io::Result<Contact> {
 }
 
 async fn ask(server: &str, stream: TcpStream) -> anyhow::Result<Response> {
-    let mut stream = discovery::handshake(server, stream).await?;
-    let request = format!(
-        "GET /livez/ping HTTP/1.1\r\nHost: {server}\r\nPadding: {}\r\n\r\n",
-        "0".repeat(PADDING)
-    );
+    let socket = stream.as_fd().try_clone_to_owned()?;
+    let stream = discovery::handshake(server, stream).await?;
+    let url = http_client::Url::parse(&format!("https://{server}/livez/ping"))?;
+    let mut headers = http::HeaderMap::new();
+    headers.insert("padding", "0".repeat(PADDING).parse::<http::HeaderValue>()?);
     let sent = Timestamp::now();
-    stream.write_all(request.as_bytes()).await?;
-    stream.flush().await?;
-    let (mut date, mut is_complete) = (None, false);
-    let mut lines = BufReader::new((&mut stream).take(LONGEST_HEAD)).lines();
-    while !is_complete && let Some(line) = lines.next_line().await? {
-        if let Some((_, value)) = line
-            .split_once(':')
-            .filter(|(name, _)| name.eq_ignore_ascii_case("date"))
-        {
-            date = jiff::fmt::rfc2822::DateTimeParser::new()
-                .parse_timestamp(value.trim())
-                .ok();
-        }
-        is_complete = line.is_empty();
-    }
-    anyhow::ensure!(is_complete, "the server's HTTP response is incomplete");
+    let response = http_client::get_over(Box::new(stream), &url, headers).await?;
+    let parser = jiff::fmt::rfc2822::DateTimeParser::new();
+    let date = response.headers().get(http::header::DATE);
+    let date = date.and_then(|date| parser.parse_timestamp(date.as_bytes()).ok());
     Ok(Response {
         ahead: date.map(|date| ahead(sent, Timestamp::now(), date)),
-        path_mtu: rustix::net::sockopt::ip_mtu(stream.get_ref().0).ok(),
+        path_mtu: rustix::net::sockopt::ip_mtu(&socket).ok(),
     })
 }
 

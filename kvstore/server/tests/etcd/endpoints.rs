@@ -66,6 +66,7 @@ fn health_is_told_in_etcds_words() {
 }
 
 #[test]
+#[allow(clippy::disallowed_methods, reason = "the test controls the connection")]
 fn http_2_is_answered_as_http_1() {
     let node = single();
     runtime().block_on(async {

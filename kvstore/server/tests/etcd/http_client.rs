@@ -25,6 +25,7 @@ impl Answer {
     }
 }
 
+#[allow(clippy::disallowed_methods, reason = "the test controls the connection")]
 async fn open(
     address: &str,
     method: &str,

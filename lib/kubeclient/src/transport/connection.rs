@@ -82,6 +82,7 @@ impl Connection {
     }
 }
 
+#[allow(clippy::disallowed_methods, reason = "this is the Kubernetes client")]
 pub(super) async fn connect_http2(env: &Env, server: &str, settings: &Settings) -> io::Result<Connection> {
     let credentials = &settings.credentials;
     let began = Instant::now();
@@ -118,6 +119,7 @@ pub(super) async fn connect_http2(env: &Env, server: &str, settings: &Settings) 
     })
 }
 
+#[allow(clippy::disallowed_methods, reason = "this is the Kubernetes client")]
 pub(super) async fn connect_http1(
     env: &Env,
     server: &str,

@@ -19,7 +19,6 @@ const PLUGINS: &str = "containernetworking-plugins";
 
 pub const PROGRAMS: &[Program] = &[
     program(OwnRuntime, "containerd", "containerd"),
-    program(OwnRuntime, "ctr", "containerd"),
     program(OwnRuntime, "runc", "runc"),
     program(Plugin, "bridge", PLUGINS),
     program(Plugin, "host-local", PLUGINS),

@@ -2,7 +2,6 @@
 
 mod cdi;
 mod grpc_health;
-pub mod http_client;
 pub mod pod;
 pub mod pod_resources;
 pub mod shutdown;

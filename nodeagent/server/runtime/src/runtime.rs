@@ -5,12 +5,11 @@
 
 mod convert;
 mod cri;
-pub mod ctr;
 pub mod external;
 mod fake;
 mod measured;
 
-pub use cri::CriRuntime;
+pub use cri::{CONTAINERD, CriRuntime};
 #[cfg(feature = "simulation")]
 pub use fake::FakeBehaviour;
 pub use fake::FakeRuntime;

@@ -10,7 +10,7 @@ use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use nodeagent_server_runtime::containerd::{Importer, import_archive, sync_images};
 use nodeagent_server_runtime::context::Context;
-use nodeagent_server_runtime::runtime::ctr::CONTAINERD;
+use nodeagent_server_runtime::runtime::CONTAINERD;
 use sha2::{Digest as _, Sha256};
 use std::io;
 use std::path::{Path, PathBuf};

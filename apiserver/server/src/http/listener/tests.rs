@@ -30,6 +30,7 @@ async fn is_complete(response: hyper::Result<http::Response<Incoming>>) -> bool 
 }
 
 #[tokio::test]
+#[allow(clippy::disallowed_methods, reason = "the test controls the connection")]
 async fn a_panic_in_a_body_ends_only_its_stream_and_is_counted() {
     let env = Env::production();
     let listener = env.net.listen("127.0.0.1:0").await.unwrap();

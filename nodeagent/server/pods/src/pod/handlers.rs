@@ -2,11 +2,11 @@
 //!
 //! Follows `pkg/probe`, and `prober/prober.go` and `lifecycle/handlers.go` in `pkg/kubelet` (1.36).
 
-use crate::http_client::{self, Dial, HttpError, Url};
 use anyhow::{Context as _, anyhow};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use http::header::AUTHORIZATION;
+use http_client::{Dial, HttpError, Url};
 use nodeagent_core::{HandlerTarget, PodModel, ProbeOutcome};
 use nodeagent_server_runtime::context::Context;
 use nodeagent_server_runtime::runtime::RuntimeError;

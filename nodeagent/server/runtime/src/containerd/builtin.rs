@@ -1,7 +1,6 @@
 //! Keeps the built-in images in the runtime: without the pause image, no pod can start.
 
 use super::importer::Importer;
-use crate::runtime::ctr::{ctr, mount_image, set_default_snapshotter, unmount_image};
 use crate::runtime::{CriRuntime, Runtime as _};
 use nodeagent_images::{PAUSE, PROGRAM_PATH, builtin_names};
 use std::io;
@@ -17,7 +16,7 @@ pub(super) async fn restore(runtime: &CriRuntime, importer: &Importer) -> io::Re
     }
     if !is_complete {
         if let Some(name) = runtime.snapshotter() {
-            set_default_snapshotter(runtime.socket(), name).await?;
+            runtime.containerd().set_default_snapshotter(name).await?;
         }
         importer.import_builtin().await?;
     }
@@ -39,10 +38,8 @@ pub(super) async fn discard_damaged(runtime: &CriRuntime, dir: &Path) -> io::Res
         return Ok(());
     }
     std::fs::create_dir_all(dir)?;
-    let mounted = mount_image(runtime.socket(), runtime.snapshotter(), PAUSE, dir).await;
-    let program = std::fs::read(dir.join(PROGRAM_PATH));
-    let unmounted = unmount_image(runtime.socket(), runtime.snapshotter(), dir).await;
-    mounted.and(unmounted)?;
+    let containerd = runtime.containerd();
+    let program = containerd.read_file(PAUSE, PROGRAM_PATH, dir).await?;
     if program.is_ok_and(|program| is_whole(&program)) {
         return Ok(());
     }
@@ -51,13 +48,9 @@ pub(super) async fn discard_damaged(runtime: &CriRuntime, dir: &Path) -> io::Res
     for name in builtin_names() {
         runtime.remove_image(name).await.map_err(io::Error::other)?;
     }
-    // Delete all containerd leases. An interrupted `ctr` leaves a lease that protects the damaged files from garbage
+    // Delete all containerd leases. An interrupted import leaves a lease that protects the damaged files from garbage
     // collection for a day, and the next import would reuse those files.
-    let leases = ctr(runtime.socket(), &["leases", "list", "--quiet"], &[]).await?;
-    for lease in leases.lines() {
-        ctr(runtime.socket(), &["leases", "delete", "--sync", lease], &[]).await?;
-    }
-    Ok(())
+    Ok(containerd.delete_leases().await?)
 }
 
 /// Whether a 64-bit ELF file is complete: it has its header, and its section table at the end. Comparing the file with

@@ -118,7 +118,7 @@ fn uploaded_at(archive: &Path) -> Option<std::time::SystemTime> {
 /// Imports an OCI or Docker archive, which may be compressed. Returns the names of its images.
 pub async fn import_archive(importer: &Importer, archive: &Path) -> io::Result<Vec<String>> {
     let source = archive.to_owned();
-    // containerd 1.6 only accepts uncompressed archives, but users have the output of `docker save | gzip`.
+    // An import needs random access, but users have the output of `docker save | gzip`.
     let unpacked = nodeagent_server_host::tasks::blocking(move || unpack(&source)).await?;
     let names = importer.import_file(unpacked.as_deref().unwrap_or(archive)).await;
     if let Some(unpacked) = &unpacked {

@@ -4,7 +4,7 @@ use super::external::RuntimeSettings;
 use super::measured::MeasuredChannel;
 use super::{
     ContainerUsage, ExecOutput, HandlerFeatures, ImageInfo, PodSummary, RegistryAuth, Result, Runtime,
-    RuntimeError, RuntimeHealth, StreamOptions, convert, ctr,
+    RuntimeError, RuntimeHealth, StreamOptions, convert,
 };
 use crate::grpc_client::{self, request, unix_channel};
 use async_trait::async_trait;
@@ -21,6 +21,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
 
+/// The name that containerd reports through the CRI.
+pub const CONTAINERD: &str = "containerd";
 /// The output of `ExecSync` and image lists can be large. Upstream also allows 16 MiB.
 const MAX_MESSAGE: usize = 16 << 20;
 /// The default timeout of a request. Pulls and container stops have their own.
@@ -74,8 +76,9 @@ impl CriRuntime {
         self.snapshotter
     }
 
-    pub(crate) fn socket(&self) -> &Path {
-        &self.socket
+    /// Returns a client of containerd's own API at this socket.
+    pub(crate) fn containerd(&self) -> nodeagent_containerd::Client {
+        nodeagent_containerd::Client::new(&self.socket).with_snapshotter(self.snapshotter)
     }
 
     pub(crate) async fn settings(&self) -> Result<RuntimeSettings> {
@@ -521,12 +524,12 @@ impl Runtime for CriRuntime {
 
     async fn mount_image(&self, id: &str, dir: &Path) -> Result<()> {
         let name = self.health().await?.name;
-        if name != ctr::CONTAINERD {
+        if name != CONTAINERD {
             return Err(RuntimeError::Failed(format!(
                 "image volumes need containerd, not {name}"
             )));
         }
-        let mounted = ctr::mount_image(&self.socket, self.snapshotter, id, dir).await;
+        let mounted = self.containerd().mount(id, dir).await;
         mounted.map_err(|error| RuntimeError::Failed(error.to_string()))
     }
 

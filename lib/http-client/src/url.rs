@@ -41,7 +41,7 @@ struct Reference<'a> {
 
 impl Url {
     /// Returns the URL of an `HTTPGetAction`. Its `path` may have a query. If it doesn't parse, all of it is the path.
-    pub(crate) fn of_action(is_https: bool, host: &str, port: u16, path: &str) -> Self {
+    pub fn of_action(is_https: bool, host: &str, port: u16, path: &str) -> Self {
         let literal = path.replace('%', "%25");
         let reference = Reference::parse(path).unwrap_or(Reference {
             path: &literal,
@@ -65,6 +65,15 @@ impl Url {
             Self::of_action(false, &host, 0, "/").redirected(text).ok()?
         };
         parse().ok_or_else(|| InvalidUrl(text.to_owned()))
+    }
+
+    /// Resolves a redirect's `location`, which may lead to another host.
+    pub(super) fn join(&self, location: &str) -> Result<Self, InvalidUrl> {
+        match self.redirected(location)? {
+            Some(url) => Ok(url),
+            None if self.is_https && !is_absolute(location) => Self::parse(&format!("https:{location}")),
+            None => Self::parse(location),
+        }
     }
 
     /// Resolves a redirect's `location`. Returns `None` if it leads to another host.

@@ -1,4 +1,4 @@
-use super::{HttpError, MAX_BODY_BYTES, Url, get, headers};
+use super::{HttpError, MAX_BODY_BYTES, Scope, Url, follow, get, headers};
 use futures::FutureExt as _;
 use parking_lot::Mutex;
 use support::BoxedIo;
@@ -162,4 +162,24 @@ async fn tls_accepts_p_521_and_tells_a_plain_server_from_a_failing_one() {
     let accepted = acceptor.accept().ok().flatten().expect("a ClientHello");
     let p_521 = rustls::SignatureScheme::ECDSA_NISTP521_SHA512;
     assert!(accepted.client_hello().signature_schemes().contains(&p_521));
+}
+
+#[test]
+fn a_location_on_another_host_inherits_the_scheme() {
+    let issuer = Url::parse("https://a:1/b/c").unwrap();
+    for (location, expected) in [
+        ("d", "https://a:1/b/d"),
+        ("//e/f", "https://e/f"),
+        ("http://e", "http://e/"),
+    ] {
+        assert_eq!(issuer.join(location).unwrap().to_string(), expected);
+    }
+}
+
+#[tokio::test]
+async fn a_document_is_not_fetched_without_tls() {
+    let tls = support::tls::ClientTls::without_verification(None, &[]).unwrap();
+    let dial = |_| std::future::ready(Err(std::io::ErrorKind::Unsupported.into())).boxed();
+    let result = follow(&dial, Scope::Verified(&tls), url("/"), http::HeaderMap::new()).await;
+    assert!(matches!(result, Err(HttpError::NotHttps(_))));
 }

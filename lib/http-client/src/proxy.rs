@@ -1,0 +1,150 @@
+//! Reaches HTTPS servers through the proxy in `HTTPS_PROXY`, by the rules of Go's `x/net/http/httpproxy`.
+
+use crate::{HttpError, Url, send, value};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use http::header::{HOST, PROXY_AUTHORIZATION};
+use http::{Request, StatusCode};
+use http_body_util::Full;
+use ipnet::IpNet;
+use percent_encoding::percent_decode_str;
+use std::io;
+use std::net::IpAddr;
+use support::tls::{ClientTls, Trust};
+use support::{BoxedIo, Network};
+
+/// Connects to the HTTPS server at `host:port`, through a tunnel if the environment says so. The caller adds TLS.
+pub async fn dial_https(net: &dyn Network, address: &str) -> io::Result<BoxedIo> {
+    let proxy = variable(net, ["HTTPS_PROXY", "https_proxy"]);
+    if proxy.is_empty() || is_exempt(address, &variable(net, ["NO_PROXY", "no_proxy"])) {
+        return net.connect(address).await;
+    }
+    let stream = through(net, &proxy, address).await;
+    stream.map_err(|error| io::Error::new(error.kind(), format!("proxyconnect: {error}")))
+}
+
+fn variable(net: &dyn Network, names: [&str; 2]) -> String {
+    let mut values = names.into_iter().filter_map(|name| net.proxy_variable(name));
+    values.find(|value| !value.is_empty()).unwrap_or_default()
+}
+
+async fn through(net: &dyn Network, proxy: &str, address: &str) -> io::Result<BoxedIo> {
+    let (url, authorization) = parse(proxy).map_err(io::Error::other)?;
+    let mut stream = net.connect(&url.address()).await?;
+    if url.is_https {
+        let ca_pem = Trust::System
+            .read()
+            .map_err(io::Error::other)?
+            .unwrap_or_default();
+        let tls = ClientTls::with_alpn(&ca_pem, None, &[b"http/1.1"]).map_err(io::Error::other)?;
+        stream = tls.connect(&url.address(), stream).await?;
+    }
+    tunnel(stream, address, authorization)
+        .await
+        .map_err(io::Error::other)
+}
+
+/// Returns a proxy's URL and its `Proxy-Authorization`. An error doesn't contain the password.
+fn parse(proxy: &str) -> Result<(Url, Option<String>), HttpError> {
+    let (scheme, rest) = proxy.split_once("://").unwrap_or(("http", proxy));
+    let (user, host) = rest.rsplit_once('@').unwrap_or(("", rest));
+    let (name, password) = user.split_once(':').unwrap_or((user, ""));
+    let credentials = Vec::from_iter(percent_decode_str(&format!("{name}:{password}")));
+    let authorization = (!user.is_empty()).then(|| format!("Basic {}", STANDARD.encode(credentials)));
+    Ok((Url::parse(&format!("{scheme}://{host}"))?, authorization))
+}
+
+async fn tunnel(stream: BoxedIo, address: &str, authorization: Option<String>) -> Result<BoxedIo, HttpError> {
+    let mut request = Request::connect(address)
+        .header(HOST, address)
+        .body(Full::default())?;
+    if let Some(text) = authorization {
+        request
+            .headers_mut()
+            .insert(PROXY_AUTHORIZATION, value(&PROXY_AUTHORIZATION, &text)?);
+    }
+    let response = send(stream, request).await?;
+    if response.status() != StatusCode::OK {
+        return Err(HttpError::Status(response.status()));
+    }
+    response.upgraded().await
+}
+
+fn is_exempt(address: &str, no_proxy: &str) -> bool {
+    let (address, no_proxy) = (address.to_ascii_lowercase(), no_proxy.to_ascii_lowercase());
+    let (host, port) = host_and_port(&address);
+    let ip = host.parse::<IpAddr>().ok().map(|ip| ip.to_canonical());
+    let covers = |entry: &str| {
+        if let Ok(range) = entry.parse::<IpNet>() {
+            return ip.is_some_and(|ip| range.contains(&ip));
+        }
+        let (name, only_port) = host_and_port(entry);
+        let is_below = |domain: &str| host.ends_with(&format!(".{domain}"));
+        let has_host = match (ip, name.strip_prefix("*.").or(name.strip_prefix('.'))) {
+            (Some(_), _) => name.parse::<IpAddr>().ok() == ip,
+            (None, Some(domain)) => is_below(domain),
+            (None, None) => !name.is_empty() && (host == name || is_below(name)),
+        };
+        entry == "*" || (has_host && (only_port.is_empty() || only_port == port))
+    };
+    host == "localhost"
+        || ip.is_some_and(|ip| ip.is_loopback())
+        || no_proxy.split(',').map(str::trim).any(covers)
+}
+
+fn host_and_port(text: &str) -> (&str, &str) {
+    match text.rsplit_once(':') {
+        Some((host, port)) if host.ends_with(']') || !host.contains(':') => {
+            (host.trim_matches(['[', ']']), port)
+        }
+        _ => (text, ""),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{HttpError, is_exempt, parse, tunnel};
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
+
+    #[test]
+    fn no_proxy_has_domains_ports_and_ranges() {
+        let list = "A.test, .b.test,*.c.test,,d.test:8443,10.0.0.0/8,fd00::1,[fd00::2]:1";
+        let direct = "localhost:1 [::1]:1 a.test:1 x.a.TEST:1 x.b.test:1 x.c.test:1 d.test:8443 10.1.1.1:1 [fd00::1]:2 [fd00::2]:1";
+        for address in direct.split(' ') {
+            assert!(is_exempt(address, list), "{address}");
+        }
+        for address in "xa.test:1 b.test:1 c.test:1 d.test:443 e.test.:1 192.0.2.1:1 [fd00::2]:2".split(' ') {
+            assert!(!is_exempt(address, list) && is_exempt(address, "*"), "{address}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_tunnel_is_opened_with_the_password_in_the_url() {
+        assert!(
+            !parse("ftp://u:hush@proxy")
+                .unwrap_err()
+                .to_string()
+                .contains("hush")
+        );
+        let (url, authorization) = parse("u:p%40@proxy:3128").unwrap();
+        assert_eq!(url.to_string(), "http://proxy:3128/");
+        let (client, mut proxy) = duplex(1024);
+        proxy.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await.unwrap();
+        let mut stream = tunnel(Box::new(client), "a.test:443", authorization)
+            .await
+            .unwrap();
+        stream.write_all(b"hello").await.unwrap();
+        drop(stream);
+        let mut sent = String::new();
+        proxy.read_to_string(&mut sent).await.unwrap();
+        assert_eq!(
+            sent,
+            "CONNECT a.test:443 HTTP/1.1\r\nHost: a.test:443\r\nProxy-Authorization: Basic dTpwQA==\r\n\r\nhello"
+        );
+
+        let (client, mut proxy) = duplex(1024);
+        proxy.write_all(b"HTTP/1.1 407 No\r\n\r\n").await.unwrap();
+        let refused = tunnel(Box::new(client), "a.test:443", None).await;
+        assert!(matches!(refused, Err(HttpError::Status(_))));
+    }
+}
