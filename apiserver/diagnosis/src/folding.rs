@@ -108,6 +108,7 @@ impl Findings {
             problems,
             omitted,
             gaps,
+            disabled: Vec::new(),
         }
     }
 }

@@ -24,6 +24,9 @@ pub struct Report {
     pub omitted: usize,
     /// What wasn't checked.
     pub gaps: Vec<Gap>,
+    /// The built-in parts that are turned off.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub disabled: Vec<String>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]

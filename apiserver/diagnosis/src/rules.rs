@@ -12,12 +12,14 @@ mod network_policy;
 mod node;
 mod pod;
 mod refusals;
+mod replacements;
 mod scheduling;
 mod service;
 mod service_names;
 mod storage;
 mod workload;
 
+pub use replacements::ESSENTIAL_PARTS;
 pub(crate) use service::unreachable_pods;
 
 use crate::context::{Context, controller_of, has_ended, holds, is_deleted, metadata, workload_of};
@@ -84,7 +86,7 @@ pub fn is_settled(object: &Value) -> bool {
             kind::POD => pod::is_well(object) && (controller_of(object).is_some() || !holds(object, "Ready")),
             kind::REPLICA_SET => is_revision(object) || ReplicaSet::new(object).spec().replicas() == Some(0),
             kind::JOB => holds(object, "Complete"),
-            kind::CONFIG_MAP => !dns::is_for_coredns(object),
+            kind::CONFIG_MAP => !dns::is_for_coredns(object) && !dns::is_for_nodes(object),
             kind::SECRET
             | kind::CONTROLLER_REVISION
             | kind::ENDPOINTS
@@ -115,6 +117,7 @@ fn of_living(context: &Context<'_>, object: &Value, is_subject: bool) -> Vec<Fin
         kind::CRON_JOB => one(batch::cron_job(context, object)),
         kind::SERVICE => service::examine(context, object),
         kind::CONFIG_MAP if dns::is_for_coredns(object) => return one(dns::unread_settings(context, object)),
+        kind::CONFIG_MAP if dns::is_for_nodes(object) => return one(dns::invalid_settings(context, object)),
         kind::INGRESS => ingress::examine(context, object),
         kind::NETWORK_POLICY => one(network_policy::examine(context, object)),
         kind::CLAIM => one(storage::claim(context, object)),
@@ -123,7 +126,11 @@ fn of_living(context: &Context<'_>, object: &Value, is_subject: bool) -> Vec<Fin
         kind::AUTOSCALER => one(limits::autoscaler(context, object)),
         kind::DISRUPTION_BUDGET => one(limits::disruption_budget(context, object)),
         kind::QUOTA => one(limits::quota(object)),
-        kind::NAMESPACE => one(limits::budget(context, object)),
+        kind::NAMESPACE => [
+            one(limits::budget(context, object)),
+            replacements::examine(context, object),
+        ]
+        .concat(),
         kind::NODE => one(node::examine(context, object)),
         kind::SERVICE_ACCOUNT => one(access::denials(context, object)),
         kind::CSR => one(access::signing_request(context, object)),

@@ -75,7 +75,10 @@ impl Diagnosis {
     ) -> Result<Response, ApiError> {
         let subject = subject(state, user, query).await?;
         let (findings, gaps) = self.diagnose(state, user, &subject).await?;
-        Ok(value_response(200, &json!(findings.report(gaps)), PLAIN))
+        let mut report = findings.report(gaps);
+        let disabled = state.disabled_parts().unwrap_or_default();
+        report.disabled = disabled.parts().map(|part| part.name().to_owned()).collect();
+        Ok(value_response(200, &json!(report), PLAIN))
     }
 
     async fn diagnose(

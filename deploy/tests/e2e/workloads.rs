@@ -179,6 +179,9 @@ fn the_load_balancer_is_turned_off_and_on(world: &World) {
     ];
     world.trireme(&["addons", "disable", "load-balancer"]);
     world.kubectl_until(&addresses, |found| found.trim().is_empty());
+    let status = world.trireme_command(&["status"]).output().expect("trireme");
+    let status = String::from_utf8_lossy(&status.stdout);
+    assert!(status.contains("disabled parts: load-balancer"), "{status}");
     world.trireme(&["addons", "enable", "load-balancer"]);
     world.kubectl_until(&addresses, |found| !found.trim().is_empty());
 }

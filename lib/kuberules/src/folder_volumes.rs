@@ -3,6 +3,8 @@
 
 /// The provisioner's name in StorageClasses.
 pub const PROVISIONER: &str = "trireme.io/folder";
+/// The name of the built-in default StorageClass.
+pub const DEFAULT_CLASS: &str = "standard";
 /// The node annotation that names the parent directory of the node's volumes. A kubelet's node has none.
 pub const VOLUMES_DIRECTORY: &str = "trireme.io/volumes-folder";
 /// The PV annotation that records that a pod has run with the volume's directory.

@@ -5,10 +5,12 @@ use crate::finding::Finding;
 use crate::kind;
 use crate::references::pod_selector;
 use kuberules::built_in::{DNS_NAME, NAMESPACE, Part};
+use kuberules::dns_settings::{CustomNames, Forwarding, KEYS};
 use kuberules::selector::Selector;
 use kubeview::View;
-use kubeview::core_v1::Pod;
+use kubeview::core_v1::{ConfigMap, Pod};
 use serde_json::Value;
+use std::collections::BTreeMap;
 
 /// Whether this is the Service of the built-in DNS server, which needs no endpoints.
 pub(super) fn is_served_by_nodes(context: &Context<'_>, service: &Value) -> bool {
@@ -16,6 +18,52 @@ pub(super) fn is_served_by_nodes(context: &Context<'_>, service: &Value) -> bool
     (own.namespace(), own.name()) == (NAMESPACE, DNS_NAME)
         && pod_selector(service).is_none()
         && context.runs(Part::Dns) != Some(false)
+}
+
+/// Whether this is the ConfigMap that the nodes read.
+pub(super) fn is_for_nodes(config_map: &Value) -> bool {
+    let own = metadata(config_map);
+    (own.namespace(), own.name()) == (NAMESPACE, DNS_NAME)
+}
+
+pub(super) fn invalid_settings(context: &Context<'_>, config_map: &Value) -> Option<Finding> {
+    if !context.runs(Part::Dns)? {
+        return None;
+    }
+    let cluster = context
+        .find(&kind::CONFIG_MAP.named(NAMESPACE, "trireme-settings"))
+        .unwrap_or_default();
+    let domain = ConfigMap::new(&cluster)
+        .data()
+        .get("cluster-domain")
+        .unwrap_or("cluster.local");
+    let data = ConfigMap::new(config_map).data().iter();
+    let data: BTreeMap<String, String> = data
+        .map(|(key, text)| (key.to_owned(), text.to_owned()))
+        .collect();
+    let mut mistakes = Vec::from_iter(
+        Forwarding::default()
+            .update(&data)
+            .iter()
+            .map(ToString::to_string),
+    );
+    mistakes.extend(
+        CustomNames::parse(&data, domain)
+            .1
+            .iter()
+            .map(ToString::to_string),
+    );
+    let unknown = data.keys().filter(|key| !KEYS.contains(&key.as_str()));
+    mistakes.extend(unknown.map(|key| format!("{key}: unknown key; the keys are {}", KEYS.join(", "))));
+    (!mistakes.is_empty()).then(|| {
+        Finding::warning(
+            "dns-settings",
+            "The nodes ignore a part of it, which is invalid.",
+            "Correct these entries.",
+        )
+        .all_evidence(mistakes)
+        .command("kubectl edit configmap kube-dns -n kube-system")
+    })
 }
 
 /// Whether a ConfigMap has one of the names under which other distributions configure CoreDNS.

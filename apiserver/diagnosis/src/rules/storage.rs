@@ -5,6 +5,8 @@ use crate::finding::Finding;
 use crate::kind;
 use crate::source::Lookup;
 use crate::words::{list, scalar};
+use kuberules::built_in::Part;
+use kuberules::folder_volumes::DEFAULT_CLASS;
 use kubeview::core_v1::{PersistentVolume, PersistentVolumeClaim};
 use kubeview::storage_v1::{StorageClass, VolumeAttachment};
 use kubeview::{Map, View};
@@ -59,6 +61,12 @@ pub(super) fn claim(context: &Context<'_>, claim: &Value) -> Option<Finding> {
         failing(
             &format!("It isn't bound to the volume {volume} that it names."),
             "Check that this volume exists, is free, and has the same class and enough room.",
+        )
+        .all_evidence(misfits())
+    } else if wants_disabled_class(context, spec.storage_class_name()) {
+        failing(
+            &format!("It is pending, because the built-in default StorageClass {DEFAULT_CLASS} is off."),
+            "Run `trireme addons enable default-storage-class`, or create the claim again with another class.",
         )
         .all_evidence(misfits())
     } else if name.is_empty() {
@@ -117,6 +125,13 @@ pub(super) fn claim(context: &Context<'_>, claim: &Value) -> Option<Finding> {
         size(spec.resources().requests()),
         list(spec.access_modes())
     )))
+}
+
+/// A claim without a class gets the default one as soon as that exists.
+fn wants_disabled_class(context: &Context<'_>, class: Option<&str>) -> bool {
+    class.is_none_or(|class| class == DEFAULT_CLASS)
+        && context.runs(Part::DefaultStorageClass) == Some(false)
+        && context.is_absent(&kind::STORAGE_CLASS.named("", DEFAULT_CLASS))
 }
 
 /// Says why a volume that might have been meant for the claim doesn't fit.

@@ -7,8 +7,9 @@ use crate::user::UserInfo;
 use apiserver_core::Resource;
 use diagnosis_core::kind::{self, Kind};
 use diagnosis_core::{
-    Context, Findings, Gap, Lookup, Reference, Source, examine, is_settled, plane, related,
+    Context, ESSENTIAL_PARTS, Findings, Gap, Lookup, Reference, Source, examine, is_settled, plane, related,
 };
+use kuberules::built_in;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -94,6 +95,11 @@ impl<'a> Survey<'a> {
         if !matches!(subject, Subject::Objects { .. }) {
             for cached in &of_cluster {
                 self.scan(cached, "").await?;
+            }
+            let disabled = self.state.disabled_parts().unwrap_or_default();
+            if ESSENTIAL_PARTS.into_iter().any(|part| disabled.contains(part)) {
+                self.follow(vec![kind::NAMESPACE.named("", built_in::NAMESPACE)], false)
+                    .await?;
             }
         }
         let namespace = match subject {

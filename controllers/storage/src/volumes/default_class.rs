@@ -13,7 +13,7 @@ use kuberules::built_in::{Disabled, NAMESPACE, Part};
 use serde_json::json;
 use std::sync::Arc;
 
-const NAME: &str = "standard";
+const NAME: &str = kuberules::folder_volumes::DEFAULT_CLASS;
 /// The annotation of [`NAMESPACE`] that records that the class was created.
 const MADE: &str = "trireme.io/default-storage-class";
 

@@ -33,6 +33,8 @@ impl Overview {
             Some(record) => format!("last backup: {}, {}", record.time, record.file),
             None => "last backup: none; `trireme backup save FILE` creates one".to_owned(),
         };
+        let disabled = &self.diagnosis.disabled;
+        let disabled = (!disabled.is_empty()).then(|| format!("disabled parts: {}", disabled.join(", ")));
         let unlisted = (self.unlisted_server.as_ref())
             .map(|address| format!("this server: {address} is NOT PART OF THE CLUSTER. {AFTER_REMOVAL}"));
         [
@@ -42,6 +44,7 @@ impl Overview {
             section(Section::Leaders, "scheduler and controllers", leaders),
             section(Section::Nodes, "nodes", self.node_lines()),
             self.regions.iter().flat_map(region_lines).collect(),
+            Vec::from_iter(disabled),
             Vec::from_iter(certificate),
             section(Section::LastBackup, "last backup", vec![backup]),
             self.problem_lines(),
