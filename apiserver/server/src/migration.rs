@@ -17,7 +17,9 @@ use crate::store::layout::{self, REGISTRY};
 use crate::store::{Codec, Undecryptable};
 use apiserver_core::{GroupResource, GroupVersionKind, Registry, Resource, conversion, tree};
 use bytes::Bytes;
+use kuberules::built_in::{DNS_MARK, DNS_NAME, NAMESPACE};
 use kubeschema::protobuf;
+use kubeview::core_v1::Service;
 use kubeview::{Object, View};
 use serde_json::Value;
 
@@ -44,7 +46,7 @@ pub enum Translation {
         key: String,
         value: Bytes,
     },
-    /// The key is state of the API servers, which the other side rebuilds.
+    /// The key is state of the API servers or of the built-in DNS. The other side creates its own.
     Rebuilt,
     /// The key belongs to another program that uses the store.
     Unrelated,
@@ -129,6 +131,13 @@ impl Migration {
             Err(other) => return Ok(other),
         };
         let object = decode(&self.codec.open(key, value)?)?;
+        // kube-proxy would skip our Service, and its name and address would block that of a DNS server.
+        if below == format!("services/{NAMESPACE}/{DNS_NAME}")
+            && tree::label(&object, DNS_MARK.0) == Some(DNS_MARK.1)
+            && Service::new(&object).spec().selector().is_empty()
+        {
+            return Ok(Translation::Rebuilt);
+        }
         let resource = layout::resource_of(&format!("{REGISTRY}{below}")).ok_or(Untranslatable::Malformed)?;
         let built_in = self.registry.by_kind(&kind_of(&object));
         let key = match built_in.filter(|built_in| !KEYED_BY_GROUP.contains(&built_in.gvr.group.as_str())) {
@@ -216,7 +225,7 @@ fn not_served(kind: &GroupVersionKind) -> Untranslatable {
 
 #[cfg(test)]
 mod tests {
-    use super::{Migration, Translation, Untranslatable};
+    use super::{DNS_MARK, Migration, Translation, Untranslatable};
     use crate::store::Codec;
     use apiserver_core::GroupVersionKind;
     use bytes::Bytes;
@@ -278,6 +287,24 @@ mod tests {
             let (key, value) = object(migration.export(key.as_bytes(), &value));
             assert_eq!(key, theirs);
             assert_eq!(kubeschema::json::parse(&value).expect("plain JSON")["kind"], kind);
+        }
+    }
+
+    #[test]
+    fn only_our_own_dns_service_is_left_out_of_an_export() {
+        let (label, ours) = DNS_MARK;
+        for (proxy, selector, is_left_out) in [
+            (ours, json!({}), true),
+            (ours, json!({"a": "b"}), false),
+            ("other", json!({}), false),
+        ] {
+            let service = json!({"apiVersion": "v1", "kind": "Service", "spec": {"selector": selector},
+                "metadata": {"namespace": "kube-system", "name": "kube-dns", "labels": {label: proxy}}});
+            let exported = migration("/registry").export(
+                b"/registry/services/kube-system/kube-dns",
+                &service.to_string().into(),
+            );
+            assert_eq!(exported.expect("readable") == Translation::Rebuilt, is_left_out);
         }
     }
 
