@@ -32,9 +32,11 @@ pub fn proxied_endpoints<'a>(slice: &'a EndpointSlice, node: &str) -> impl Itera
     })
 }
 
-/// The TCP ports to which Services send connections on one node, by namespace and address.
+type PortSet = BTreeSet<u16>;
+
+/// The TCP ports to which Services send connections on one node, by namespace and address. Each slice has a set.
 #[derive(Default)]
-pub struct ServiceTargets(BTreeMap<(Option<String>, IpAddr), BTreeSet<u16>>);
+pub struct ServiceTargets(BTreeMap<(Option<String>, IpAddr), BTreeSet<PortSet>>);
 
 impl ServiceTargets {
     pub fn add(&mut self, slice: &EndpointSlice, node: &str) {
@@ -45,7 +47,7 @@ impl ServiceTargets {
             .take(MAX_TARGETS);
         for address in proxied_endpoints(slice, node).filter_map(|one| one.addresses.first()?.parse().ok()) {
             let key = (slice.metadata.namespace.clone(), address);
-            self.0.entry(key).or_default().extend(ports.clone());
+            self.0.entry(key).or_default().insert(ports.clone().collect());
         }
     }
 
@@ -57,12 +59,19 @@ impl ServiceTargets {
             |port: u16| !is_shared || container_ports(pod).any(|one| one.container_port == i32::from(port));
         let mut targets = Vec::new();
         for address in addresses.iter().filter_map(|address| address.parse().ok()) {
-            let ports = self.0.get(&(pod.metadata.namespace.clone(), address));
-            let own = ports.into_iter().flatten().filter(|port| is_own(**port));
+            let ports: BTreeSet<&u16> = self.sets(pod, address).flatten().collect();
+            let own = ports.into_iter().filter(|port| is_own(**port));
             targets.extend(own.map(|port| SocketAddr::new(address, *port)));
         }
         targets.truncate(MAX_TARGETS);
         targets
+    }
+
+    fn sets(&self, pod: &Pod, address: IpAddr) -> impl Iterator<Item = &PortSet> {
+        self.0
+            .get(&(pod.metadata.namespace.clone(), address))
+            .into_iter()
+            .flatten()
     }
 }
 
@@ -77,6 +86,8 @@ pub fn listens_at(listener: SocketAddr, target: SocketAddr) -> bool {
 pub struct PortCheck {
     open: Vec<SocketAddr>,
     doubtful: Vec<SocketAddr>,
+    /// How often each target was refused while its port had no listener at any address.
+    unserved: BTreeMap<SocketAddr, u64>,
     round: u64,
     next_round: u64,
     warning: Option<String>,
@@ -84,10 +95,19 @@ pub struct PortCheck {
 }
 
 impl PortCheck {
+    /// Whether a port has been reported often enough, and each of its Services works at another port. Charts often list
+    /// ports that are only served on demand.
+    pub fn is_optional(&self, target: SocketAddr, pod: &Pod, all: &ServiceTargets) -> bool {
+        let is_open = |port: &u16| self.open.contains(&SocketAddr::new(target.ip(), *port));
+        let works = |ports: &PortSet| !ports.contains(&target.port()) || ports.iter().any(is_open);
+        self.unserved.get(&target) >= Some(&QUICK_CHECKS) && all.sets(pod, target.ip()).all(works)
+    }
+
     /// Begins a round. Returns the targets to check in it.
     pub fn due(&mut self, mut targets: Vec<SocketAddr>) -> Vec<SocketAddr> {
         self.round += 1;
         self.open.retain(|open| targets.contains(open));
+        self.unserved.retain(|target, _| targets.contains(target));
         targets.retain(|target| !self.open.contains(target));
         let has_new = targets.iter().any(|target| !self.doubtful.contains(target));
         if self.round <= PAUSE || (self.round < self.next_round && !has_new) {
@@ -104,6 +124,11 @@ impl PortCheck {
 
     /// Ends a check. Returns the warning, if connections were refused.
     pub fn conclude(&mut self, refused: &[SocketAddr], listeners: &[SocketAddr]) -> Option<&str> {
+        for target in refused {
+            if listeners.iter().all(|listener| listener.port() != target.port()) {
+                *self.unserved.entry(*target).or_default() += 1;
+            }
+        }
         let warning = (!refused.is_empty()).then(|| warning(refused, listeners));
         self.repeats = if warning == self.warning {
             self.repeats + 1
@@ -141,7 +166,7 @@ fn warning(refused: &[SocketAddr], listeners: &[SocketAddr]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{HEADLESS, PortCheck, ServiceTargets, listens_at};
+    use super::{HEADLESS, Pod, PortCheck, QUICK_CHECKS, ServiceTargets, listens_at};
     use serde_json::{from_value, json};
     use std::net::SocketAddr;
 
@@ -179,6 +204,26 @@ mod tests {
                 "{field}"
             );
         }
+    }
+
+    #[test]
+    fn an_unserved_port_becomes_optional_unless_a_service_has_no_other() {
+        let slice = |ports: serde_json::Value| -> super::EndpointSlice {
+            let endpoints = json!([{"addresses": ["10.0.0.5"], "nodeName": "n"}]);
+            from_value(json!({"metadata": {}, "addressType": "IPv4", "ports": ports, "endpoints": endpoints}))
+                .unwrap()
+        };
+        let [open, unserved, misbound] = ["10.0.0.5:80", "10.0.0.5:81", "10.0.0.5:82"].map(at);
+        let (pod, mut check, mut all) = (Pod::default(), PortCheck::default(), ServiceTargets::default());
+        all.add(&slice(json!([{"port": 80}, {"port": 81}, {"port": 82}])), "n");
+        check.note_open(open);
+        for _ in 0..QUICK_CHECKS {
+            assert!(!check.is_optional(unserved, &pod, &all));
+            check.conclude(&[unserved, misbound], &[open, at("127.0.0.1:82")]);
+        }
+        assert!(check.is_optional(unserved, &pod, &all) && !check.is_optional(misbound, &pod, &all));
+        all.add(&slice(json!([{"port": 81}])), "n");
+        assert!(!check.is_optional(unserved, &pod, &all));
     }
 
     #[test]

@@ -51,7 +51,8 @@ pub fn check_ports(
                 };
                 let key = container_ids(&pod);
                 let mut state = earlier.remove(&key).unwrap_or_default();
-                let due = state.due(targets.of(&pod.model.pod, &addresses));
+                let mut due = state.due(targets.of(&pod.model.pod, &addresses));
+                due.retain(|target| !state.is_optional(*target, &pod.model.pod, &targets));
                 if !due.is_empty() {
                     check(&context, &pod, &due, &mut state).await;
                 }
