@@ -47,6 +47,12 @@ pub fn disrupted(pod: &Pod, reason: &str, message: &str, now: Timestamp) -> Vec<
     conditions
 }
 
+/// Whether the pod's node didn't admit it. The kubelet has many reasons for that, but its messages begin alike.
+pub fn is_rejected(pod: &Pod) -> bool {
+    let message = status(pod).and_then(|status| status.message.as_deref());
+    phase(pod) == "Failed" && message.is_some_and(|message| message.starts_with("Pod was rejected"))
+}
+
 /// Whether the pod counts towards the replicas of a workload: neither finished nor being deleted.
 pub fn is_active(pod: &Pod) -> bool {
     !is_finished(pod) && !pod.metadata.is_terminating()

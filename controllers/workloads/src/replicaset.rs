@@ -1,5 +1,6 @@
 //! ReplicaSet and ReplicationController: maintain a number of identical pods.
 
+mod backoff;
 mod plan;
 mod ranking;
 mod replication_controller;
@@ -57,6 +58,7 @@ pub fn plan(observed: &Observed) -> Plan {
         count: spec.replicas.unwrap_or(1),
         min_ready_seconds: spec.min_ready_seconds.unwrap_or(0),
         template: spec.template.as_ref().unwrap_or(&empty),
+        backoff: backoff::remaining(&set.metadata, &observed.pods, observed.now),
     };
     let siblings = siblings(observed);
     let decision = decide(

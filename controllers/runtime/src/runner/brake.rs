@@ -27,8 +27,6 @@ use tokio::time::{Instant, sleep};
 const MAX_IN_FLIGHT: usize = 64;
 /// How often the namespaces with waiting owners are checked.
 const TICK: Duration = Duration::from_millis(100);
-/// How the message of a pod begins that its node didn't admit, as with the kubelet.
-const REJECTED: &str = "Pod was rejected";
 
 /// The name of a controller, and one of its keys.
 type Owner = (&'static str, Key);
@@ -167,12 +165,10 @@ fn is_unscheduled(pod: &Pod) -> bool {
     if pod_state::node(pod).is_empty() {
         return pod_state::is_active(pod);
     }
-    let message = pod_state::status(pod).and_then(|status| status.message.as_deref());
     match pod_state::phase(pod) {
         _ if pod.metadata.is_terminating() => false,
         "Pending" => pod_state::condition(pod, "PodScheduled").is_none(),
-        "Failed" => message.is_some_and(|message| message.starts_with(REJECTED)),
-        _ => false,
+        _ => pod_state::is_rejected(pod),
     }
 }
 

@@ -23,6 +23,8 @@ pub struct Replicas<'a> {
     pub count: i32,
     pub min_ready_seconds: i32,
     pub template: &'a PodTemplateSpec,
+    /// The time until pods may be created.
+    pub backoff: Option<Duration>,
 }
 
 /// The status fields that ReplicaSets and ReplicationControllers share.
@@ -59,7 +61,9 @@ pub fn decide(
     let wanted = usize::try_from(replicas.count).unwrap_or(0);
     let mut pods = Plan::nothing();
     if !replicas.meta.is_terminating() {
-        if active.len() < wanted {
+        if let Some(delay) = replicas.backoff.filter(|_| active.len() < wanted) {
+            pods.schedule_requeue(delay);
+        } else if active.len() < wanted {
             let missing = wanted - active.len();
             let pod = controllers_runtime::pod_template::pod_from_template(
                 replicas.template,

@@ -267,3 +267,27 @@ fn the_count_of_terminating_pods_falls_when_they_are_gone() {
         ["status ReplicaSet default/web"]
     );
 }
+
+#[test]
+fn rejected_pods_are_replaced_ever_more_slowly() {
+    let rejected = "Pod was rejected: forbidden sysctl";
+    for (message, ages, seconds) in [
+        (rejected, vec![0], Some(1)),
+        (rejected, vec![1; 20], None),
+        (rejected, vec![1, 3, 4], Some(3)),
+        (rejected, Vec::from_iter(4..100), Some(60)),
+        (rejected, vec![1, 1000, 1001], None),
+        ("The node was low on resource: memory.", vec![0, 1, 2], None),
+    ] {
+        let pods = ages.iter().enumerate().map(|(number, age)| {
+            let status = json!({"phase": "Failed", "message": message});
+            mine(
+                &format!("p{number}"),
+                json!({"metadata": {"creationTimestamp": ago(*age)}, "status": status}),
+            )
+        });
+        let plan = plan(&observed(set(1, settled(0)), pods.collect()));
+        assert_eq!(plan.requeue_after, seconds.map(Duration::from_secs), "{ages:?}");
+        assert_eq!(story(&plan).concat().contains("create Pod"), seconds.is_none());
+    }
+}
