@@ -223,7 +223,9 @@ fn choose(observed: &Observed, current: &[IpAddr]) -> (Vec<IpAddr>, Vec<String>)
         );
         return (Vec::new(), vec![text]);
     }
-    let serving = is_local(service).then(|| nodes_with_endpoints(observed));
+    let serving = is_local(service)
+        .then(|| local_nodes(observed, current))
+        .flatten();
     let taken = Taken::new(service, observed.pods.iter().map(AsRef::as_ref));
     let has_worker = observed
         .nodes
@@ -348,18 +350,30 @@ fn has_other_balancer(service: &Service) -> bool {
     !current.is_empty() && mark(service).is_none_or(|mark| mark.message != served_message(&current))
 }
 
-fn nodes_with_endpoints(observed: &Observed) -> BTreeSet<&str> {
+/// Returns the nodes for a Service with the policy `Local`, or `None` if all are equally good.
+///
+/// A node stays while its terminating pods serve, because it would refuse their clients otherwise. A Service without
+/// endpoints keeps its nodes, so that DNS records and installers don't depend on its pods.
+fn local_nodes<'a>(observed: &'a Observed, current: &[IpAddr]) -> Option<BTreeSet<&'a str>> {
+    let kept: BTreeSet<&str> = (observed.nodes.iter())
+        .filter(|node| is_eligible(node) && address(node).is_some_and(|own| current.contains(&own)))
+        .map(|node| node.metadata.name())
+        .collect();
     let name = observed.service.metadata.name();
     let slices = observed.slices.iter();
     let own = slices.filter(|slice| slice.metadata.label(SERVICE_NAME) == Some(name));
     let endpoints = own.flat_map(|slice| slice.endpoints.iter().flatten());
-    let ready = endpoints.filter(|endpoint| {
-        let conditions = endpoint.conditions.as_ref();
-        conditions.and_then(|conditions| conditions.ready).unwrap_or(true)
-    });
-    ready
-        .filter_map(|endpoint| endpoint.node_name.as_deref())
-        .collect()
+    let serving: BTreeSet<&str> = endpoints
+        .filter_map(|endpoint| {
+            let (node, state) = (
+                endpoint.node_name.as_deref()?,
+                endpoint.conditions.clone().unwrap_or_default(),
+            );
+            (state.ready != Some(false) || (state.serving == Some(true) && kept.contains(node)))
+                .then_some(node)
+        })
+        .collect();
+    [serving, kept].into_iter().find(|nodes| !nodes.is_empty())
 }
 
 /// Whether the node is ready, reports the ports that it uses itself, and isn't excluded from load balancers.

@@ -185,6 +185,31 @@ fn with_the_local_policy_only_nodes_with_endpoints_are_named() {
     assert_eq!(given(&plan(&world)), ["10.0.0.2"]);
 }
 
+#[test]
+fn a_local_service_has_addresses_before_its_pods_start_and_while_they_end() {
+    let mut world = observed(&service(
+        "web",
+        80,
+        json!({"spec": {"externalTrafficPolicy": "Local"}}),
+    ));
+    assert_eq!(given(&plan(&world)), ["10.0.0.1", "10.0.0.2"]);
+    world.service = after(&plan(&world));
+    let slice = |serving: bool| {
+        object(
+            json!({"metadata": {"labels": {"kubernetes.io/service-name": "web"}}, "addressType": "IPv4",
+            "endpoints": [{"addresses": ["10.244.2.2"], "nodeName": "n2"},
+                {"addresses": ["10.244.1.2"], "nodeName": "n1", "conditions": {"ready": false, "serving": serving}}]}),
+        )
+    };
+    world.slices = vec![slice(true)];
+    assert_eq!(plan(&world), Plan::nothing());
+    world.slices = vec![slice(false)];
+    assert_eq!(given(&plan(&world)), ["10.0.0.2"]);
+    world.service = after(&plan(&world));
+    world.slices.clear();
+    assert_eq!(plan(&world), Plan::nothing());
+}
+
 /// Plans `service` while `other` exists.
 fn beside(service: &Arc<Service>, other: &Arc<Service>) -> Plan {
     let mut world = observed(service);
