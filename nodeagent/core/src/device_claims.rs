@@ -27,6 +27,10 @@ pub enum ClaimError {
     NotAllocated(String),
     #[error("ResourceClaim {0} is not prepared")]
     NotPrepared(String),
+    #[error(
+        "old ResourceClaim with same name {0} and different UID {1} still exists (previous pod force-deleted?!)"
+    )]
+    Predecessor(String, String),
 }
 
 /// A claim that a pod uses.
@@ -144,6 +148,23 @@ pub struct ClaimedDevice {
 }
 
 impl ClaimTable {
+    /// Checks that a new claim doesn't follow one of the same name that may still hold its devices.
+    ///
+    /// # Errors
+    /// When such a claim hasn't been unprepared yet.
+    pub fn check_name(&self, claim: &ResourceClaim) -> Result<(), ClaimError> {
+        let meta = &claim.metadata;
+        if meta.uid.as_ref().is_some_and(|uid| self.claims.contains_key(uid)) {
+            return Ok(());
+        }
+        for (uid, old) in &self.claims {
+            if meta.namespace.as_ref() == Some(&old.namespace) && meta.name.as_ref() == Some(&old.name) {
+                return Err(ClaimError::Predecessor(old.name.clone(), uid.clone()));
+            }
+        }
+        Ok(())
+    }
+
     /// Records that a pod is about to use a claim. Returns the drivers that haven't prepared it yet.
     pub fn begin(&mut self, claim: &ResourceClaim, drivers: BTreeSet<String>, pod: &str) -> Vec<String> {
         let entry = self
@@ -344,7 +365,11 @@ mod tests {
         // The last pod stays on the claim until the driver has unprepared it.
         assert_eq!(table.leave("q"), ["uid-s"]);
         assert_eq!(table.leave("q"), ["uid-s"]);
+        let mut successor = shared.clone();
+        successor.metadata.uid = Some("new".to_owned());
+        assert!(table.check_name(&shared).is_ok() && table.check_name(&successor).is_err());
         table.remove("uid-s");
+        assert_eq!(table.check_name(&successor), Ok(()));
         assert_eq!(table.leave("q"), [""; 0]);
         let read =
             |version: u32| serde_json::from_value(serde_json::json!({"version": version, "claims": {}})).ok();

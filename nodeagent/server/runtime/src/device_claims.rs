@@ -121,6 +121,7 @@ impl DeviceClaims {
         let uid = found.metadata.uid.as_deref().unwrap_or_default();
         let _guard = self.locks.lock(uid).await;
         let begin = |table: &mut ClaimTable| {
+            table.check_name(found)?;
             // Only its drivers can end a recorded claim. With one that never comes, the pod couldn't be deleted.
             if table.get(uid).is_none()
                 && let Some(absent) = drivers.iter().find(|name| !self.has(name))
