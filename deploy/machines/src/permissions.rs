@@ -5,6 +5,8 @@
 
 mod kubeadm;
 
+pub use kubeadm::publish_cluster_info;
+
 use anyhow::{Context as _, bail};
 use clap::ValueEnum as _;
 use k8s_openapi::api::core::v1::ConfigMap;

@@ -36,6 +36,7 @@ fn the_cluster_is_there(world: &World, node: &str) {
         "{services}"
     );
     assert!(world.kubectl(&["cluster-info"]).contains("is running at"));
+    world.kubectl(&["get", "configmap", "cluster-info", "--namespace=kube-public"]);
     assert!(world.kubectl(&["api-resources"]).contains("deployments"));
     assert!(
         world

@@ -26,6 +26,7 @@ use trireme_host::process::Launch;
 use trireme_host::steps::Steps;
 use trireme_machines::cli::NO_TOKENS;
 use trireme_machines::integrity;
+use trireme_machines::permissions::publish_cluster_info;
 use trireme_machines::setup::{CONTROL_PLANE, PENDING};
 
 /// The name of the load balancer process that listens on the API endpoint.
@@ -89,6 +90,16 @@ impl Cluster {
             )
             .await?;
         self.wait_for_restarted(steps, &restarted).await?;
+        // In other clusters, `trireme init` does this.
+        if !self.profile.is_supervised(first) {
+            let (address, pki) = (self.profile.api_address(), Pki::new(&self.profile.pki()));
+            if let Err(error) = publish_cluster_info(&client, &address, &pki).await {
+                println!(
+                    "  WARNING: failed to publish the ConfigMap cluster-info: {}",
+                    explain(&error)
+                );
+            }
+        }
         let founder = there.is_empty().then_some(first);
         let joining = |role: Role| -> Vec<&Machine> {
             let new = new.iter().copied();

@@ -22,8 +22,7 @@ const GET_NODES: &str = "kubeadm:get-nodes";
 
 /// Creates the objects, and brings our ConfigMaps up to date, for example after the CA was replaced.
 pub async fn publish(client: &kube::Client, server: &Server) -> anyhow::Result<()> {
-    let info = cluster_info(server, &Pki::new(&server.keys.pki).ca()?);
-    put(client, "kube-public", "cluster-info", "kubeconfig", &info).await?;
+    publish_cluster_info(client, &shared_address(server), &Pki::new(&server.keys.pki)).await?;
     let group = |name: &str| json!({"apiGroup": RBAC, "kind": "Group", "name": name});
     for (name, key, content, role) in [
         (
@@ -91,14 +90,20 @@ async fn put(
 }
 
 /// A kubelet knows only one address, so it gets the one that all servers share, if there is one.
-fn cluster_info(server: &Server, ca_pem: &str) -> Value {
-    let address = match server.shared_endpoints().first() {
+fn shared_address(server: &Server) -> String {
+    match server.shared_endpoints().first() {
         Some(host) if host.contains(':') => format!("[{host}]:{API_PORT}"),
         Some(host) => format!("{host}:{API_PORT}"),
         None => server.api_address(),
-    };
+    }
+}
+
+/// Publishes the API's address and CA, for clients that have only a bootstrap token.
+pub async fn publish_cluster_info(client: &kube::Client, address: &str, pki: &Pki) -> anyhow::Result<()> {
+    let ca_pem = pki.ca()?;
     let cluster = json!({"server": format!("https://{address}"), "certificate-authority-data": STANDARD.encode(ca_pem)});
-    json!({"apiVersion": "v1", "kind": "Config", "clusters": [{"name": "", "cluster": cluster}]})
+    let info = json!({"apiVersion": "v1", "kind": "Config", "clusters": [{"name": "", "cluster": cluster}]});
+    put(client, "kube-public", "cluster-info", "kubeconfig", &info).await
 }
 
 fn cluster_configuration(server: &Server) -> Value {
