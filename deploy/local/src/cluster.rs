@@ -11,6 +11,7 @@ pub mod fault;
 pub mod forwarder;
 mod images;
 mod launch;
+mod outage;
 pub mod pause;
 mod removal;
 mod simulators;
@@ -195,9 +196,11 @@ impl Cluster {
 
     async fn launch_in(&self, steps: &Steps) -> anyhow::Result<()> {
         pause::resume(self);
+        let outage = outage::Outage::of(self);
         self.launch_machines(steps).await?;
         trireme_machines::leaders::wait(&self.client()?, START_PATIENCE).await?;
         self.launch_simulators(steps).await?;
+        outage.wait_for_pods(steps, &self.client()?).await;
         steps.finish(&format!(
             "cluster `{}` is ready; kubectl uses it as context `{}` of {}",
             self.profile.name,

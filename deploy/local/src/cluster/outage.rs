@@ -1,0 +1,120 @@
+//! Waits for the pods of nodes that were off. At first the API has their old status, and then `Unknown`.
+
+use super::Cluster;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt as _;
+use kube::api::{Api, ListParams};
+use kuberules::status::is_pod_terminal;
+use std::time::Duration;
+use trireme_config::api;
+use trireme_host::output::explain;
+use trireme_host::process;
+use trireme_host::steps::Steps;
+
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// The nodes that had no process, and so no container, at one time.
+pub(super) struct Outage {
+    nodes: Vec<String>,
+    seen: Timestamp,
+}
+
+impl Outage {
+    pub(super) fn of(cluster: &Cluster) -> Self {
+        let profile = &cluster.profile;
+        let off = profile
+            .with_runtime()
+            .filter(|node| process::inhabitants(&profile.namespace_of(node)).is_empty());
+        Self {
+            nodes: off.map(|node| node.name.clone()).collect(),
+            seen: Timestamp::now(),
+        }
+    }
+
+    /// A pod that doesn't come back gets a warning, because the cluster works without it.
+    pub(super) async fn wait_for_pods(&self, steps: &Steps, client: &kube::Client) {
+        let pods: Api<Pod> = Api::all(client.clone());
+        if self.check(&pods).await.is_ok() {
+            return;
+        }
+        let waiting = api::wait_for(PATIENCE, || async { Ok(self.check(&pods).await) });
+        if let Err(error) = steps.step("waiting for the pods to start again", waiting).await {
+            println!("  WARNING: {}; `trireme why -A` says more", explain(&error));
+        }
+    }
+
+    async fn check(&self, pods: &Api<Pod>) -> Result<(), String> {
+        for node in &self.nodes {
+            let of_node = ListParams::default().fields(&format!("spec.nodeName={node}"));
+            let listed = api::bounded(pods.list(&of_node))
+                .await
+                .map_err(|error| explain(&error))?;
+            if let Some(pod) = listed.items.iter().find(|pod| is_interrupted(pod, self.seen)) {
+                return Err(format!(
+                    "the pod {}/{} hasn't started again",
+                    pod.namespace().unwrap_or_default(),
+                    pod.name_any()
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Whether the pod's status still shows a container that has ended with its node.
+fn is_interrupted(pod: &Pod, outage: Timestamp) -> bool {
+    let lists = pod
+        .status
+        .iter()
+        .flat_map(|status| [&status.init_container_statuses, &status.container_statuses]);
+    let mut states = lists
+        .flatten()
+        .flatten()
+        .filter_map(|container| container.state.as_ref());
+    !is_pod_terminal(pod)
+        && pod.metadata.deletion_timestamp.is_none()
+        && states.any(|state| {
+            let started = state
+                .running
+                .as_ref()
+                .and_then(|running| running.started_at.as_ref());
+            let ended = state
+                .terminated
+                .as_ref()
+                .and_then(|ended| ended.reason.as_deref());
+            started.is_some_and(|time| time.0.as_second() < outage.as_second())
+                || matches!(ended, Some("Unknown" | "ContainerStatusUnknown"))
+        })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Pod, Timestamp, is_interrupted};
+    use serde_json::{from_value, json};
+
+    #[test]
+    fn only_containers_that_ended_with_their_node_are_waited_for() {
+        let outage: Timestamp = "2026-01-01T00:00:10.5Z".parse().unwrap();
+        let unknown = json!({"terminated": {"exitCode": 255, "reason": "Unknown"}});
+        for (phase, state, expected) in [
+            (
+                "Running",
+                json!({"running": {"startedAt": "2026-01-01T00:00:09Z"}}),
+                true,
+            ),
+            (
+                "Running",
+                json!({"running": {"startedAt": "2026-01-01T00:00:10Z"}}),
+                false,
+            ),
+            ("Running", unknown.clone(), true),
+            ("Failed", unknown, false),
+            ("Pending", json!({"waiting": {"reason": "ErrImagePull"}}), false),
+        ] {
+            let status = json!({"phase": phase, "containerStatuses": [{"name": "c", "state": state}]});
+            let pod: Pod = from_value(json!({"metadata": {}, "status": status})).unwrap();
+            assert_eq!(is_interrupted(&pod, outage), expected, "{status}");
+        }
+    }
+}
