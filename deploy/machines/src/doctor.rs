@@ -8,6 +8,7 @@ mod cluster;
 mod disks;
 mod finding;
 mod firewall;
+mod interference;
 mod network;
 mod ports;
 mod programs;
@@ -188,6 +189,7 @@ async fn examine(subject: &Subject) -> Vec<Finding> {
     let findings = [
         programs::examine(subject).await,
         system::examine(subject),
+        interference::examine(subject),
         disks::examine(subject),
         network::examine(subject),
         ports::examine(subject),
