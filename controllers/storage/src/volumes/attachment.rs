@@ -15,7 +15,7 @@ use controllers_runtime::runner::{Cache, Context, Controller, Informers, Watches
 use k8s_openapi::api::core::v1::{AttachedVolume, Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::storage::v1::{CSIDriver, VolumeAttachment};
 use kubeclient::Index;
-use plan::{Observed, node_matters, plan, unique_name, volume_of};
+use plan::{Observed, announce, node_matters, plan, unique_name, volume_of};
 use serde_json::json;
 
 /// The VolumeAttachments by the names of their nodes, and of their PVs.
@@ -139,6 +139,7 @@ impl Controller for AttachmentController {
 
 /// Writes the attached volumes to the status of each node, because kubelets mount only the volumes listed there.
 pub struct AttachedVolumes {
+    pods_by_claim: Index<Pod>,
     nodes: Cache<Node>,
     attachments: Cache<VolumeAttachment>,
     indexes: AttachmentIndexes,
@@ -148,6 +149,7 @@ pub struct AttachedVolumes {
 impl AttachedVolumes {
     pub fn new(informers: &Informers) -> Self {
         Self {
+            pods_by_claim: pods_by_claim(informers),
             nodes: informers.of(),
             attachments: informers.of(),
             indexes: AttachmentIndexes::new(informers),
@@ -194,7 +196,8 @@ impl Controller for AttachedVolumes {
             is_attached && !attachment.metadata.is_terminating()
         });
         let volumes = here.filter_map(|attachment| self.volumes.get(&Key::cluster(volume_of(attachment)?)));
-        let mut names: Vec<String> = volumes.filter_map(|volume| unique_name(&volume)).collect();
+        let volumes: Vec<_> = volumes.collect();
+        let mut names: Vec<String> = volumes.iter().filter_map(|volume| unique_name(volume)).collect();
         names.sort();
         let wanted: Vec<AttachedVolume> = names
             .into_iter()
@@ -207,7 +210,19 @@ impl Controller for AttachedVolumes {
             return Plan::nothing();
         }
         let patch = json!({"status": {"volumesAttached": wanted}});
-        vec![Action::patch_status_after(node.as_ref(), patch)].into()
+        let mut actions = vec![Action::patch_status_after(node.as_ref(), patch)];
+        for volume in &volumes {
+            if let (Some(name), Some(claim)) = (unique_name(volume), claim_key(volume))
+                && attached_volumes(&node).iter().all(|listed| listed.name != name)
+            {
+                actions.extend(announce(
+                    volume,
+                    &key.name,
+                    &self.pods_by_claim.get(&claim.to_string()),
+                ));
+            }
+        }
+        actions.into()
     }
 }
 

@@ -21,6 +21,8 @@ use std::time::Duration;
 
 /// Volumes are force-detached from a node that hasn't been ready for this long (`maxWaitForUnmountDuration`).
 const FORCE_DETACH_AFTER: SignedDuration = SignedDuration::from_mins(6);
+/// How long an attacher may take before pods get a warning, and how often that is repeated (`csiTimeout`).
+const ATTACH_TIMEOUT: SignedDuration = SignedDuration::from_mins(2);
 const RECHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 pub struct Observed<'a> {
@@ -81,29 +83,89 @@ pub fn plan(observed: &Observed<'_>) -> Plan {
     let Some(volume) = &observed.volume else {
         return plan;
     };
-    let is_contended = users.len() > 1;
-    let mut is_taken = is_for_one_node(volume) && !attachments.is_empty();
-    for (node, pod) in users {
-        if attachments.iter().any(|a| a.spec.node_name == node) {
-            continue;
+    let mut holders: Vec<&str> = attachments.iter().map(|a| a.spec.node_name.as_str()).collect();
+    for (&node, pods) in &users {
+        let problem = if let Some(found) = attachments.iter().find(|a| a.spec.node_name == node) {
+            attach_failure(volume, found, observed.now, &mut plan)
+        } else if is_for_one_node(volume) && !holders.is_empty() {
+            let others = holders.iter().filter_map(|holder| users.get(holder)).flatten();
+            Some(multi_attach_error(
+                volume,
+                others.map(|pod| pod.metadata.name()).collect(),
+            ))
+        } else {
+            plan.push(Action::create(&attachment(volume, node)));
+            holders.push(node);
+            None
+        };
+        if let Some(text) = problem {
+            for &pod in pods {
+                plan.push(Action::record(pod, true, "FailedAttachVolume", text.clone()));
+            }
         }
-        if is_taken && !is_contended {
-            // The volume is still attached to another node. Wait until it has been detached there.
-            continue;
-        }
-        if is_taken {
-            let text = format!(
-                "Multi-Attach error for volume \"{}\": Volume is already exclusively attached to one node and can't be \
-                 attached to another",
-                volume.metadata.name()
-            );
-            plan.push(Action::record(pod, true, "FailedAttachVolume", text));
-            continue;
-        }
-        plan.push(Action::create(&attachment(volume, node)));
-        is_taken = is_for_one_node(volume);
     }
     plan
+}
+
+/// Returns the warning for the pods that wait for an attachment, and schedules the next look at it.
+fn attach_failure(
+    volume: &PersistentVolume,
+    found: &VolumeAttachment,
+    now: Timestamp,
+    plan: &mut Plan,
+) -> Option<String> {
+    let status = found.status.clone().unwrap_or_default();
+    let is_deleted = found.metadata.is_terminating();
+    if status.attached && !is_deleted {
+        return None;
+    }
+    let since = found
+        .metadata
+        .deletion_timestamp
+        .as_ref()
+        .or(found.metadata.creation_timestamp.as_ref())?;
+    let left = ATTACH_TIMEOUT - now.duration_since(since.0);
+    let wait = if left.is_positive() { left } else { ATTACH_TIMEOUT };
+    plan.schedule_requeue(wait.unsigned_abs());
+    let source = volume.spec.as_ref()?.csi.as_ref()?;
+    let cause = match status.attach_error {
+        Some(error) if !is_deleted => error.message.unwrap_or_default(),
+        _ if left.is_positive() => return None,
+        _ if is_deleted => "volume attachment is being deleted".to_owned(),
+        _ => format!(
+            "timed out waiting for external-attacher of {} CSI driver to attach volume {}",
+            source.driver, source.volume_handle
+        ),
+    };
+    Some(format!(
+        "AttachVolume.Attach failed for volume \"{}\" : {cause}",
+        volume.metadata.name()
+    ))
+}
+
+fn multi_attach_error(volume: &PersistentVolume, mut users: Vec<&str>) -> String {
+    users.sort_unstable();
+    let state = if users.is_empty() {
+        "exclusively attached to one node and can't be attached to another".to_owned()
+    } else {
+        format!("used by pod(s) {}", users.join(", "))
+    };
+    format!(
+        "Multi-Attach error for volume \"{}\" Volume is already {state}",
+        volume.metadata.name()
+    )
+}
+
+/// Returns the events for the pods of a node whose status lists the volume from now on.
+pub fn announce(volume: &PersistentVolume, node: &str, pods: &[Arc<Pod>]) -> Vec<Action> {
+    let text = format!(
+        "AttachVolume.Attach succeeded for volume \"{}\" ",
+        volume.metadata.name()
+    );
+    pods.iter()
+        .filter(|pod| pod_state::node(pod) == node && !pod_state::is_finished(pod))
+        .map(|pod| Action::record(&**pod, false, "SuccessfulAttachVolume", text.clone()))
+        .collect()
 }
 
 /// Whether an attach/detach controller has named this attachment. If the PV is gone, only the name's form is known.
@@ -117,19 +179,22 @@ fn is_own(found: &VolumeAttachment, volume: Option<&PersistentVolume>) -> bool {
         && found.metadata.name == attachment(volume, &found.spec.node_name).metadata.name
 }
 
-/// For each node, a pod that uses the volume there.
-fn users<'a>(observed: &'a Observed<'_>) -> BTreeMap<&'a str, &'a Pod> {
+/// For each node, the pods that use the volume there.
+fn users<'a>(observed: &'a Observed<'_>) -> BTreeMap<&'a str, Vec<&'a Pod>> {
     let spec = observed.volume.as_ref().and_then(|volume| volume.spec.as_ref());
     let source = spec.and_then(|spec| spec.csi.as_ref());
     let claim = spec.and_then(|spec| spec.claim_ref.as_ref()?.name.as_deref());
     let Some(claim) = claim.filter(|_| source.is_some() && observed.is_attached) else {
         return BTreeMap::new();
     };
-    let pods = observed.pods.iter().map(AsRef::as_ref);
-    pods.filter(|pod| !pod_state::node(pod).is_empty() && !pod_state::is_finished(pod))
-        .filter(|pod| claims_of(pod).any(|(name, _)| name == claim))
-        .map(|pod| (pod_state::node(pod), pod))
-        .collect()
+    let mut users: BTreeMap<&str, Vec<&Pod>> = BTreeMap::new();
+    for pod in &observed.pods {
+        let node = pod_state::node(pod);
+        if !node.is_empty() && !pod_state::is_finished(pod) && claims_of(pod).any(|(name, _)| name == claim) {
+            users.entry(node).or_default().push(pod);
+        }
+    }
+    users
 }
 
 /// How long to wait before rechecking an unused attachment, or `None` if it can be deleted now.

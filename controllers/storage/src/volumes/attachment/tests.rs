@@ -1,6 +1,6 @@
-use super::plan::{Observed, plan};
+use super::plan::{Observed, announce, plan};
 use controllers_runtime::testing::{ago, merged, now, object, pod, story};
-use k8s_openapi::api::core::v1::{Node, Pod};
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
 use k8s_openapi::api::storage::v1::VolumeAttachment;
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -75,16 +75,13 @@ fn only_shared_volumes_are_attached_to_several_nodes() {
     let single = told("ReadWriteOnce", pods(), vec![attached("n2")], node(json!({})));
     assert_eq!(single.len(), 1);
     assert!(
-        single[0].starts_with("event FailedAttachVolume: Multi-Attach error"),
+        single[0].ends_with("Multi-Attach error for volume \"pv\" Volume is already used by pod(s) b"),
         "{single:?}"
     );
     let moved = vec![user("b", "n2", json!({}))];
     let moved = told("ReadWriteOnce", moved, vec![attached("n1")], node(json!({})));
-    assert_eq!(
-        moved,
-        [format!("delete VolumeAttachment {ON_N1}")],
-        "the next node waits without complaint"
-    );
+    assert_eq!(moved[0], format!("delete VolumeAttachment {ON_N1}"));
+    assert!(moved[1].contains("already exclusively attached"), "{moved:?}");
     let first = told("ReadWriteOnce", pods(), Vec::new(), node(json!({})));
     assert_eq!(first[0], format!("create VolumeAttachment {ON_N1}"));
     assert!(first[1].starts_with("event FailedAttachVolume"), "{first:?}");
@@ -131,4 +128,36 @@ fn attachments_that_others_have_created_stay() {
         story(&without_volume),
         [format!("delete VolumeAttachment {ON_N1}")]
     );
+}
+
+#[test]
+fn pods_learn_how_the_attachment_of_their_volume_ends() {
+    let pods = vec![user("a", "n1", json!({})), user("b", "n1", json!({}))];
+    for (age, status, wanted, count) in [
+        (119, json!({}), "", 0),
+        (
+            120,
+            json!({}),
+            "external-attacher of example.com CSI driver to attach volume v1",
+            2,
+        ),
+        (
+            1,
+            json!({"attachError": {"message": "no slot"}}),
+            "AttachVolume.Attach failed for volume \"pv\" : no slot",
+            2,
+        ),
+        (500, json!({"attached": true}), "", 0),
+    ] {
+        let found = object(
+            json!({"metadata": {"name": ON_N1, "creationTimestamp": ago(age)}, "spec": {"nodeName": "n1"}, "status": status}),
+        );
+        let events = told("ReadWriteOnce", pods.clone(), vec![found], node(json!({})));
+        assert!(
+            events.len() == count && events.iter().all(|event| event.ends_with(wanted)),
+            "{events:?}"
+        );
+    }
+    let announced = ["n1", "n2"].map(|node| announce(&PersistentVolume::default(), node, &pods).len());
+    assert_eq!(announced, [2, 0]);
 }
