@@ -63,6 +63,7 @@ pub struct CsiRecord {
     unpublished: Option<String>,
 }
 
+const PERSISTENT: &str = "Persistent";
 const EPHEMERAL: &str = "Ephemeral";
 
 impl CsiVolume {
@@ -128,7 +129,7 @@ impl CsiVolume {
     }
 
     pub fn lifecycle_mode(&self) -> &'static str {
-        if self.ephemeral { EPHEMERAL } else { "Persistent" }
+        if self.ephemeral { EPHEMERAL } else { PERSISTENT }
     }
 
     pub fn is_supported_by(&self, driver: &CSIDriverSpec) -> bool {
@@ -187,6 +188,19 @@ impl CsiRecord {
 
     pub fn may_be_published(&self) -> bool {
         self.unpublished.is_none()
+    }
+
+    /// Whether this node's agent has written this record of a staged volume. A kubelet's has no mode.
+    pub fn is_staged_by(&self, node: &str) -> bool {
+        self.node == node && !self.mode.is_empty()
+    }
+
+    /// Fills in what earlier releases didn't write.
+    pub fn complete(&mut self, name: String, node: &str) {
+        (self.name, self.node) = (name, node.to_owned());
+        if self.mode.is_empty() {
+            self.mode = PERSISTENT.to_owned();
+        }
     }
 
     /// The name of the volume in the node's status.

@@ -95,8 +95,8 @@ pub enum VolumePlan {
     Files {
         files: BTreeMap<String, FileEntry>,
         tokens: Vec<TokenProjection>,
-        /// Whether the volume is a tmpfs, so that secrets are never written to disk.
-        in_memory: bool,
+        /// Secrets are never written to disk.
+        medium: Medium,
     },
     Claim {
         name: String,
@@ -117,7 +117,7 @@ pub enum VolumePlan {
 pub enum VolumeError {
     #[error("{kind} \"{name}\" not found")]
     NotFound { kind: &'static str, name: String },
-    #[error("references non-existent {kind} key: {key}")]
+    #[error("{}references non-existent {kind} key: {key}", if *.kind == "config" { "configmap " } else { "" })]
     KeyMissing { kind: &'static str, key: String },
     #[error("invalid path \"{0}\"")]
     Path(String),
@@ -273,7 +273,11 @@ pub fn volume_plan(
     Ok(VolumePlan::Files {
         files: files.by_path,
         tokens,
-        in_memory: volume.config_map.is_none(),
+        medium: if volume.config_map.is_some() {
+            Medium::Disk
+        } else {
+            empty_dir::memory(model, None, sources)
+        },
     })
 }
 

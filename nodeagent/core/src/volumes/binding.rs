@@ -9,7 +9,7 @@ const PROTECTION: &str = "kubernetes.io/pvc-protection";
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BindingError {
-    #[error("PVC {claim} is being deleted")]
+    #[error("error processing PVC {claim}: PVC is being deleted")]
     Deleted { claim: String },
     #[error("PVC {claim} was not created for pod {pod} (pod is not owner)")]
     NotOwner { claim: String, pod: String },

@@ -2,6 +2,7 @@
 
 use super::VolumeError;
 use k8s_openapi::api::core::v1::EmptyDirVolumeSource;
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use nodeagent_pod_core::{EnvironmentSources, PodModel, cgroup_resources};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,18 +32,24 @@ pub(super) fn medium(
 ) -> Result<Medium, VolumeError> {
     match source.medium.as_deref().unwrap_or_default() {
         medium if Medium::is_disk(medium) => Ok(Medium::Disk),
-        "Memory" => {
-            let stated = [source.size_limit.as_ref(), sources.allocatable.get("memory")];
-            let limits = stated
-                .into_iter()
-                .flatten()
-                .map(|limit| quantity::whole(&limit.0));
-            let limits = limits.chain([cgroup_resources(&model.allocated).memory_limit_bytes]);
-            let size_bytes = limits.filter(|bytes| *bytes > 0).min();
-            Ok(Medium::Memory { size_bytes })
-        }
+        "Memory" => Ok(memory(model, source.size_limit.as_ref(), sources)),
         medium => huge_pages(model, medium),
     }
+}
+
+pub(super) fn memory(
+    model: &PodModel,
+    size_limit: Option<&Quantity>,
+    sources: &EnvironmentSources,
+) -> Medium {
+    let stated = [size_limit, sources.allocatable.get("memory")];
+    let limits = stated
+        .into_iter()
+        .flatten()
+        .map(|limit| quantity::whole(&limit.0));
+    let limits = limits.chain([cgroup_resources(&model.allocated).memory_limit_bytes]);
+    let size_bytes = limits.filter(|bytes| *bytes > 0).min();
+    Medium::Memory { size_bytes }
 }
 
 fn huge_pages(model: &PodModel, medium: &str) -> Result<Medium, VolumeError> {

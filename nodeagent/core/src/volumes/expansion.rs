@@ -89,7 +89,9 @@ impl Expansion {
         is_infeasible: bool,
         now: Timestamp,
     ) -> bool {
-        if self.is_reported {
+        // Older resizers know nothing of failures.
+        let status = claim.status.as_ref();
+        if self.is_reported || status.is_none_or(|status| status.allocated_resources.is_none()) {
             return false;
         }
         let requests = claim

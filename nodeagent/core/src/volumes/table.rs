@@ -30,9 +30,16 @@ pub struct MountedVolume {
     /// A supplemental group for the pod's containers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group: Option<i64>,
+    /// Where the device of a block volume is bind-mounted for the pod. `path` is then a link to the device.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub device_map: Option<String>,
 }
 
 impl MountedVolume {
+    pub fn mount_point(&self) -> &str {
+        self.device_map.as_ref().unwrap_or(&self.path)
+    }
+
     /// Where the volume's data is on the machine.
     pub fn origin(&self) -> &str {
         self.source.as_ref().unwrap_or(&self.path)
@@ -139,6 +146,11 @@ impl VolumeTable {
         let is_new = state.problem.as_deref() != Some(problem);
         state.problem = Some(problem.to_owned());
         is_new
+    }
+
+    /// Lets the next failure of a volume count as its first.
+    pub fn reset_back_off(&mut self, name: &str) {
+        self.states.entry(name.to_owned()).or_default().failures = 0;
     }
 
     /// Returns the problem and the retry time of a volume that isn't mounted yet. `None` if all are mounted.

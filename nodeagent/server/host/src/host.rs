@@ -216,6 +216,8 @@ pub trait NodeHost: Send + Sync + 'static {
     /// Creates a symbolic link to `target`, and the parent directories of both paths.
     async fn link(&self, target: &Path, link: &Path) -> io::Result<()>;
     async fn create_directory(&self, path: &Path) -> io::Result<()>;
+    /// Creates a directory and its parents with the mode 0750, like most of the kubelet's.
+    async fn create_group_directory(&self, path: &Path) -> io::Result<()>;
     /// Atomically replaces the directory's contents with `files`. `version` identifies the new set of files.
     async fn swap_files(
         &self,
@@ -234,13 +236,13 @@ pub trait NodeHost: Send + Sync + 'static {
     async fn mount_device(&self, volume: &LocalVolume, path: &Path) -> io::Result<()>;
     /// Grows the file system that is mounted at `path` to the size of its block device.
     async fn grow_file_system(&self, volume: &LocalVolume, path: &Path) -> io::Result<()>;
-    /// Unmounts only `path`, if it is mounted. Fails while it has open files or other mounts.
-    async fn unmount_idle(&self, path: &Path) -> io::Result<()>;
+    /// Makes `link` point to a block device, and then bind-mounts the device at the file `map`.
+    async fn map_device(&self, device: &Path, link: &Path, map: &Path) -> io::Result<()>;
     /// Follows links. Returns `None` only if there is nothing.
     async fn status(&self, path: &Path) -> io::Result<Option<PathStatus>>;
     /// Mounts a tmpfs at `path`. A plain directory that already holds a volume's files is left as it is. Returns
     /// whether `path` is a tmpfs.
-    async fn mount_memory(&self, path: &Path) -> io::Result<bool>;
+    async fn mount_memory(&self, path: &Path, size_bytes: Option<i64>) -> io::Result<bool>;
     /// Creates an `emptyDir` volume. An existing one is left unchanged.
     async fn empty_directory(&self, path: &Path, options: EmptyDirOptions) -> io::Result<()>;
     /// Whether a volume that was set up still exists. Volumes in memory don't survive a reboot.
@@ -252,7 +254,7 @@ pub trait NodeHost: Send + Sync + 'static {
     /// Returns the disk usage of everything below `path`, or zero if it doesn't exist.
     async fn directory_usage(&self, path: &Path) -> DiskUsage;
     /// Returns the usage of the file system that holds `directory`, or `None` if there is no such directory. This
-    /// doesn't return while the file system's server is unreachable.
+    /// doesn't return while the file system's server is unreachable. A block device has only a capacity.
     async fn file_system(&self, _directory: &Path) -> Option<DiskLoad> {
         None
     }

@@ -30,7 +30,8 @@ pub use port_check::check_ports;
 pub use sources::pod_network;
 pub use steps::{sandbox_of, without_ids};
 pub use volumes::{
-    RemovalError, in_use as volumes_in_use, maintain_drivers as maintain_csi_drivers,
-    plugin_name as volume_plugin, recorded as mounted_volumes, remove_provisioned,
+    RemovalError, driver_of as volume_driver, in_use as volumes_in_use,
+    maintain_drivers as maintain_csi_drivers, plugin_name as volume_plugin, recorded as mounted_volumes,
+    remove_provisioned,
 };
 pub use worker::PodView;

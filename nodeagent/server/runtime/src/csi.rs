@@ -37,9 +37,10 @@ impl CsiDrivers {
     }
 
     pub(crate) fn insert(&self, driver: Driver) {
+        let prefix = format!("kubernetes.io/csi/{}^", driver.name());
         self.by_name.lock().insert(driver.name().to_owned(), driver);
         // A driver's FUSE mounts end with its process. Staging is idempotent, so the next pod repeats it.
-        self.staged.lock().clear();
+        self.staged.lock().retain(|volume| !volume.starts_with(&prefix));
         self.registered.notify_one();
         self.unstage_due.notify_one();
     }

@@ -18,7 +18,14 @@ pub(super) fn swap(
     version: &str,
 ) -> io::Result<()> {
     fs::create_dir_all(directory)?;
-    set_directory(directory, group)?;
+    // The kubelet keeps these files in an `emptyDir`, so the root has that mode. Containers mount it read-only.
+    if !is_in_use(directory) {
+        set_directory(
+            directory,
+            directory.metadata()?.permissions().mode() & 0o1000 | 0o777,
+            group,
+        )?;
+    }
     let old = fs::read_link(directory.join(DATA))
         .ok()
         .filter(|old| is_version(old));
@@ -53,8 +60,7 @@ pub(super) fn is_in_use(directory: &Path) -> bool {
 }
 
 /// Sets a directory's mode and group, so that the pod's `fsGroup` can list and enter it.
-fn set_directory(path: &Path, group: Option<i64>) -> io::Result<()> {
-    let mut mode = 0o755;
+fn set_directory(path: &Path, mut mode: u32, group: Option<i64>) -> io::Result<()> {
     if let Some(group) = group.and_then(|g| u32::try_from(g).ok()) {
         chown(path, None, Some(group))?;
         mode |= 0o2000;
@@ -85,7 +91,7 @@ fn count(directory: &Path) -> io::Result<usize> {
 fn write_all(fresh: &Path, files: &BTreeMap<String, FileEntry>, group: Option<i64>) -> io::Result<()> {
     disk::remove_tree(fresh)?;
     fs::create_dir(fresh)?;
-    set_directory(fresh, group)?;
+    set_directory(fresh, 0o755, group)?;
     for (path, file) in files {
         let path = fresh.join(path);
         make_parents(fresh, &path, group)?;
@@ -113,7 +119,7 @@ fn make_parents(fresh: &Path, file: &Path, group: Option<i64>) -> io::Result<()>
     let missing: Vec<&Path> = parents.filter(|parent| !parent.exists()).collect();
     for parent in missing.into_iter().rev() {
         fs::create_dir(parent)?;
-        set_directory(parent, group)?;
+        set_directory(parent, 0o755, group)?;
     }
     Ok(())
 }
@@ -145,6 +151,7 @@ mod tests {
     use nodeagent_core::FileEntry;
     use std::collections::BTreeMap;
     use std::fs;
+    use std::os::unix::fs::MetadataExt as _;
 
     fn files(list: &[(&str, &str)]) -> BTreeMap<String, FileEntry> {
         let entry = |text: &str| FileEntry {
@@ -178,6 +185,7 @@ mod tests {
         assert!(!path.join("d").exists());
         assert!(!path.join("..v1").exists());
         swap(path, &files(&[("a", "2")]), None, "v3").expect("no change");
-        assert!(path.join("..v2").exists());
+        let mode = |name: &str| path.join(name).metadata().expect("a directory").mode() & 0o777;
+        assert_eq!([mode("."), mode("..v2")], [0o777, 0o755]);
     }
 }

@@ -8,7 +8,7 @@
 use crate::config::{DATA_ENTRIES, NodeAgentConfig};
 use std::fs::{self, Permissions};
 use std::io;
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::Path;
 use support::private_directory;
 
@@ -85,4 +85,13 @@ fn group_directory(path: &Path) -> io::Result<()> {
     fs::create_dir_all(path)?;
     let mode = path.metadata()?.permissions().mode();
     fs::set_permissions(path, Permissions::from_mode(mode & !0o027))
+}
+
+/// Creates a directory and its parents with the mode 0750. Those that exist keep their mode.
+pub(super) fn create(path: &Path) -> io::Result<()> {
+    fs::DirBuilder::new().recursive(true).mode(0o750).create(path)
+}
+
+pub(super) fn create_parent(path: &Path) -> io::Result<()> {
+    path.parent().map_or(Ok(()), create)
 }

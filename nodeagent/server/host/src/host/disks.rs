@@ -3,7 +3,7 @@
 use super::{DiskLoad, DiskUsage, PathStatus};
 use nodeagent_core::Headroom;
 use rustix::fs::{AtFlags, statat};
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Seek as _, SeekFrom};
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::Path;
 
@@ -31,6 +31,23 @@ pub(super) fn load(dir: &Path) -> DiskLoad {
             capacity: count(disk.f_files),
         },
     }
+}
+
+pub(super) fn of_volume(path: &Path) -> io::Result<Option<DiskLoad>> {
+    let kind = path.metadata()?.file_type();
+    if !kind.is_block_device() {
+        return Ok(kind.is_dir().then(|| load(path)));
+    }
+    let bytes = std::fs::File::open(path)?.seek(SeekFrom::End(0))?;
+    let space = Headroom {
+        available: 0,
+        capacity: i64::try_from(bytes).unwrap_or(i64::MAX),
+    };
+    Ok(Some(DiskLoad {
+        space,
+        free_bytes: space.capacity,
+        ..DiskLoad::default()
+    }))
 }
 
 /// The disk usage of everything below `root`, as far as it can be read.

@@ -290,6 +290,10 @@ impl NodeHost for FakeHost {
         self.write_to_disk().await
     }
 
+    async fn create_group_directory(&self, _path: &Path) -> io::Result<()> {
+        self.write_to_disk().await
+    }
+
     async fn swap_files(
         &self,
         directory: &Path,
@@ -326,8 +330,9 @@ impl NodeHost for FakeHost {
         Err(rustix::io::Errno::NOTBLK.into())
     }
 
-    async fn unmount_idle(&self, path: &Path) -> io::Result<()> {
-        self.unmount(path).await
+    async fn map_device(&self, _device: &Path, link: &Path, map: &Path) -> io::Result<()> {
+        self.write_file(link, b"", 0o777).await?;
+        self.write_file(map, b"", 0o660).await
     }
 
     async fn status(&self, path: &Path) -> io::Result<Option<PathStatus>> {
@@ -339,7 +344,7 @@ impl NodeHost for FakeHost {
             .then(PathStatus::default))
     }
 
-    async fn mount_memory(&self, _path: &Path) -> io::Result<bool> {
+    async fn mount_memory(&self, _path: &Path, _size_bytes: Option<i64>) -> io::Result<bool> {
         Ok(true)
     }
 

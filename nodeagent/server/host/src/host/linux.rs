@@ -8,7 +8,7 @@ use super::{
     HostLoad, NodeHost, Ownership, PodNetwork, atomic_files, cgroups, disks, empty_dir, mounts, network, nfs,
     ownership, pod_dialer, rotated, sub_path,
 };
-use super::{LocalVolume, Medium, PathStatus, block_devices};
+use super::{LocalVolume, Medium, PathStatus, block_devices, directories};
 use crate::config::NodeAgentConfig;
 use crate::locks::NamedLocks;
 use crate::tasks::blocking;
@@ -154,7 +154,7 @@ impl NodeHost for LinuxHost {
         // CSI drivers mount volumes below the kubelet directory, and expect its subdirectories to exist.
         mounts::share(&self.kubelet_dir)?;
         for dir in KUBELET_DIRS {
-            fs::create_dir_all(self.kubelet_dir.join(dir))?;
+            directories::create(&self.kubelet_dir.join(dir))?;
         }
         network::sysctls::load_bridge_module().await;
         Ok(())
@@ -171,9 +171,7 @@ impl NodeHost for LinuxHost {
     async fn write_file(&self, path: &Path, data: &[u8], mode: u32) -> io::Result<()> {
         let (path, data) = (path.to_owned(), data.to_owned());
         blocking(move || {
-            if let Some(parent) = path.parent() {
-                fs::create_dir_all(parent)?;
-            }
+            directories::create_parent(&path)?;
             // Write in place, because a container may have mounted this file.
             fs::write(&path, data)?;
             fs::set_permissions(path, fs::Permissions::from_mode(mode))
@@ -186,7 +184,7 @@ impl NodeHost for LinuxHost {
         let guard = self.replacing.lock(&path.to_string_lossy()).await;
         blocking(move || {
             let _guard = guard;
-            path.parent().map_or(Ok(()), fs::create_dir_all)?;
+            directories::create_parent(&path)?;
             disk::write(&path, &data, 0o600)
         })
         .await
@@ -264,6 +262,11 @@ impl NodeHost for LinuxHost {
         blocking(move || fs::create_dir_all(path)).await
     }
 
+    async fn create_group_directory(&self, path: &Path) -> io::Result<()> {
+        let path = path.to_owned();
+        blocking(move || directories::create(&path)).await
+    }
+
     async fn swap_files(
         &self,
         directory: &Path,
@@ -288,7 +291,7 @@ impl NodeHost for LinuxHost {
         if self.is_mount_point(path).await? {
             return Ok(());
         }
-        fs::create_dir_all(path)?;
+        directories::create(path)?;
         nfs::mount(share, path).await
     }
 
@@ -316,9 +319,9 @@ impl NodeHost for LinuxHost {
         blocking(move || block_devices::grow(&volume, &path)).await
     }
 
-    async fn unmount_idle(&self, path: &Path) -> io::Result<()> {
-        let path = path.to_owned();
-        blocking(move || mounts::unmount_idle(&path)).await
+    async fn map_device(&self, device: &Path, link: &Path, map: &Path) -> io::Result<()> {
+        let (device, link, map) = (device.to_owned(), link.to_owned(), map.to_owned());
+        blocking(move || mounts::map_device(&device, &link, &map)).await
     }
 
     async fn status(&self, path: &Path) -> io::Result<Option<PathStatus>> {
@@ -326,7 +329,7 @@ impl NodeHost for LinuxHost {
         blocking(move || disks::status(&path)).await
     }
 
-    async fn mount_memory(&self, path: &Path) -> io::Result<bool> {
+    async fn mount_memory(&self, path: &Path, size_bytes: Option<i64>) -> io::Result<bool> {
         let path = path.to_owned();
         blocking(move || {
             if !disk::is_mount_point(&path)? {
@@ -335,7 +338,7 @@ impl NodeHost for LinuxHost {
                     return Ok(false);
                 }
                 fs::create_dir_all(&path)?;
-                mounts::tmpfs(&path, None, "mode=0755")?;
+                mounts::tmpfs(&path, size_bytes, "mode=1777")?;
             }
             Ok(true)
         })
@@ -379,9 +382,7 @@ impl NodeHost for LinuxHost {
 
     async fn file_system(&self, directory: &Path) -> Option<DiskLoad> {
         let path = directory.to_owned();
-        blocking(move || Ok(path.is_dir().then(|| disks::load(&path))))
-            .await
-            .ok()?
+        blocking(move || disks::of_volume(&path)).await.ok()?
     }
 
     async fn list_directory(&self, path: &Path) -> io::Result<Vec<String>> {
@@ -435,20 +436,21 @@ impl NodeHost for LinuxHost {
             }
             _ => {}
         }
-        let found = fs::metadata(path).map(|m| m.file_type());
-        let fits = match (kind, &found) {
-            ("", _) => true,
-            ("Directory" | "DirectoryOrCreate", Ok(t)) => t.is_dir(),
-            ("File" | "FileOrCreate", Ok(t)) => t.is_file(),
-            ("Socket", Ok(t)) => t.is_socket(),
-            ("CharDevice", Ok(t)) => t.is_char_device(),
-            ("BlockDevice", Ok(t)) => t.is_block_device(),
-            _ => false,
+        let is =
+            |test: fn(&fs::FileType) -> bool| fs::metadata(path).is_ok_and(|found| test(&found.file_type()));
+        let (fits, name) = match kind {
+            "" => return Ok(()),
+            "Directory" | "DirectoryOrCreate" => (is(fs::FileType::is_dir), "directory"),
+            "File" | "FileOrCreate" => (is(fs::FileType::is_file), "file"),
+            "Socket" => (is(fs::FileType::is_socket), "socket file"),
+            "CharDevice" => (is(fs::FileType::is_char_device), "character device"),
+            "BlockDevice" => (is(fs::FileType::is_block_device), "block device"),
+            other => (false, other),
         };
         if fits {
             return Ok(());
         }
-        let text = format!("hostPath type check failed: {} is not a {kind}", path.display());
+        let text = format!("hostPath type check failed: {} is not a {name}", path.display());
         Err(io::Error::new(io::ErrorKind::InvalidInput, text))
     }
 

@@ -1,10 +1,10 @@
 //! Sets up shared mount propagation and the mounts that need no program, and unmounts.
 
+use super::directories;
 use disk::is_mount_point;
 use rustix::fs::StatVfsMountFlags;
 use rustix::mount::{
-    MountFlags, MountPropagationFlags, UnmountFlags, mount, mount_bind, mount_bind_recursive, mount_change,
-    mount_remount,
+    MountFlags, MountPropagationFlags, mount, mount_bind, mount_bind_recursive, mount_change, mount_remount,
 };
 use std::ffi::CString;
 use std::fs;
@@ -24,11 +24,15 @@ const FLAGS: [(&str, &str, MountFlags); 9] = [
     ("nosymfollow", "symfollow", MountFlags::NOSYMFOLLOW),
 ];
 
-/// Bind-mounts a directory onto itself with shared propagation, regardless of the propagation of `/`.
+/// Gives a directory shared propagation. Like the kubelet's `MakeRShared`, this bind-mounts it onto itself only if its
+/// mount isn't shared yet. Otherwise each mount inside would exist twice.
 pub(super) fn share(directory: &Path) -> io::Result<()> {
     fs::create_dir_all(directory)?;
     // The directory may be a link, which is never a mount point itself.
     let directory = &directory.canonicalize()?;
+    if disk::mounts::is_shared(directory)? {
+        return Ok(());
+    }
     if !is_mount_point(directory)? {
         mount_bind_recursive(directory, directory)?;
     }
@@ -47,8 +51,13 @@ pub(super) fn tmpfs(path: &Path, size_bytes: Option<i64>, options: &str) -> io::
     let size = size_bytes.map_or_else(String::new, |size| format!(",size={size}"));
     let attempt = |more: &str| -> io::Result<()> {
         let options = CString::new(format!("{options}{size}{more}")).map_err(io::Error::other)?;
-        let flags = MountFlags::NOSUID | MountFlags::NODEV;
-        Ok(mount("tmpfs", path, "tmpfs", flags, options.as_c_str())?)
+        Ok(mount(
+            "tmpfs",
+            path,
+            "tmpfs",
+            MountFlags::empty(),
+            options.as_c_str(),
+        )?)
     };
     // Secrets must not be swapped to disk. `noswap` exists since Linux 6.4.
     match attempt(",noswap") {
@@ -59,13 +68,18 @@ pub(super) fn tmpfs(path: &Path, size_bytes: Option<i64>, options: &str) -> io::
 
 pub(super) fn hugetlbfs(path: &Path, options: &str) -> io::Result<()> {
     let options = CString::new(options).map_err(io::Error::other)?;
-    let flags = MountFlags::NOSUID | MountFlags::NODEV;
-    Ok(mount("nodev", path, "hugetlbfs", flags, options.as_c_str())?)
+    Ok(mount(
+        "nodev",
+        path,
+        "hugetlbfs",
+        MountFlags::empty(),
+        options.as_c_str(),
+    )?)
 }
 
 pub(super) fn bind(source: &Path, target: &Path, options: &[String]) -> io::Result<()> {
     if !is_mount_point(target)? {
-        fs::create_dir_all(target)?;
+        directories::create(target)?;
         mount_bind(source, target)?;
     }
     if options.is_empty() {
@@ -89,15 +103,19 @@ pub(super) fn bind(source: &Path, target: &Path, options: &[String]) -> io::Resu
     Ok(mount_remount(target, flags, c"")?)
 }
 
-/// Unmounts only `path`. Unmounting what is below a bind mount would propagate to its source.
-pub(super) fn unmount_idle(path: &Path) -> io::Result<()> {
-    while is_mount_point(path)? {
-        rustix::mount::unmount(path, UnmountFlags::NOFOLLOW).map_err(|error| {
-            io::Error::new(
-                error.kind(),
-                format!("failed to unmount {}: {error}", path.display()),
-            )
-        })?;
+pub(super) fn map_device(device: &Path, link: &Path, map: &Path) -> io::Result<()> {
+    let device = device.canonicalize()?;
+    directories::create_parent(link)?;
+    // The device may have had another name before a reboot.
+    if fs::read_link(link).ok().as_ref() != Some(&device) {
+        unmount(map)?;
+        remove_if_empty(link)?;
+        std::os::unix::fs::symlink(&device, link)?;
+    }
+    if !is_mount_point(map)? {
+        directories::create_parent(map)?;
+        fs::File::options().append(true).create(true).open(map)?;
+        mount_bind(&device, map)?;
     }
     Ok(())
 }
@@ -133,22 +151,16 @@ pub(super) fn remove_if_empty(path: &Path) -> io::Result<bool> {
 
 #[cfg(test)]
 mod tests {
-    use super::{StatVfsMountFlags as Flags, bind, remove_tree, share, tmpfs, unmount_idle};
-    use disk::mounts::below as mount_points;
-    use std::fs;
+    use super::{MountFlags, StatVfsMountFlags as Flags, bind, mount, remove_tree, share};
 
     #[test]
-    fn as_root_a_bind_mount_keeps_the_restrictions_and_the_mounts_of_its_source() {
+    fn as_root_a_bind_mount_keeps_the_restrictions_of_its_source_and_exists_once() {
         let directory = tempfile::tempdir().unwrap();
-        let [source, inner, target] =
-            ["source", "source/inner", "target"].map(|name| directory.path().join(name));
-        let mount = |path: &std::path::Path| {
-            fs::create_dir(path)
-                .and_then(|()| tmpfs(path, None, "mode=0755"))
-                .unwrap()
-        };
-        mount(&source);
-        share(&source).unwrap();
+        let top = directory.path();
+        let [source, pods, target] = ["source", "pods", "pods/target"].map(|name| top.join(name));
+        mount("tmpfs", top, "tmpfs", MountFlags::NOSUID | MountFlags::NODEV, c"").unwrap();
+        std::fs::create_dir(&source).unwrap();
+        share(top).and_then(|()| share(&pods)).unwrap();
         bind(
             &source,
             &target,
@@ -156,31 +168,11 @@ mod tests {
         )
         .unwrap();
         let flags = rustix::fs::statvfs(&target).unwrap().f_flag;
-        mount(&inner);
-        let is_refused = unmount_idle(&target).is_err();
-        let is_kept = disk::is_mount_point(&inner).unwrap();
-        remove_tree(directory.path()).unwrap();
+        let (points, is_shared) = (disk::mounts::below(&pods), disk::mounts::is_shared(&pods));
+        remove_tree(top).unwrap();
         assert!(
             flags.contains(Flags::NOSUID | Flags::NOEXEC | Flags::RDONLY) && !flags.contains(Flags::NODEV)
         );
-        assert!(is_refused && is_kept);
-    }
-
-    /// As under systemd, where `/` is shared: a mount in the pods' directory is visible through two mounts.
-    #[test]
-    fn a_mount_below_shared_ones_is_taken_down_at_the_first_try() {
-        let directory = tempfile::tempdir().expect("a directory");
-        let machine = directory.path().join("machine");
-        let volume = machine.join("pods/volume");
-        share(&machine).expect("a shared mount; this test needs root");
-        share(&machine.join("pods")).expect("a shared mount below");
-        fs::create_dir(&volume).expect("a directory");
-        tmpfs(&volume, None, "mode=0755").expect("a volume");
-        let twice = mount_points(&volume).expect("mounts").len();
-        let removed = remove_tree(&volume);
-        let left = mount_points(&volume).expect("mounts").len();
-        remove_tree(&machine).expect("cleaned up");
-        assert_eq!((twice, left), (2, 0));
-        removed.expect("taken down");
+        assert_eq!((points.unwrap(), is_shared.unwrap()), (vec![target], true));
     }
 }

@@ -1,7 +1,7 @@
 //! Mounts and reads sub-paths of volumes safely. The kernel resolves every path inside the volume, so symbolic links
 //! can't escape it, and the resulting file descriptor is mounted, not the path.
 
-use super::mounts;
+use super::{directories, mounts};
 use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, openat, openat2};
 use std::fs;
 use std::io::{self, Read as _};
@@ -23,9 +23,7 @@ pub(super) fn bind(volume: &Path, sub_path: &str, target: &Path) -> io::Result<P
     // Remove an earlier bind mount, so that a restarted container sees the current version of the file.
     mounts::unmount(target)?;
     mounts::remove_if_empty(target)?;
-    if let Some(parent) = target.parent() {
-        fs::create_dir_all(parent)?;
-    }
+    directories::create_parent(target)?;
     if fs::metadata(&through)?.is_dir() {
         fs::create_dir_all(target)?;
     } else {

@@ -20,7 +20,7 @@ pub(super) const VOLUMES: &str = "volumes";
 /// Has the mount points `VOLUME/CONTAINER/INDEX`.
 pub(super) const SUB_PATHS: &str = "volume-subpaths";
 /// Has the links `PLUGIN/VOLUME` to raw block volumes.
-const DEVICES: &str = "volumeDevices";
+pub(super) const DEVICES: &str = "volumeDevices";
 /// A kubelet creates this for every pod, and the agent for none.
 const OF_A_KUBELET: &str = "plugins";
 pub(super) const EMPTY_DIR: &str = "empty-dir";
@@ -56,8 +56,11 @@ impl PodDirectory {
 
     pub async fn create(context: &Context, uid: &str) -> io::Result<Self> {
         let dir = Self::find(context, uid).await?;
-        context.host.create_directory(&dir.own).await?;
-        context.host.create_directory(&dir.public.join(VOLUMES)).await?;
+        context.host.create_group_directory(&dir.own).await?;
+        context
+            .host
+            .create_group_directory(&dir.public.join(VOLUMES))
+            .await?;
         Ok(dir)
     }
 
@@ -118,10 +121,9 @@ impl PodDirectory {
         Ok(())
     }
 
-    /// Removes the links to devices and the NFS mounts, and then the record of all volumes.
+    /// Removes the NFS mounts, and then the record of all volumes.
     pub async fn remove_volumes(&self, context: &Context) -> io::Result<()> {
         for dir in self.roots() {
-            remove_mount_points(context, &dir.join(DEVICES), 2).await?;
             remove_mount_points(context, &dir.join(of_plugin("nfs")), 1).await?;
             context.host.remove_if_empty(&dir.join(VOLUMES)).await?;
         }

@@ -227,10 +227,7 @@ pub(super) async fn create_sandbox(
             });
         }
     }
-    if let Err(missing) = shared.volumes.prepare(context, model, &[], &shared.pulls).await {
-        context.warn(model, None, "FailedMount", &missing.message);
-        return Err(missing);
-    }
+    shared.volumes.prepare(context, model, &[], &shared.pulls).await?;
     if let Err(error) = context.device_claims.prepare(model).await {
         let text = format!("Failed to prepare dynamic resources: {error}");
         return failed("FailedPrepareDynamicResources", text);

@@ -9,12 +9,14 @@
 //! |---|---|---|
 //! | a device or a staged volume | the pods of the node | `local`, `csi_staging` |
 //! | the pod's volume | the pod | this one, `local`, `csi` |
+//! | the map of a block volume | the pod | `device_maps` |
 //! | a `subPath` | a container | `start` |
 
 mod claims;
 mod csi;
 mod csi_records;
 mod csi_staging;
+mod device_maps;
 mod error;
 mod files;
 mod local;
@@ -23,7 +25,7 @@ mod provisioned;
 mod sharing;
 mod tokens;
 
-pub use csi::maintain_drivers;
+pub use csi::{driver_of, maintain_drivers};
 pub use csi_records::in_use;
 pub use provisioned::{RemovalError, remove as remove_provisioned};
 
@@ -32,7 +34,7 @@ use super::images::{self, Pulls};
 use super::sources;
 use super::steps::ActionError;
 use disk::Checkpoint;
-use error::MountError;
+use error::{MountError, Step};
 use k8s_openapi::api::core::v1::Volume;
 use maintenance::Maintenance;
 use nodeagent_core::{
@@ -112,13 +114,14 @@ impl PodVolumes {
         }
         self.restore(context, model, &mut round).await;
         // A pod that an older agent started has no `volumes.json`, so its volumes count as missing.
-        let mut problems = self.set_up_missing(context, model, pod_ips, pulls).await;
+        self.set_up_missing(context, model, pod_ips, pulls).await;
         let due = self.table.lock().to_refresh(model);
-        problems.extend(self.set_up_all(context, model, due, pod_ips, pulls).await);
+        self.set_up_all(context, model, due, pod_ips, pulls).await;
+        let mut problems = Vec::new();
         let mounted = self.table.lock().mounted();
         for volume in model.volumes().filter(|v| mounted.contains_key(&v.name)) {
             if let Err(error) = self.maintenance.run(context, model, volume).await {
-                problems.push(format!("volume \"{}\" isn't up to date: {error}", volume.name));
+                problems.push(error.during(Step::SetUp, &volume.name, false).to_string());
             }
         }
         problems
@@ -132,6 +135,9 @@ impl PodVolumes {
         dir.remove_sub_paths(context).await?;
         // This frees a full disk even while a driver is away, and makes room for the records of staged volumes.
         dir.remove_ephemeral(context).await?;
+        for root in dir.roots() {
+            device_maps::release(context, &model.uid, root).await?;
+        }
         csi::release(context, model).await?;
         for root in dir.roots() {
             local::release(context, &model.uid, root).await?;
@@ -141,23 +147,16 @@ impl PodVolumes {
         Ok(())
     }
 
-    async fn set_up_missing(
-        &self,
-        context: &Context,
-        model: &PodModel,
-        pod_ips: &[String],
-        pulls: &Pulls,
-    ) -> Vec<String> {
+    async fn set_up_missing(&self, context: &Context, model: &PodModel, pod_ips: &[String], pulls: &Pulls) {
         let due = self.table.lock().to_set_up(model, context.env.clock.now());
         if used_volumes(model).next().is_none() {
-            return Vec::new();
+            return;
         }
-        let problems = self.set_up_all(context, model, due, pod_ips, pulls).await;
+        self.set_up_all(context, model, due, pod_ips, pulls).await;
         self.record(context, model).await;
-        problems
     }
 
-    /// Sets up or updates the volumes concurrently. Returns the problems that haven't been reported yet.
+    /// Sets up or updates the volumes concurrently.
     async fn set_up_all(
         &self,
         context: &Context,
@@ -165,8 +164,8 @@ impl PodVolumes {
         due: Vec<&Volume>,
         pod_ips: &[String],
         pulls: &Pulls,
-    ) -> Vec<String> {
-        let results = futures::future::join_all(due.into_iter().map(|volume| async move {
+    ) {
+        futures::future::join_all(due.into_iter().map(|volume| async move {
             let began = Instant::now();
             let result = set_up(context, model, volume, pod_ips, self, pulls).await;
             let status = if result.is_ok() { "success" } else { "fail-unknown" };
@@ -177,25 +176,26 @@ impl PodVolumes {
                 "false",
             ];
             observe_since(&METRICS.storage_operations, &labels, began);
-            (volume, result)
-        }));
-        let mut problems = Vec::new();
-        for (volume, result) in results.await {
             match result {
                 Ok(mounted) => self.table.lock().set_up(&volume.name, mounted),
-                Err(error) => problems.extend(self.note_failure(context, volume, error)),
+                Err(error) => self.note_failure(context, model, &volume.name, error),
             }
-        }
-        problems
+        }))
+        .await;
     }
 
-    fn note_failure(&self, context: &Context, volume: &Volume, error: MountError) -> Option<String> {
-        if matches!(error, MountError::AttachLimit(_)) {
-            *self.rejection.lock() = Some(error.to_string());
+    fn note_failure(&self, context: &Context, model: &PodModel, name: &str, error: MountError) {
+        let error = error.during(Step::SetUp, name, false);
+        let (text, mut table) = (error.to_string(), self.table.lock());
+        if error.is_unattached() {
+            table.reset_back_off(name);
         }
-        let text = error.during("SetUp", &volume.name).to_string();
-        let now = context.env.clock.now();
-        self.table.lock().failed(&volume.name, &text, now).then_some(text)
+        let is_new = table.failed(name, &text, context.env.clock.now());
+        if matches!(error, MountError::AttachLimit(_)) {
+            *self.rejection.lock() = Some(text);
+        } else if !error.is_unattached() && (is_new || table.get(name).is_none()) {
+            context.warn(model, None, error.reason(), &text);
+        }
     }
 
     /// Restores the volume table from `volumes.json` on the first call. Volumes that no longer exist are left out, so
@@ -206,7 +206,7 @@ impl PodVolumes {
         }
         let mut found = BTreeMap::new();
         for (name, volume) in recorded(context, &context.pod_dir(&model.uid)).await {
-            let path = Path::new(&volume.path);
+            let path = Path::new(volume.mount_point());
             if context.host.volume_exists(path, volume.in_memory).await {
                 found.insert(name, volume);
             }
@@ -311,7 +311,7 @@ async fn set_up(
         VolumePlan::Files {
             files,
             tokens: wanted,
-            in_memory,
+            medium,
         } => {
             let known = all.table.lock().get(name).map(|known| PathBuf::from(&known.path));
             let path = match known {
@@ -324,16 +324,14 @@ async fn set_up(
             };
             let files = tokens.add(context, model, name, wanted, files).await?;
             limits.reserve(name, &files)?;
-            let in_memory = files::write(context, &path, &files, group, in_memory).await?;
+            let in_memory = files::write(context, &path, &files, group, medium).await?;
             Ok(mounted_at(&path, in_memory))
         }
         VolumePlan::Claim { name: claim, .. } => {
             let found = claims::find(context, model, volume, &claim).await;
             let mut found = found.map_err(|error| MountError::Unresolved(name.clone(), Box::new(error)))?;
-            let mounted = claims::set_up(context, model, &dir().await?, name, &found, all).await;
-            let mounted = mounted.map_err(|error| error.during("SetUp", &found.volume.name))?;
-            all.maintenance.expand(context, model, &mut found).await;
-            Ok(mounted)
+            let mounted = claims::set_up(context, model, &dir().await?, name, &mut found, all).await;
+            mounted.map_err(|error| found.failed(Step::SetUp, error))
         }
         VolumePlan::Nfs(share) => mount_nfs(context, &dir().await?, &share, name, name).await,
         VolumePlan::Csi(volume) => {

@@ -2,14 +2,17 @@
 
 use crate::grpc_client::{DriverError, ignore_not_found, request, unix_channel};
 use k8s_openapi::api::storage::v1::{CSINodeDriver, VolumeNodeResources};
-use nodeagent_core::CsiVolume;
+use nodeagent_core::{CsiVolume, Headroom};
+use nodeagent_server_host::host::{DiskLoad, DiskUsage};
 use proto::csi::node_client::NodeClient;
 use proto::csi::node_service_capability::{Type, rpc};
 use proto::csi::volume_capability::access_mode::Mode;
 use proto::csi::volume_capability::{AccessMode, AccessType, BlockVolume, MountVolume};
+use proto::csi::volume_usage::Unit;
 use proto::csi::{
-    NodeExpandVolumeRequest, NodeGetCapabilitiesRequest, NodeGetInfoRequest, NodePublishVolumeRequest,
-    NodeStageVolumeRequest, NodeUnpublishVolumeRequest, NodeUnstageVolumeRequest, VolumeCapability,
+    NodeExpandVolumeRequest, NodeGetCapabilitiesRequest, NodeGetInfoRequest, NodeGetVolumeStatsRequest,
+    NodePublishVolumeRequest, NodeStageVolumeRequest, NodeUnpublishVolumeRequest, NodeUnstageVolumeRequest,
+    VolumeCapability,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -136,6 +139,41 @@ impl Driver {
         let mut node = self.node.clone();
         node.node_expand_volume(request(message, TIMEOUT)).await?;
         Ok(())
+    }
+
+    /// Calls `NodeGetVolumeStats`. Returns `None` if the driver has no statistics.
+    pub async fn usage(
+        &self,
+        handle: &str,
+        path: &str,
+    ) -> Result<Option<(DiskLoad, DiskUsage)>, DriverError> {
+        if !self.capabilities.contains(&(rpc::Type::GetVolumeStats as i32)) {
+            return Ok(None);
+        }
+        let message = NodeGetVolumeStatsRequest {
+            volume_id: handle.to_owned(),
+            volume_path: path.to_owned(),
+            staging_target_path: String::new(),
+        };
+        let mut node = self.node.clone();
+        let all = node
+            .node_get_volume_stats(request(message, TIMEOUT))
+            .await?
+            .into_inner()
+            .usage;
+        let (mut disk, mut used) = (DiskLoad::default(), DiskUsage::default());
+        for usage in &all {
+            let room = Headroom {
+                available: usage.available,
+                capacity: usage.total,
+            };
+            match usage.unit() {
+                Unit::Bytes => (disk.space, used.bytes) = (room, usage.used),
+                Unit::Inodes => (disk.inodes, used.inodes) = (room, usage.used),
+                Unit::Unknown => {}
+            }
+        }
+        Ok((!all.is_empty()).then_some((disk, used)))
     }
 
     /// Calls `NodeUnpublishVolume`. An unknown volume counts as success, because an earlier call may have unpublished

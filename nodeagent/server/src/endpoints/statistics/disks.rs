@@ -4,9 +4,9 @@
 //! task, at most once at a time, and its result is used for a minute, as in the kubelet.
 
 use futures::future::join_all;
-use nodeagent_core::{claim_name, has_files};
+use nodeagent_core::{MountedVolume, claim_name, has_files};
 use nodeagent_server_host::host::{DiskLoad, DiskUsage};
-use nodeagent_server_pods::pod::{PodView, mounted_volumes};
+use nodeagent_server_pods::pod::{PodView, mounted_volumes, volume_driver, volume_plugin};
 use nodeagent_server_runtime::context::Context;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -58,13 +58,17 @@ impl Disks {
                 return None;
             }
             let is_own = volume.empty_dir.is_some() || has_files(volume);
+            let measured = if volume_plugin(volume, Some(mounted)) == "kubernetes.io/csi" {
+                self.ask_driver(context, &model.uid, mounted).await?
+            } else {
+                self.measure(context, PathBuf::from(&mounted.path), is_own)
+                    .await?
+            };
             Some(MeasuredVolume {
                 name: volume.name.clone(),
                 claim,
                 is_ephemeral: is_own && (!mounted.in_memory || mounted.source.is_some()),
-                measured: self
-                    .measure(context, PathBuf::from(&mounted.path), is_own)
-                    .await?,
+                measured,
             })
         });
         join_all(volumes).await.into_iter().flatten().collect()
@@ -100,6 +104,18 @@ impl Disks {
                 disk.used()
             };
             Some(Measured { disk, used })
+        })
+        .await
+    }
+
+    async fn ask_driver(&self, context: &Context, uid: &str, mounted: &MountedVolume) -> Option<Measured> {
+        let (driver, handle) = volume_driver(context, uid, mounted).await?;
+        let path = mounted.mount_point().to_owned();
+        self.cached(PathBuf::from(&path), async move {
+            let usage = driver.usage(&handle, &path).await;
+            let usage =
+                usage.inspect_err(|error| tracing::debug!(%path, %error, "failed to measure a volume"));
+            usage.ok()?.map(|(disk, used)| Measured { disk, used })
         })
         .await
     }

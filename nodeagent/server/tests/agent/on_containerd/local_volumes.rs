@@ -48,6 +48,7 @@ async fn a_disk_is_formatted_once_shared_grown_and_released() {
     let _open = fs::File::open(&device).expect("a device");
     shell(root, &format!("losetup -d {device}"));
     shell(root, "mkdir -p outer/inner; mount -t tmpfs tmpfs outer/inner");
+    shell(root, "mount -t tmpfs --make-shared tmpfs real");
     let agent = world.start();
     world.node_is_ready().await;
     let volumes = [
@@ -90,6 +91,13 @@ async fn a_disk_is_formatted_once_shared_grown_and_released() {
     );
     let status = |path: &Path| path.metadata().expect("a file");
     assert_eq!(
+        shell(
+            &dir,
+            "stat -c %a . volumes containers/c volumes/*local* volume-subpaths | uniq"
+        ),
+        "750"
+    );
+    assert_eq!(
         status(&dir.join("volumes/kubernetes.io~empty-dir/work")).dev(),
         status(&config.data_dir).dev()
     );
@@ -129,21 +137,35 @@ async fn a_disk_is_formatted_once_shared_grown_and_released() {
         assert!(size.f_blocks * size.f_frsize > 16 << 20);
     } else {
         eventually("the refusal", || {
-            reported()["conditions"].to_string().contains("resize2fs failed")
+            world
+                .api
+                .list("events")
+                .iter()
+                .any(|event| event.to_string().contains("resize2fs failed"))
         })
         .await;
         assert_eq!(reported()["capacity"]["storage"], "16Mi");
+        // The next pod would wait for the expansion.
+        let smaller = json!({"spec": {"capacity": {"storage": "16Mi"}}});
+        world.api.change("persistentvolumes", "", "pv-disk", smaller);
     }
 
+    shell(
+        root,
+        "mkdir real/late; mount -t tmpfs tmpfs real/late; test -b kubelet/plugins/*/volumeDevices/pv-raw/*",
+    );
     world.delete_pod(1).await;
     assert_eq!(
         shell(
             root,
-            "find kubelet/pods data/pods kubelet/plugins/*/*/mounts -mindepth 1"
+            "find kubelet/pods data/pods kubelet/plugins/*/*/mounts kubelet/plugins/*/volumeDevices -mindepth 1"
         ),
         ""
     );
-    shell(root, "mountpoint outer/inner; ls outer/inner/file");
+    shell(
+        root,
+        "mountpoint outer/inner; ls outer/inner/file; umount real/late",
+    );
     world.pod(spec(3000));
     eventually("the data of all three pods", || has_lines(3)).await;
     assert_eq!(groups(), [3000; 2]);

@@ -1,5 +1,6 @@
 //! Where volumes are, who may mount them, and what follows when a CSI driver fails.
 
+use super::panics::send;
 use super::{World, eventually};
 use crate::node::storage_driver::StorageDriver;
 use nodeagent_server::NodeHost as _;
@@ -283,9 +284,14 @@ async fn a_claim_recovers_from_an_expansion_that_the_driver_refuses() {
             json!({"status": status}),
         );
     };
-    driver.fail(Some(("expand", Code::OutOfRange)));
+    driver.fail(Some(("expand", Code::Internal)));
     allocate("9");
     pod(&world, "p", &volumes);
+    world
+        .warning("FailedMount", "Setup failed while expanding volume")
+        .await;
+    assert_eq!(world.runtime.configuration("p"), None);
+    driver.fail(Some(("expand", Code::OutOfRange)));
     runs(&world, "p").await;
     assert_eq!(
         status()["allocatedResourceStatuses"]["storage"],
@@ -294,11 +300,13 @@ async fn a_claim_recovers_from_an_expansion_that_the_driver_refuses() {
     driver.fail(None);
     allocate("5");
     eventually("the smaller size", || status()["capacity"]["storage"] == "5").await;
-    assert!(
-        driver
-            .calls()
-            .ends_with(&["expand v1 9".into(), "expand v1 5".into()])
-    );
+    assert!(driver.calls().ends_with(&["expand v1 5".into()]));
+
+    // A volume that can't grow while it is in use keeps no pod waiting.
+    driver.fail(Some(("expand", Code::FailedPrecondition)));
+    allocate("9");
+    pod(&world, "q", &volumes);
+    runs(&world, "q").await;
 }
 
 #[tokio::test]
@@ -329,4 +337,95 @@ async fn a_drivers_limit_is_updated_and_a_pod_beyond_it_fails() {
     })
     .await;
     assert_eq!(story(&driver), "");
+}
+
+#[tokio::test]
+async fn a_block_volume_has_the_kubelets_paths_unless_an_earlier_release_has_set_it_up() {
+    for is_old in [false, true] {
+        let (mut world, driver, volumes) = with_driver().await;
+        world.config.listen = test_ports::free_address();
+        world.api.change(
+            "persistentvolumes",
+            "",
+            "pv",
+            json!({"spec": {"volumeMode": "Block"}}),
+        );
+        let root = world.config.kubelet_dir.clone();
+        let plugin = root.join("plugins/kubernetes.io/csi");
+        let [mut staging, mut target, map] =
+            ["staging/pv", "publish/pv/p", "pv/dev/p"].map(|path| plugin.join("volumeDevices").join(path));
+        if is_old {
+            staging = plugin.join(
+                "example.com/3bfc269594ef649228e9a74bab00f042efc91d5acc6fbee31a382e80d42388fe/globalmount",
+            );
+            target = root.join("pods/p/volumes/kubernetes.io~csi/pv/mount");
+            write(&world, &staging).await;
+            write(&world, &target).await;
+        }
+        let _agent = world.start();
+        let spec = json!({"nodeName": "n1", "volumes": volumes, "containers": [{"name": "p", "image": "busybox:1",
+            "volumeDevices": [{"name": "data", "devicePath": "/dev/data"}]}]});
+        world.api.put(
+            "pods",
+            "default",
+            "p",
+            json!({"metadata": {"uid": "p"}, "spec": spec}),
+        );
+        world.ready("True").await;
+        assert!(
+            world
+                .host
+                .paths()
+                .contains(&root.join("pods/p/volumeDevices/kubernetes.io~csi/pv"))
+        );
+        eventually("the endpoints", || {
+            std::net::TcpStream::connect(&world.config.listen).is_ok()
+        })
+        .await;
+        let metrics = send(&world, "GET", "/metrics").await;
+        for (name, value) in [("used_bytes", 300), ("available_bytes", 500), ("inodes", 9)] {
+            let line = format!(
+                "kubelet_volume_stats_{name}{{namespace=\"default\",persistentvolumeclaim=\"c\"}} {value}\n"
+            );
+            assert!(metrics.contains(&line), "{metrics}");
+        }
+        ends(&world, "p").await;
+        assert_eq!(
+            driver.paths(),
+            [staging.clone(), target.clone(), map, target, staging]
+        );
+        let mut left = world.host.paths();
+        left.retain(|path| path.iter().any(|part| part == "pods" || part == "plugins"));
+        assert_eq!(left, Vec::<PathBuf>::new());
+    }
+}
+
+#[tokio::test]
+async fn a_volume_that_is_being_detached_is_not_mounted() {
+    let (mut world, driver, volumes) = with_driver().await;
+    let metadata = json!({"deletionTimestamp": "2026-01-01T00:00:00Z", "finalizers": ["attacher"]});
+    let status = |device: &str| json!({"attached": true, "attachmentMetadata": {"device": device}});
+    world.api.put(
+        "volumeattachments",
+        "",
+        ATTACHMENT,
+        json!({"metadata": metadata, "status": status("old")}),
+    );
+    let _agent = world.start();
+    eventually("the driver", || !driver.calls().is_empty()).await;
+    pod(&world, "p", &volumes);
+    eventually("a volume in use", || {
+        node_status(&world)["volumesInUse"].is_array()
+    })
+    .await;
+    pod(&world, "later", &[]);
+    runs(&world, "later").await;
+    world.api.put(
+        "volumeattachments",
+        "",
+        ATTACHMENT,
+        json!({"status": status("new")}),
+    );
+    runs(&world, "p").await;
+    assert_eq!(driver.calls()[1], "stage v1 new");
 }

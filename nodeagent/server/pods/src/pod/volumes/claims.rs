@@ -1,6 +1,8 @@
 //! Mounts the PersistentVolume of a claim.
 
-use super::{MountError, PodVolumes, csi, local, mount_nfs, mounted_at, provisioned, sharing};
+use super::{
+    MountError, PodVolumes, Step, csi, device_maps, local, mount_nfs, mounted_at, provisioned, sharing,
+};
 use crate::pod::directory::PodDirectory;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Volume};
 use kube::Api;
@@ -15,6 +17,12 @@ pub(super) struct BoundClaim {
     pub volume: ClaimedVolume,
 }
 
+impl BoundClaim {
+    pub fn failed(&self, step: Step, error: impl Into<MountError>) -> MountError {
+        error.into().during(step, &self.volume.name, self.volume.is_block)
+    }
+}
+
 /// Fetches a claim and its PersistentVolume, and checks that the pod may use them.
 pub(super) async fn find(
     context: &Context,
@@ -22,10 +30,14 @@ pub(super) async fn find(
     volume: &Volume,
     name: &str,
 ) -> Result<BoundClaim, MountError> {
-    let found = context.objects.claim(&model.namespace, name).await?;
+    let of_claim =
+        |error: MountError| MountError::Claim(format!("{}/{name}", model.namespace), Box::new(error));
+    let unread = |error: MountError| of_claim(MountError::ClaimUnread(Box::new(error)));
+    let found = context.objects.claim(&model.namespace, name).await;
+    let found = found.map_err(|error| unread(error.into()))?;
     let (claim, bound) =
-        found.ok_or_else(|| MountError::NotFound("persistentvolumeclaim", name.to_owned()))?;
-    let bound = bound.ok_or_else(|| MountError::Unbound(name.to_owned()))?;
+        found.ok_or_else(|| unread(MountError::NotFound("persistentvolumeclaims", name.to_owned())))?;
+    let bound = bound.ok_or_else(|| of_claim(MountError::Unbound))?;
     check_binding(model, volume, &claim, &bound)?;
     let volume = ClaimedVolume::new(model, volume, &bound)?;
     Ok(BoundClaim { claim, bound, volume })
@@ -37,7 +49,7 @@ pub(super) async fn set_up(
     model: &PodModel,
     dir: &PodDirectory,
     name: &str,
-    found: &BoundClaim,
+    found: &mut BoundClaim,
     all: &PodVolumes,
 ) -> Result<MountedVolume, MountError> {
     let ClaimedVolume {
@@ -52,23 +64,29 @@ pub(super) async fn set_up(
     if let Some(selector) = node_affinity {
         let nodes: Api<Node> = Api::all(context.client.clone());
         if !selector_matches(selector, &nodes.get(&context.config.node_name).await?) {
-            return Err(MountError::OtherNode.during("NodeAffinity check", bound));
+            return Err(found.failed(Step::NodeAffinity, MountError::OtherNode));
         }
     }
-    let _guard = match source {
+    let guard = match source {
         // It may take long to attach such a volume, and its other users make no difference.
         PersistentSource::Csi(_) if !is_exclusive => None,
         _ => Some(sharing::lock(context, bound).await),
     };
     if *is_exclusive && sharing::is_used_by_others(context, &model.uid, &found.volume).await? {
-        return Err(MountError::Exclusive);
+        return Err(found.failed(Step::Exclusion, MountError::Exclusive));
     }
     let mut mounted = mount(context, model, dir, name, found).await?;
+    let _guard = match guard {
+        Some(guard) => guard,
+        None => sharing::lock(context, bound).await,
+    };
     if *is_block {
-        let link = dir.device(source.plugin(), bound);
-        context.host.link(Path::new(&mounted.path), &link).await?;
+        let mapped = device_maps::set_up(context, model, dir, &found.volume, mounted.path).await;
+        mounted = mapped.map_err(|error| found.failed(Step::Map, error))?;
     }
     (mounted.persistent_volume, mounted.group) = (Some(bound.clone()), *group);
+    let expanded = all.maintenance.expand(context, model, found).await;
+    expanded.map_err(|error| found.failed(Step::ExpandAtMount, error))?;
     // The next pod that gets the lock must see this one.
     all.table.lock().set_up(name, mounted.clone());
     all.record(context, model).await;
@@ -94,7 +112,10 @@ async fn mount(
             let unique = format!("{}{}", volume.name, if is_taken { "_pv" } else { "" });
             return mount_nfs(context, dir, share, name, &unique).await;
         }
-        PersistentSource::Local(source) if volume.is_block => (&source.path, "BlockDevice"),
+        PersistentSource::Local(source) if volume.is_block => {
+            local::check_path(context, volume, Path::new(&source.path), "BlockDevice").await?;
+            return Ok(mounted_at(Path::new(&source.path), false));
+        }
         PersistentSource::Local(source) => {
             provisioned::make(context, Path::new(&source.path), &bound.metadata).await?;
             return local::set_up(context, model, dir, volume, source).await;

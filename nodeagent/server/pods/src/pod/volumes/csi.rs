@@ -5,14 +5,13 @@
 //!
 //! Directories and files follow kubelet `pkg/volume/csi` (1.36).
 
-use super::csi_records::{self, MOUNT};
-use super::{MountError, csi_staging, ownership, tokens};
+use super::{MountError, Step, csi_records, csi_staging, ownership, tokens};
 use crate::pod::directory;
 use futures::future::{BoxFuture, join};
 use k8s_openapi::api::core::v1::PersistentVolume;
 use k8s_openapi::api::storage::v1::{CSIDriver, CSIDriverSpec, VolumeAttachment, VolumeAttachmentStatus};
 use kube::api::Api;
-use nodeagent_core::{CsiRecord, CsiVolume, PodModel};
+use nodeagent_core::{CsiRecord, CsiVolume, MountedVolume, PodModel};
 use nodeagent_server_runtime::context::Context;
 use nodeagent_server_runtime::csi::Driver;
 use nodeagent_server_runtime::plugins::update_limits;
@@ -24,8 +23,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
 const TOKENS: &str = "csi.storage.k8s.io/serviceAccount.tokens";
-/// How long the first mount attempt waits for the volume to be attached, which takes several seconds. After that, the
-/// mount is retried with the usual back-off.
+/// How long an attempt to mount waits for the volume to be attached. The next attempt follows without back-off.
 const ATTACH_TIMEOUT: Duration = Duration::from_secs(10);
 const ATTACH_POLL: Duration = Duration::from_millis(250);
 
@@ -42,16 +40,10 @@ pub(super) async fn set_up(
     model: &PodModel,
     volume: &CsiVolume,
 ) -> Result<PathBuf, MountError> {
-    let driver = find(context, &volume.driver)?;
+    let during = |step: Step, error: MountError| error.during(step, &volume.name, volume.is_block);
     let driver_spec = driver_spec(context, volume).await?;
-    if !volume.is_supported_by(&driver_spec) {
-        return Err(MountError::LifecycleMode(
-            volume.lifecycle_mode(),
-            volume.driver.clone(),
-        ));
-    }
     let record = volume.record(&context.config.node_name, &driver_spec);
-    let dir = csi_records::dir(context, &model.uid).join(&volume.name);
+    let dir = csi_records::dir(context, &model.uid, volume).await?;
     let guard = context.csi_drivers.locks.lock(&record.unique_name()).await;
     if may_be_published(context, &dir).await {
         csi_records::save(context, &dir, &record).await?;
@@ -65,30 +57,38 @@ pub(super) async fn set_up(
         // Report the volume as in use first, so that it can't be detached after we have seen it attached.
         report(context, &record.unique_name()).await?;
         let attached = attached(context, &record, &driver_spec).await;
-        attached.map_err(|error| error.during("WaitForAttach", &volume.name))?
+        attached.map_err(|error| during(Step::Attach, error))?
     };
+    let driver = driver_for(context, volume, &driver_spec)?;
     let _guard = context.csi_drivers.locks.lock(&record.unique_name()).await;
     let group = model.fs_group();
     let capability = Some(driver.capability(volume, group));
     let mut volume_context: HashMap<String, String> = volume.attributes.clone().into_iter().collect();
-    let staging = csi_staging::path(context, &driver, &record);
-    if !staging.is_empty() && !context.csi_drivers.staged.lock().contains(&record.unique_name()) {
+    let staged_dir = csi_staging::dir(context, &driver, &record, volume.is_block).await?;
+    let staging = csi_staging::path(context, staged_dir.as_deref());
+    let is_staged = context.csi_drivers.staged.lock().contains(&record.unique_name());
+    if !is_staged && let Some(staged_dir) = &staged_dir {
+        let stage_secrets = secrets(context, "NodeStageSecretRef", volume.stage_secret.as_ref()).await;
         let request = NodeStageVolumeRequest {
             volume_id: volume.handle.clone(),
             publish_context: publish_context.clone(),
             staging_target_path: staging.clone(),
             volume_capability: capability.clone(),
-            secrets: secrets(context, volume.stage_secret.as_ref()).await?,
+            secrets: stage_secrets.map_err(|error| during(Step::Stage, error))?,
             volume_context: volume_context.clone(),
         };
-        let staged = csi_staging::stage(context, &driver, &record, request).await;
-        staged.map_err(|error| error.during("MountDevice", &volume.name))?;
+        let staged = csi_staging::stage(context, &driver, staged_dir, &record, request).await;
+        staged.map_err(|error| during(Step::Stage, error))?;
     }
     if driver_spec.pod_info_on_mount == Some(true) {
         volume_context.extend(volume.pod_info(model));
     }
-    let target = dir.join(MOUNT);
-    let mut publish_secrets = secrets(context, volume.publish_secret.as_ref()).await?;
+    let target = csi_records::target(context, &dir);
+    if let Some(parent) = target.parent() {
+        context.host.create_group_directory(parent).await?;
+    }
+    let mut publish_secrets =
+        secrets(context, "NodePublishSecretRef", volume.publish_secret.as_ref()).await?;
     if let Some(tokens) = account_tokens(context, model, &driver_spec).await? {
         let destination = if driver_spec.service_account_token_in_secrets == Some(true) {
             &mut publish_secrets
@@ -114,6 +114,49 @@ pub(super) async fn set_up(
         context.host.apply_fs_group(&target, ownership).await?;
     }
     Ok(target)
+}
+
+/// Returns the volume's driver, if it is registered and supports such volumes.
+fn driver_for(context: &Context, volume: &CsiVolume, spec: &CSIDriverSpec) -> Result<Driver, MountError> {
+    let (step, attempt) = if volume.ephemeral {
+        (Step::SetUp, "mounter.SetUpAt failed to get CSI client")
+    } else if volume.is_block {
+        (Step::Stage, "blockMapper.SetUpDevice failed to get CSI client")
+    } else {
+        (
+            Step::Stage,
+            "attacher.MountDevice failed to create newCsiDriverClient",
+        )
+    };
+    let driver = find(context, &volume.driver).map_err(|error| {
+        MountError::Plugin(attempt, Box::new(error)).during(step, &volume.name, volume.is_block)
+    })?;
+    if volume.is_supported_by(spec) {
+        return Ok(driver);
+    }
+    let detail = match &spec.volume_lifecycle_modes {
+        Some(modes) => format!("only supports {modes:?}"),
+        None => "no CSIDriver object".to_owned(),
+    };
+    let error = MountError::LifecycleMode(volume.lifecycle_mode(), volume.driver.clone(), detail);
+    Err(MountError::Plugin(
+        "mounter.SetupAt failed to check volume lifecycle mode",
+        Box::new(error),
+    ))
+}
+
+/// Returns the driver of a pod's mounted volume, and the volume's handle.
+pub async fn driver_of(context: &Context, uid: &str, mounted: &MountedVolume) -> Option<(Driver, String)> {
+    let name = match &mounted.persistent_volume {
+        Some(name) => name.as_str(),
+        None => mounted.path.rsplit('/').nth(1)?,
+    };
+    for all in csi_records::of_pod(context, uid) {
+        if let Ok(Some(record)) = csi_records::load(context, &all.join(name)).await {
+            return Some((context.csi_drivers.get(&record.driver)?, record.handle));
+        }
+    }
+    None
 }
 
 async fn publish(
@@ -151,11 +194,11 @@ pub(super) async fn republish(
     let guard = context.csi_drivers.locks.lock(&record.unique_name()).await;
     csi_records::save(
         context,
-        &csi_records::dir(context, &model.uid).join(&volume.name),
+        &csi_records::dir(context, &model.uid, volume).await?,
         &record,
     )
     .await?;
-    let staged = csi_records::staged_dir(context, &record);
+    let staged = csi_records::staged_dir(context, &record, volume.is_block).await?;
     if csi_records::exists(context, &staged).await? {
         csi_records::save(context, &staged, &record).await?;
     }
@@ -176,26 +219,41 @@ pub(super) async fn expand(
     let driver = find(context, &volume.driver)?;
     let record = volume.record(&context.config.node_name, &CSIDriverSpec::default());
     let _guard = context.csi_drivers.locks.lock(&record.unique_name()).await;
-    let dir = csi_records::dir(context, &model.uid).join(&volume.name);
-    let staging = csi_staging::path(context, &driver, &record);
+    let dir = csi_records::dir(context, &model.uid, volume).await?;
+    let staged_dir = csi_staging::dir(context, &driver, &record, volume.is_block).await?;
+    let staging = csi_staging::path(context, staged_dir.as_deref());
     let request = NodeExpandVolumeRequest {
         volume_id: volume.handle.clone(),
-        volume_path: dir.join(MOUNT).to_string_lossy().into_owned(),
+        volume_path: csi_records::target(context, &dir).to_string_lossy().into_owned(),
         capacity_range: Some(CapacityRange {
             required_bytes: bytes,
             limit_bytes: 0,
         }),
         staging_target_path: staging,
         volume_capability: Some(driver.capability(volume, None)),
-        secrets: secrets(context, volume.expand_secret.as_ref()).await?,
+        secrets: secrets(context, "NodeExpandSecretRef", volume.expand_secret.as_ref()).await?,
     };
-    Ok(driver.expand(request).await?)
+    driver
+        .expand(request)
+        .await
+        .map_err(|error| MountError::Expansion { error })
 }
 
 /// Unpublishes all CSI volumes of a pod, and unstages those that no other pod uses.
 pub(super) async fn release(context: &Context, model: &PodModel) -> Result<(), MountError> {
-    let all = csi_records::dir(context, &model.uid);
-    for name in directory::entries(context, &all).await? {
+    let [file_systems, blocks] = csi_records::of_pod(context, &model.uid);
+    release_in(context, model, &blocks).await?;
+    context.host.remove_if_empty(&blocks).await?;
+    release_in(context, model, &file_systems).await?;
+    // These are the directories up to the pod's own, which may exist only for CSI volumes.
+    for dir in file_systems.ancestors().take(3) {
+        context.host.remove_if_empty(dir).await?;
+    }
+    Ok(())
+}
+
+async fn release_in(context: &Context, model: &PodModel, all: &Path) -> Result<(), MountError> {
+    for name in directory::entries(context, all).await? {
         let dir = all.join(&name);
         let record = match csi_records::load(context, &dir).await {
             Ok(record) => record,
@@ -215,30 +273,29 @@ pub(super) async fn release(context: &Context, model: &PodModel) -> Result<(), M
         };
         match record {
             Some(mut record) => {
-                (record.name, record.node) = (name, context.config.node_name.clone());
+                record.complete(name, &context.config.node_name);
                 tear_down(context, &dir, &record).await?;
             }
-            None => csi_records::remove(context, &dir, MOUNT).await?,
+            None => csi_records::remove(context, &dir, &csi_records::target(context, &dir)).await?,
         }
-    }
-    // These are the directories up to the pod's own, which may exist only for CSI volumes.
-    for dir in all.ancestors().take(3) {
-        context.host.remove_if_empty(dir).await?;
     }
     Ok(())
 }
 
 async fn tear_down(context: &Context, dir: &Path, record: &CsiRecord) -> Result<(), MountError> {
     let _guard = context.csi_drivers.locks.lock(&record.unique_name()).await;
+    let target = csi_records::target(context, dir);
     if record.may_be_published() {
         let driver = find(context, &record.driver)?;
-        driver.unpublish(&record.handle, &dir.join(MOUNT)).await?;
-        if driver.stages() && record.is_staged() {
+        driver.unpublish(&record.handle, &target).await?;
+        if let Some(staged_dir) =
+            csi_staging::dir(context, &driver, record, csi_records::is_block(dir)).await?
+        {
             // Earlier releases didn't write this record.
-            csi_records::save(context, &csi_records::staged_dir(context, record), record).await?;
+            csi_records::save(context, &staged_dir, record).await?;
         }
     }
-    csi_records::remove(context, dir, MOUNT).await?;
+    csi_records::remove(context, dir, &target).await?;
     if record.is_staged()
         && let Err(error) = csi_staging::release(context, record).await
     {
@@ -312,6 +369,8 @@ async fn attached(
     let started = Instant::now();
     loop {
         let status = match all.get(&record.attachment).await {
+            // The driver may be detaching it. The controller then attaches it again.
+            Ok(found) if found.metadata.deletion_timestamp.is_some() => VolumeAttachmentStatus::default(),
             Ok(found) => found.status.unwrap_or_default(),
             // The Node authorizer responds with 403 until the VolumeAttachment exists.
             Err(kube::Error::Api(response)) if response.is_not_found() || response.code == 403 => {
@@ -332,19 +391,26 @@ async fn attached(
         if started.elapsed() >= ATTACH_TIMEOUT {
             return Err(error.message.map_or(MountError::NotAttached, MountError::Attach));
         }
-        sleep(ATTACH_POLL).await;
+        sleep(ATTACH_POLL + started.elapsed() / 4).await;
     }
 }
 
 async fn secrets(
     context: &Context,
+    field: &'static str,
     named: Option<&(String, String)>,
 ) -> Result<HashMap<String, String>, MountError> {
     let Some((namespace, name)) = named else {
         return Ok(HashMap::new());
     };
-    let secret = context.objects.secret(namespace, name).await?;
-    let secret = secret.ok_or_else(|| MountError::NotFound("secret", name.clone()))?;
+    let failed =
+        |error: MountError| MountError::Secret(field, namespace.clone(), name.clone(), Box::new(error));
+    let secret = context
+        .objects
+        .secret(namespace, name)
+        .await
+        .map_err(|error| failed(error.into()))?;
+    let secret = secret.ok_or_else(|| failed(MountError::NotFound("secrets", name.clone())))?;
     let data: BTreeMap<_, _> = secret.data.clone().unwrap_or_default();
     let texts = data.into_iter();
     Ok(texts

@@ -1,13 +1,21 @@
-//! The records of the volumes that were passed to CSI drivers: `vol_data.json`, beside each pod's mount point and
-//! each staging path.
+//! The records of the volumes that were passed to CSI drivers, and the paths that belong to them. Each record is the file
+//! `vol_data.json` in its own directory.
 //!
+//! | record | path for the driver |
+//! |---|---|
+//! | `pods/UID/volumes/kubernetes.io~csi/NAME` | `mount` beside it |
+//! | `plugins/kubernetes.io/csi/DRIVER/HASH` | `globalmount` beside it |
+//! | the agent's `pods/UID/volumes/kubernetes.io~csi-block/NAME` | `plugins/kubernetes.io/csi/volumeDevices/publish/NAME/UID` |
+//! | `plugins/kubernetes.io/csi/volumeDevices/NAME/data` | `plugins/kubernetes.io/csi/volumeDevices/staging/NAME` |
+//!
+//! The last two are for block volumes. Earlier releases used the first two for these, and what is there stays there.
 //! A volume whose record can't be read counts as in use.
 
 use crate::pod::directory;
 use disk::{Checkpoint, CheckpointError};
 use k8s_openapi::api::core::v1::Node;
 use kube::Api;
-use nodeagent_core::CsiRecord;
+use nodeagent_core::{CsiRecord, CsiVolume};
 use nodeagent_server_runtime::context::Context;
 use std::collections::BTreeSet;
 use std::io;
@@ -15,45 +23,101 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 pub(super) const MOUNT: &str = "mount";
-pub(super) const STAGING: &str = "globalmount";
+const STAGING: &str = "globalmount";
+const BLOCK: &str = "csi-block";
+const BLOCK_DATA: &str = "data";
 const STAGED: &str = "plugins/kubernetes.io/csi";
 const RECORD: &str = "vol_data.json";
 const REMEDY: &str = "if the agent doesn't rebuild it from the PersistentVolume, unmount the volume everywhere on this node and remove the file";
 const RETRY: Duration = Duration::from_secs(1);
 
-/// Returns the parent of the directories of a pod's CSI volumes.
-pub(super) fn dir(context: &Context, uid: &str) -> PathBuf {
-    directory::kubelet_pods(context)
-        .join(uid)
-        .join(directory::of_plugin("csi"))
+/// Returns the parents of the directories of a pod's file systems, and of its block volumes.
+pub(super) fn of_pod(context: &Context, uid: &str) -> [PathBuf; 2] {
+    [
+        directory::kubelet_pods(context)
+            .join(uid)
+            .join(directory::of_plugin("csi")),
+        context.pod_dir(uid).join(directory::of_plugin(BLOCK)),
+    ]
+}
+
+/// Returns the directory of a pod's volume.
+pub(super) async fn dir(context: &Context, uid: &str, volume: &CsiVolume) -> io::Result<PathBuf> {
+    let [usual, block] = of_pod(context, uid).map(|all| all.join(&volume.name));
+    let is_block = volume.is_block && directory::entries(context, &usual).await?.is_empty();
+    Ok(if is_block { block } else { usual })
+}
+
+/// Whether the directory of a pod's volume is among those for block volumes.
+pub(super) fn is_block(dir: &Path) -> bool {
+    dir.parent()
+        .is_some_and(|all| all.ends_with(directory::of_plugin(BLOCK)))
+}
+
+pub(super) fn devices(context: &Context) -> PathBuf {
+    context.config.kubelet_dir.join(STAGED).join(directory::DEVICES)
+}
+
+/// Returns where a pod's volume is published.
+pub(super) fn target(context: &Context, dir: &Path) -> PathBuf {
+    if !is_block(dir) {
+        return dir.join(MOUNT);
+    }
+    let part = |up: usize| dir.iter().nth_back(up).unwrap_or_default();
+    devices(context).join("publish").join(part(0)).join(part(3))
 }
 
 /// Returns the directory of each CSI volume of each pod.
 pub(super) async fn all_dirs(context: &Context) -> io::Result<Vec<PathBuf>> {
     let mut found = Vec::new();
-    for uid in context
-        .host
-        .list_directory(&directory::kubelet_pods(context))
-        .await?
-    {
-        let all = dir(context, &uid);
-        found.extend(
-            directory::entries(context, &all)
-                .await?
-                .iter()
-                .map(|name| all.join(name)),
-        );
+    for (pods, plugin) in [
+        (directory::kubelet_pods(context), "csi"),
+        (context.config.pods_dir(), BLOCK),
+    ] {
+        for uid in context.host.list_directory(&pods).await? {
+            let all = pods.join(uid).join(directory::of_plugin(plugin));
+            let names = directory::entries(context, &all).await?;
+            found.extend(names.iter().map(|name| all.join(name)));
+        }
     }
     Ok(found)
 }
 
-/// Returns the parent of a volume's staging path.
-pub(super) fn staged_dir(context: &Context, record: &CsiRecord) -> PathBuf {
-    context.config.kubelet_dir.join(STAGED).join(record.staging_dir())
+/// Returns the directory of a volume that is staged, or else the one that it would get.
+pub(super) async fn staged_dir(context: &Context, record: &CsiRecord, is_block: bool) -> io::Result<PathBuf> {
+    let usual = context.config.kubelet_dir.join(STAGED).join(record.staging_dir());
+    if !directory::entries(context, &usual).await?.is_empty() {
+        return Ok(usual);
+    }
+    // Several PersistentVolumes may have one handle.
+    for dir in staged_block_dirs(context).await? {
+        if let Ok(Some(other)) = load(context, &dir).await
+            && other.unique_name() == record.unique_name()
+        {
+            return Ok(dir);
+        }
+    }
+    Ok(if is_block {
+        devices(context).join(&record.name).join(BLOCK_DATA)
+    } else {
+        usual
+    })
+}
+
+pub(super) fn staging_path(context: &Context, staged_dir: &Path) -> PathBuf {
+    if !staged_dir.ends_with(BLOCK_DATA) {
+        return staged_dir.join(STAGING);
+    }
+    devices(context)
+        .join("staging")
+        .join(staged_dir.iter().nth_back(1).unwrap_or_default())
 }
 
 pub(super) async fn staged_dirs(context: &Context) -> io::Result<Vec<PathBuf>> {
-    let (mut found, all) = (Vec::new(), context.config.kubelet_dir.join(STAGED));
+    let (mut found, all) = (
+        staged_block_dirs(context).await?,
+        context.config.kubelet_dir.join(STAGED),
+    );
     for driver in directory::entries(context, &all).await? {
         for name in directory::entries(context, &all.join(&driver)).await? {
             // Drivers and kubelets keep other things here too.
@@ -65,12 +129,18 @@ pub(super) async fn staged_dirs(context: &Context) -> io::Result<Vec<PathBuf>> {
     Ok(found)
 }
 
+async fn staged_block_dirs(context: &Context) -> io::Result<Vec<PathBuf>> {
+    let all = devices(context);
+    let names = directory::entries(context, &all).await?;
+    Ok(names.iter().map(|name| all.join(name).join(BLOCK_DATA)).collect())
+}
+
 /// Returns `None` if the volume has no record and isn't mounted, so that its driver has nothing to undo.
 pub(super) async fn load(context: &Context, dir: &Path) -> Result<Option<CsiRecord>, CheckpointError> {
     if let Some(record) = context.host.load_state(&file(dir)).await? {
         return Ok(Some(record));
     }
-    let path = dir.join(MOUNT);
+    let path = target(context, dir);
     match context.host.is_mount_point(&path).await {
         Ok(false) => Ok(None),
         Ok(true) => Err(CheckpointError::Damaged {
@@ -92,8 +162,8 @@ pub(super) async fn save(context: &Context, dir: &Path, record: &CsiRecord) -> R
 }
 
 /// Removes the mount point, record and directory of a volume that its driver has given up.
-pub(super) async fn remove(context: &Context, dir: &Path, mount_point: &str) -> io::Result<()> {
-    directory::remove_mount_point(context, &dir.join(mount_point)).await?;
+pub(super) async fn remove(context: &Context, dir: &Path, mount_point: &Path) -> io::Result<()> {
+    directory::remove_mount_point(context, mount_point).await?;
     directory::remove_entries(context, dir, &[RECORD]).await?;
     context.host.remove_if_empty(dir).await.map(drop)
 }

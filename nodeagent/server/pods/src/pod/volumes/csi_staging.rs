@@ -1,49 +1,58 @@
 //! Stages a CSI volume once for all pods of the node, and unstages it after the last one.
 //!
-//! - A volume has a record beside its staging path for as long as the driver may have staged it.
+//! - A volume has a record for as long as the driver may have staged it.
 //! - A pod ends even if its volume can't be unstaged. That is retried, and the volume stays attached meanwhile.
 //! - The caller of each function for one volume holds that volume's lock.
 
 use super::MountError;
 use super::csi::{find, persistent};
-use super::csi_records::{self, STAGING};
+use super::csi_records;
 use crate::pod::directory;
 use nodeagent_core::CsiRecord;
 use nodeagent_server_runtime::context::Context;
 use nodeagent_server_runtime::csi::Driver;
 use proto::csi::NodeStageVolumeRequest;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// The kubelet's back-off for operations on volumes.
 const RETRY_FIRST: Duration = Duration::from_millis(500);
 const RETRY_MAX: Duration = Duration::from_secs(122);
 
-/// Returns the staging path, which is empty if the volume needs none.
-pub(super) fn path(context: &Context, driver: &Driver, record: &CsiRecord) -> String {
+/// Returns the directory of the volume's record, or `None` if the volume needs no staging.
+pub(super) async fn dir(
+    context: &Context,
+    driver: &Driver,
+    record: &CsiRecord,
+    is_block: bool,
+) -> std::io::Result<Option<PathBuf>> {
     if !driver.stages() || !record.is_staged() {
-        return String::new();
+        return Ok(None);
     }
-    csi_records::staged_dir(context, record)
-        .join(STAGING)
-        .to_string_lossy()
-        .into_owned()
+    csi_records::staged_dir(context, record, is_block).await.map(Some)
+}
+
+/// Returns the staging path for a request, which is empty without a directory.
+pub(super) fn path(context: &Context, dir: Option<&Path>) -> String {
+    let path = dir.map(|dir| csi_records::staging_path(context, dir));
+    path.unwrap_or_default().to_string_lossy().into_owned()
 }
 
 pub(super) async fn stage(
     context: &Context,
     driver: &Driver,
+    dir: &Path,
     record: &CsiRecord,
     request: NodeStageVolumeRequest,
 ) -> Result<(), MountError> {
-    let dir = csi_records::staged_dir(context, record);
+    let path = csi_records::staging_path(context, dir);
     // Earlier releases have left only the staging path.
-    let is_first = directory::entries(context, &dir).await?.is_empty();
-    csi_records::save(context, &dir, record).await?;
-    context.host.create_directory(&dir.join(STAGING)).await?;
+    let is_first = directory::entries(context, dir).await?.is_empty();
+    csi_records::save(context, dir, record).await?;
+    context.host.create_group_directory(&path).await?;
     if let Err(error) = driver.stage(request).await {
         if is_first && error.is_final() {
-            csi_records::remove(context, &dir, STAGING).await?;
+            csi_records::remove(context, dir, &path).await?;
         }
         return Err(error.into());
     }
@@ -56,13 +65,21 @@ pub(super) async fn release(context: &Context, record: &CsiRecord) -> Result<(),
     if has_pods(context, record).await? {
         return Ok(());
     }
-    let (drivers, dir) = (&context.csi_drivers, csi_records::staged_dir(context, record));
+    let (drivers, dir) = (
+        &context.csi_drivers,
+        csi_records::staged_dir(context, record, false).await?,
+    );
+    let path = csi_records::staging_path(context, &dir);
     drivers.staged.lock().remove(&record.unique_name());
     if csi_records::exists(context, &dir).await? {
         find(context, &record.driver)?
-            .unstage(&record.handle, &dir.join(STAGING))
+            .unstage(&record.handle, &path)
             .await?;
-        csi_records::remove(context, &dir, STAGING).await?;
+        csi_records::remove(context, &dir, &path).await?;
+    }
+    let devices = csi_records::devices(context);
+    for parent in [devices.join("publish"), devices] {
+        context.host.remove_if_empty(&parent.join(&record.name)).await?;
     }
     if !record.attachment.is_empty() {
         drivers.released.lock().insert(record.unique_name());
@@ -96,9 +113,8 @@ async fn release_all(context: &Context) -> Result<(), MountError> {
 }
 
 async fn release_at(context: &Context, dir: &Path) -> Result<(), MountError> {
-    // A kubelet's record of a staged volume names no node.
     match csi_records::load(context, dir).await? {
-        Some(record) if record.node == context.config.node_name => {
+        Some(record) if record.is_staged_by(&context.config.node_name) => {
             let _guard = context.csi_drivers.locks.lock(&record.unique_name()).await;
             release(context, &record).await
         }

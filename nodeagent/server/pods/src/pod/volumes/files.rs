@@ -1,6 +1,6 @@
 //! Writes the files of ConfigMap, Secret, downward API and projected volumes.
 
-use nodeagent_core::{Budget, FileEntry, TooLarge};
+use nodeagent_core::{Budget, FileEntry, Medium, TooLarge};
 use nodeagent_server_runtime::context::Context;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -54,14 +54,19 @@ pub(super) async fn write(
     path: &Path,
     files: &BTreeMap<String, FileEntry>,
     group: Option<i64>,
-    in_memory: bool,
+    medium: Medium,
 ) -> io::Result<bool> {
-    let is_in_memory = if in_memory {
-        context.host.mount_memory(path).await?
+    let is_in_memory = if let Medium::Memory { size_bytes } = medium {
+        context.host.mount_memory(path, size_bytes).await?
     } else {
         false
     };
-    let version = context.env.clock.now().as_nanosecond().to_string();
+    let now = context.env.clock.now();
+    let version = format!(
+        "{}.{}",
+        now.strftime("%Y_%m_%d_%H_%M_%S"),
+        now.subsec_nanosecond()
+    );
     context.host.swap_files(path, files, group, &version).await?;
     Ok(is_in_memory)
 }

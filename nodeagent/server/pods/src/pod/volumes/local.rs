@@ -2,7 +2,7 @@
 //!
 //! Follows kubelet `pkg/volume/local` (1.36).
 
-use super::{MountError, mounted_at, ownership, sharing};
+use super::{MountError, Step, mounted_at, ownership, sharing};
 use crate::pod::directory::{self, PodDirectory};
 use nodeagent_core::{ClaimedVolume, LocalVolume, MountedVolume, PodModel};
 use nodeagent_server_runtime::context::Context;
@@ -25,20 +25,21 @@ pub(super) async fn set_up(
     let is_device = is_device(context, local).await?;
     if is_device {
         // This directory tells `release` about the device, also after a crash.
-        host.create_directory(&target).await?;
+        host.create_group_directory(&target).await?;
         source = device_mount(context, &volume.name);
+        host.create_group_directory(&source).await?;
         let mounted = host.mount_device(local, &source).await;
-        mounted.map_err(|error| MountError::from(error).during("MountDevice", &volume.name))?;
+        mounted.map_err(|error| MountError::from(error).during(Step::Stage, &volume.name, false))?;
     }
-    host.check_host_path(&source, "Directory").await?;
+    check_path(context, volume, &source, "Directory").await?;
     let mut options = local.options.clone();
     if local.read_only {
         options.push("ro".to_owned());
     } else if !host.is_mount_point(&target).await? {
         apply_fs_group(context, model, volume, &source).await?;
     }
-    // A bind mount would show empty directories in place of data that earlier releases have shown. The end of a recursive
-    // one would unmount that data on the machine too. So the runtime gets the directory itself.
+    // A bind mount would show empty directories in place of data that earlier releases have shown. So the runtime gets
+    // the directory itself.
     if !is_device && host.has_inner_mounts(&source).await? {
         let text = format!(
             "The volume {} has mounts inside {}, so its mountOptions don't apply, and backup programs don't find it.",
@@ -52,6 +53,24 @@ pub(super) async fn set_up(
         source: Some(local.path.clone()),
         ..mounted_at(&target, true)
     })
+}
+
+/// `kind` is a hostPath type.
+pub(super) async fn check_path(
+    context: &Context,
+    volume: &ClaimedVolume,
+    path: &Path,
+    kind: &str,
+) -> Result<(), MountError> {
+    let Err(error) = context.host.check_host_path(path, kind).await else {
+        return Ok(());
+    };
+    let error = match context.host.status(path).await? {
+        None => MountError::NoPath(path.to_string_lossy().into_owned()),
+        Some(_) if volume.is_block => error.into(),
+        Some(_) => MountError::PathType,
+    };
+    Err(error.during(Step::Source, &volume.name, volume.is_block))
 }
 
 /// Only the first pod gets its group, so that no running pod loses access to its files.
@@ -78,12 +97,11 @@ pub(super) async fn apply_fs_group(
     Ok(())
 }
 
-/// Grows the file system on a block device. A directory can already use its whole disk.
+/// Grows the file system on a block device. A directory can already use its whole disk. The caller holds the lock.
 pub(super) async fn expand(context: &Context, volume: &ClaimedVolume, local: &LocalVolume) -> io::Result<()> {
     if volume.is_block || !is_device(context, local).await? {
         return Ok(());
     }
-    let _guard = sharing::lock(context, &volume.name).await;
     context
         .host
         .grow_file_system(local, &device_mount(context, &volume.name))
@@ -96,11 +114,10 @@ pub(super) async fn release(context: &Context, uid: &str, pod_dir: &Path) -> io:
     for name in directory::entries(context, &all).await? {
         let _guard = sharing::lock(context, &name).await;
         let (target, device) = (all.join(&name), device_mount(context, &name));
-        host.unmount_idle(&target).await?;
+        host.unmount(&target).await?;
         if host.status(&device).await?.is_some()
             && !sharing::is_mounted_by_others(context, uid, PLUGIN, &name).await?
         {
-            host.unmount_idle(&device).await?;
             directory::remove_mount_point(context, &device).await?;
         }
         directory::remove_mount_point(context, &target).await?;

@@ -1,16 +1,18 @@
 //! Maintains mounted volumes: expands them, and renews the tokens of CSI drivers.
 
 use super::claims::{self, BoundClaim};
-use super::{MountError, csi, local, provisioned};
+use super::{MountError, Step, csi, local, provisioned, sharing};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Volume};
 use kube::Resource as _;
 use kube::api::{Api, PostParams};
 use kubeclient::EventKind;
 use nodeagent_core::{ClaimedVolume, CsiVolume, Expansion, PersistentSource, PodModel, claim_name};
 use nodeagent_server_runtime::context::Context;
+use nodeagent_server_runtime::grpc_client::DriverError;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use tonic::Code;
 
 #[derive(Default)]
 pub(super) struct Maintenance {
@@ -18,6 +20,8 @@ pub(super) struct Maintenance {
     exempt: Mutex<BTreeSet<String>>,
     /// The size that each PersistentVolume has on this node.
     bytes: Mutex<BTreeMap<String, i64>>,
+    /// The PersistentVolumes that their drivers can't expand while they are in use. The next pod tries again.
+    offline_only: Mutex<BTreeSet<String>>,
 }
 
 impl Maintenance {
@@ -31,12 +35,18 @@ impl Maintenance {
         };
         let mut found = match claims::find(context, model, volume, &name).await {
             // The volume is mounted, so it doesn't matter that a new pod couldn't have it.
-            Err(MountError::NotFound(..) | MountError::Unbound(_) | MountError::Plan(_)) => return Ok(()),
+            Err(MountError::Claim(..) | MountError::Plan(_)) => return Ok(()),
             found => found?,
         };
-        self.expand(context, model, &mut found).await;
+        let guard = sharing::lock(context, &found.volume.name).await;
+        if let Err(error) = self.expand(context, model, &mut found).await {
+            let error = found.failed(Step::Expand, error);
+            context.warn(model, None, error.reason(), &error.to_string());
+        }
+        drop(guard);
         if let PersistentSource::Csi(source) = &found.volume.source {
-            return csi::republish(context, model, source).await;
+            let published = csi::republish(context, model, source).await;
+            return published.map_err(|error| found.failed(Step::SetUp, error));
         }
         if !is_expandable(context, &found.volume) {
             self.exempt.lock().insert(volume.name.clone());
@@ -44,42 +54,54 @@ impl Maintenance {
         Ok(())
     }
 
-    /// Expands a mounted volume if that is due. A failure causes an event, and the pod runs with the old size.
-    pub async fn expand(&self, context: &Context, model: &PodModel, found: &mut BoundClaim) {
+    /// Expands a mounted volume if that is due. The caller holds the volume's lock.
+    pub async fn expand(
+        &self,
+        context: &Context,
+        model: &PodModel,
+        found: &mut BoundClaim,
+    ) -> Result<(), MountError> {
         let BoundClaim { claim, bound, volume } = found;
+        let name = &volume.name;
         let reported = Expansion::reported_bytes(claim).unwrap_or(0);
-        let on_node = *self.bytes.lock().entry(volume.name.clone()).or_insert(reported);
-        let Some(expansion) =
-            Expansion::due(claim, bound, on_node).filter(|_| is_expandable(context, volume))
-        else {
-            return;
+        let on_node = *self.bytes.lock().entry(name.clone()).or_insert(reported);
+        let is_possible = is_expandable(context, volume) && !self.offline_only.lock().contains(name);
+        let Some(expansion) = Expansion::due(claim, bound, on_node).filter(|_| is_possible) else {
+            return Ok(());
         };
-        let (kind, reason, text) = match grow(context, model, claim, volume, &expansion).await {
-            Ok(()) => {
-                self.bytes.lock().insert(volume.name.clone(), expansion.bytes());
-                let (name, node) = (&volume.name, &context.config.node_name);
-                let text = format!("MountVolume.NodeExpandVolume succeeded for volume \"{name}\" {node}");
-                (EventKind::Normal, "FileSystemResizeSuccessful", text)
+        let (kind, reason, outcome, detail) = if volume.read_only {
+            (
+                EventKind::Warning,
+                "FileSystemResizeFailed",
+                "failed",
+                "requested read-only file system",
+            )
+        } else {
+            match grow(context, model, claim, volume, &expansion).await {
+                // The next round sees what the resizer or another pod's worker has written.
+                Err(MountError::Api(kube::Error::Api(status))) if status.is_conflict() => return Ok(()),
+                Err(MountError::Expansion {
+                    error: DriverError::Rejected(status),
+                }) if status.code() == Code::FailedPrecondition => {
+                    self.offline_only.lock().insert(name.clone());
+                    return Ok(());
+                }
+                grown => grown?,
             }
-            // The next round sees what the resizer or another pod's worker has written.
-            Err(MountError::Api(kube::Error::Api(status))) if status.is_conflict() => return,
-            Err(error) => {
-                let reason = if volume.read_only {
-                    "FileSystemResizeFailed"
-                } else {
-                    "VolumeResizeFailed"
-                };
-                (
-                    EventKind::Warning,
-                    reason,
-                    error.during("NodeExpandVolume", &volume.name).to_string(),
-                )
-            }
+            self.bytes.lock().insert(name.clone(), expansion.bytes());
+            (
+                EventKind::Normal,
+                "FileSystemResizeSuccessful",
+                "succeeded",
+                context.config.node_name.as_str(),
+            )
         };
+        let text = format!("MountVolume.NodeExpandVolume {outcome} for volume \"{name}\" {detail}");
         context
             .recorder
             .event(claim.object_ref(&()), kind, reason, text.clone());
         context.event(model, None, kind, reason, text);
+        Ok(())
     }
 }
 
@@ -102,9 +124,6 @@ async fn grow(
     volume: &ClaimedVolume,
     expansion: &Expansion,
 ) -> Result<(), MountError> {
-    if volume.read_only {
-        return Err(MountError::ReadOnly);
-    }
     if expansion.begin(claim) {
         write_status(context, model, claim).await?;
     }
@@ -117,8 +136,8 @@ async fn grow(
     };
     let is_changed = match &grown {
         Ok(()) => expansion.finish(claim),
-        Err(MountError::Driver(error)) if error.is_final() => {
-            expansion.fail(claim, &error.to_string(), error.is_infeasible(), context.now())
+        Err(whole @ MountError::Expansion { error }) if error.is_final() => {
+            expansion.fail(claim, &whole.to_string(), error.is_infeasible(), context.now())
         }
         Err(MountError::Io(error)) => expansion.fail(claim, &error.to_string(), false, context.now()),
         Err(_) => false,

@@ -1,6 +1,6 @@
 //! Tells whether other pods of this node use a PersistentVolume. The answer holds while the volume is locked.
 
-use super::{csi_records, recorded};
+use super::{csi_records, device_maps, recorded};
 use crate::pod::directory;
 use nodeagent_core::{ClaimedVolume, PersistentSource};
 use nodeagent_server_runtime::context::Context;
@@ -35,7 +35,7 @@ pub(super) async fn is_used_by_others(
             if is_same
                 && context
                     .host
-                    .volume_exists(Path::new(&mounted.path), mounted.in_memory)
+                    .volume_exists(Path::new(mounted.mount_point()), mounted.in_memory)
                     .await
             {
                 return Ok(true);
@@ -43,6 +43,12 @@ pub(super) async fn is_used_by_others(
         }
     }
     // A record may be damaged, and a kubelet's pods have none.
+    let maps = device_maps::dir(context, volume.source.plugin(), &volume.name);
+    for other in directory::entries(context, &maps).await? {
+        if other != uid && context.host.is_mount_point(&maps.join(&other)).await? {
+            return Ok(true);
+        }
+    }
     is_mounted_by_others(context, uid, volume.source.plugin(), &volume.name).await
 }
 
