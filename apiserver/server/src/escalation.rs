@@ -3,7 +3,7 @@
 //!
 //! Follows pkg/registry/rbac/{role,rolebinding,clusterrole,clusterrolebinding}/policybased (Kubernetes 1.36).
 
-use crate::access::allowed;
+use crate::access::{allowed, forbidden};
 use crate::authz::AccessRequest;
 use crate::objects::fetch;
 use crate::state::State;
@@ -128,6 +128,7 @@ impl Write<'_> {
             node: node_of_account(&self.writer.user),
         };
         'permissions: for permission in change.required_permissions() {
+            let mut denial = None;
             for verb in &permission.verbs {
                 let access = AccessRequest::resource(
                     verb,
@@ -137,11 +138,14 @@ impl Write<'_> {
                     permission.namespace,
                     permission.name,
                 );
+                denial.get_or_insert_with(|| forbidden(&self.writer.user, &access, "").message);
                 if self.may(access).await? {
                     continue 'permissions;
                 }
             }
-            return Err(self.invalid(permission.rejection));
+            let mut rejection = permission.rejection;
+            rejection.detail = format!("{}: {}", rejection.detail, denial.unwrap_or_default());
+            return Err(self.invalid(rejection));
         }
         Ok(())
     }

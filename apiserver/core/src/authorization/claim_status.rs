@@ -28,7 +28,7 @@ pub struct ClaimPermission<'a> {
     pub subresource: &'static str,
     pub namespace: &'a str,
     pub name: &'a str,
-    /// The error to return if the requester lacks this permission.
+    /// The error to return if the requester lacks this permission. The caller appends the authorizer's denial.
     pub rejection: FieldError,
 }
 
@@ -58,7 +58,7 @@ impl<'a> ClaimStatusChange<'a> {
     fn binding(self) -> ClaimPermission<'a> {
         let why = format!(
             "changing status.allocation or status.reservedFor requires resource=\"resourceclaims/binding\", \
-             verb=\"{}\" permission at the cluster scope",
+             verb=\"{}\" permission",
             self.verb
         );
         ClaimPermission {
@@ -77,7 +77,7 @@ impl<'a> ClaimStatusChange<'a> {
         }
         verbs.push(format!("arbitrary-node:{}", self.verb));
         let why = format!(
-            "changing status.devices requires resource=\"resourceclaims/driver\", verb=\"[{}]\" permission for \"{name}\"",
+            "changing status.devices requires resource=\"resourceclaims/driver\", verb=\"[{}]\" permission",
             verbs.join(" ")
         );
         ClaimPermission {
