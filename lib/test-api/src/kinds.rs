@@ -27,7 +27,7 @@ const fn kind(
     }
 }
 
-const KINDS: [Kind; 40] = [
+const KINDS: [Kind; 41] = [
     kind("", "v1", "Pod", "pods", true),
     kind("", "v1", "Node", "nodes", false),
     kind("", "v1", "Namespace", "namespaces", false),
@@ -62,6 +62,13 @@ const KINDS: [Kind; 40] = [
         "VolumeAttributesClass",
         "volumeattributesclasses",
         false,
+    ),
+    kind(
+        "storage.k8s.io",
+        "v1",
+        "CSIStorageCapacity",
+        "csistoragecapacities",
+        true,
     ),
     kind("storage.k8s.io", "v1", "CSINode", "csinodes", false),
     kind("storage.k8s.io", "v1", "CSIDriver", "csidrivers", false),

@@ -72,6 +72,7 @@ pub enum Reason {
     VolumeNodeAffinity,
     VolumeZone,
     NoVolume,
+    NoStorage,
     /// Another pod uses a `ReadWriteOncePod` claim of this pod.
     ClaimInUse,
     /// The node has reached a CSI driver's volume limit.
@@ -99,7 +100,9 @@ impl Reason {
             Self::Insufficient { .. } => Plugins::NODE_RESOURCES_FIT,
             Self::Spread | Self::SpreadMissingLabel => Plugins::POD_TOPOLOGY_SPREAD,
             Self::Affinity | Self::AntiAffinity | Self::ExistingAntiAffinity => Plugins::INTER_POD_AFFINITY,
-            Self::VolumeNodeAffinity | Self::VolumeZone | Self::NoVolume => Plugins::VOLUME_BINDING,
+            Self::VolumeNodeAffinity | Self::VolumeZone | Self::NoVolume | Self::NoStorage => {
+                Plugins::VOLUME_BINDING
+            }
             Self::ClaimInUse => Plugins::VOLUME_RESTRICTIONS,
             Self::VolumeLimit => Plugins::NODE_VOLUME_LIMITS,
             Self::ClaimElsewhere | Self::NoDevices | Self::Devices(_) | Self::DeviceSelector(_) => {
@@ -158,6 +161,7 @@ impl Reason {
                 "node has pod using PersistentVolumeClaim with the same name and ReadWriteOncePod access mode"
             }
             Self::VolumeLimit => "node(s) exceed max volume count",
+            Self::NoStorage => "node(s) did not have enough free storage",
             Self::NoVolume => "node(s) didn't find available persistent volumes to bind",
             Self::ClaimElsewhere => "resourceclaim not available on the node",
             Self::NoDevices => "cannot allocate all claims",

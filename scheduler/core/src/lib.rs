@@ -33,4 +33,4 @@ pub use preemption::{Budget, Preemption, preempt, waits_for_victims};
 pub use profile::{Configuration, ConfigurationError, Profiles};
 pub use queue::{Attempt, SchedulingQueue};
 pub use resources::Amounts;
-pub use volumes::{Claim, Class, Limits, SELECTED_NODE, Volume, VolumeAction, Volumes};
+pub use volumes::{Capacity, Claim, Class, Limits, SELECTED_NODE, Volume, VolumeAction, Volumes};

@@ -4,8 +4,10 @@
 //! are matched to a volume, or provisioned, on the chosen node. All other claims must be bound before scheduling. This
 //! module also has VolumeZone, and the `ReadWriteOncePod` rule of VolumeRestrictions.
 
+mod capacity;
 mod limits;
 
+pub use capacity::Capacity;
 pub use limits::Limits;
 
 use crate::diagnosis::Reason;
@@ -45,6 +47,9 @@ pub struct Volumes {
     pub classes: BTreeMap<String, Class>,
     /// The CSI volume limits by node name.
     pub limits: BTreeMap<String, Limits>,
+    pub capacities: BTreeMap<String, Capacity>,
+    /// The `storageCapacity` of each CSIDriver.
+    pub reports_capacity: BTreeMap<String, bool>,
     assumed: Assumed,
 }
 
@@ -353,7 +358,7 @@ impl Volumes {
     pub fn actions(&self, pod: &PodInfo, node: &str, info: &NodeInfo) -> Vec<VolumeAction> {
         self.needs(pod)
             .ok()
-            .and_then(|needs| needs.plan(node, info))
+            .and_then(|needs| needs.plan(node, info).ok())
             .unwrap_or_default()
     }
 
@@ -415,16 +420,16 @@ impl VolumeNeeds<'_> {
         if !self.bound.iter().all(|volume| volume.is_in_zone_of(&node.labels)) {
             return Err(Reason::VolumeZone);
         }
-        if self.unbound.is_empty() || self.plan(name, node).is_some() {
+        if self.unbound.is_empty() {
             return Ok(());
         }
-        Err(Reason::NoVolume)
+        self.plan(name, node).map(drop)
     }
 
-    /// Picks the smallest matching volume for each unbound claim, or else provisions one. Returns `None` if
+    /// Picks the smallest matching volume for each unbound claim, or else provisions one. Fails if
     /// neither is possible on this node.
-    fn plan(&self, name: &str, node: &NodeInfo) -> Option<Vec<VolumeAction>> {
-        let all = self.all?;
+    fn plan(&self, name: &str, node: &NodeInfo) -> Result<Vec<VolumeAction>, Reason> {
+        let all = self.all.ok_or(Reason::NoVolume)?;
         let mut actions = Vec::new();
         let mut taken: BTreeSet<&str> = BTreeSet::new();
         for (key, claim, class) in &self.unbound {
@@ -432,7 +437,7 @@ impl VolumeNeeds<'_> {
             if !selected.is_empty() {
                 // A volume is already being provisioned for the claim, so only the node selected for it fits.
                 if selected != name {
-                    return None;
+                    return Err(Reason::NoVolume);
                 }
                 actions.push(VolumeAction::Provision { claim: key.clone() });
                 continue;
@@ -461,11 +466,14 @@ impl VolumeNeeds<'_> {
                     });
                 }
                 None if class.provisions_for(node) => {
+                    if !all.has_room(claim, class, &node.labels) {
+                        return Err(Reason::NoStorage);
+                    }
                     actions.push(VolumeAction::Provision { claim: key.clone() });
                 }
-                None => return None,
+                None => return Err(Reason::NoVolume),
             }
         }
-        Some(actions)
+        Ok(actions)
     }
 }

@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::api::resource::v1::{DeviceClass, ResourceClaim, ResourceSlice};
-use k8s_openapi::api::storage::v1::{CSINode, StorageClass};
+use k8s_openapi::api::storage::v1::{CSIDriver, CSINode, CSIStorageCapacity, StorageClass};
 use kube::runtime::watcher::Config;
 use kube::{Api, Client};
 use kubeclient::{Degraded, Index, Informer, is_unreadable};
@@ -57,6 +57,8 @@ watches! {
     volumes: PersistentVolume = identity,
     classes: StorageClass = identity,
     storage_nodes: CSINode = identity,
+    storage_drivers: CSIDriver = identity,
+    capacities: CSIStorageCapacity = identity,
     device_claims: ResourceClaim = read_device_claim,
     device_classes: DeviceClass = identity,
     device_slices: ResourceSlice = identity,

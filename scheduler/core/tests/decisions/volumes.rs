@@ -3,7 +3,7 @@
 use super::{cluster, info, merge, node, pod};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::StorageClass;
-use scheduler_core::{Claim, Class, PodInfo, Volume, VolumeAction, Volumes, schedule};
+use scheduler_core::{Capacity, Claim, Class, PodInfo, Volume, VolumeAction, Volumes, schedule};
 use serde_json::{Value, json};
 use std::sync::Arc;
 
@@ -219,4 +219,34 @@ fn folders_are_provisioned_only_on_nodes_that_have_a_directory_for_them() {
         schedule(&mut cluster, &volumes, &user, None, |_| 0).expect("room"),
         "ours"
     );
+}
+
+#[test]
+fn a_volume_is_provisioned_only_where_its_driver_reports_room() {
+    let full = "0/1 nodes are available: 1 node(s) did not have enough free storage.";
+    for (is_reported, change, wanted) in [
+        (true, json!({}), "n1"),
+        (true, json!({"maximumVolumeSize": "1Mi"}), full),
+        (false, json!({"maximumVolumeSize": "1Mi"}), "n1"),
+        (true, json!({"storageClassName": "other"}), full),
+        (
+            true,
+            json!({"nodeTopology": {"matchLabels": {"rack": "2"}}}),
+            full,
+        ),
+    ] {
+        let mut volumes = matched(json!({}), json!({}), json!({"provisioner": "disks"}));
+        volumes.volumes.clear();
+        volumes.reports_capacity.insert("disks".to_owned(), is_reported);
+        let mut object = json!({"storageClassName": "slow", "capacity": "1Gi", "nodeTopology": {}});
+        merge(&mut object, change);
+        let capacity = Capacity::new(&serde_json::from_value(object).unwrap()).unwrap();
+        volumes.capacities.insert("default/room".to_owned(), capacity);
+        let mut cluster = cluster(vec![node("n1", json!({}))], vec![]);
+        let decision = schedule(&mut cluster, &volumes, &with_claim("new", "c"), None, |_| 0);
+        assert_eq!(
+            decision.unwrap_or_else(|no_fit| no_fit.diagnosis.message()),
+            wanted
+        );
+    }
 }

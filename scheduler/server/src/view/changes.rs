@@ -5,9 +5,9 @@ use crate::watches::Watches;
 use k8s_openapi::api::core::v1::{Namespace, PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::api::resource::v1::{DeviceClass, ResourceClaim, ResourceSlice};
-use k8s_openapi::api::storage::v1::{CSINode, StorageClass};
+use k8s_openapi::api::storage::v1::{CSIDriver, CSINode, CSIStorageCapacity, StorageClass};
 use kubeclient::{Change, Changes};
-use scheduler_core::{Claim, Class, Limits, NodeInfo, Plugins, PodInfo, Volume};
+use scheduler_core::{Capacity, Claim, Class, Limits, NodeInfo, Plugins, PodInfo, Volume};
 use std::sync::Arc;
 
 /// How many changes of pods are applied before other tasks may run.
@@ -22,6 +22,8 @@ pub(super) struct Subscriptions {
     volumes: Changes<PersistentVolume>,
     classes: Changes<StorageClass>,
     storage_nodes: Changes<CSINode>,
+    storage_drivers: Changes<CSIDriver>,
+    capacities: Changes<CSIStorageCapacity>,
     budgets: Changes<PodDisruptionBudget>,
     device_claims: Changes<ResourceClaim>,
     device_classes: Changes<DeviceClass>,
@@ -38,6 +40,8 @@ impl Subscriptions {
             volumes: watches.volumes.subscribe(),
             classes: watches.classes.subscribe(),
             storage_nodes: watches.storage_nodes.subscribe(),
+            storage_drivers: watches.storage_drivers.subscribe(),
+            capacities: watches.capacities.subscribe(),
             budgets: watches.budgets.subscribe(),
             device_claims: watches.device_claims.subscribe(),
             device_classes: watches.device_classes.subscribe(),
@@ -56,6 +60,8 @@ impl Subscriptions {
             () = self.volumes.ready() => {}
             () = self.classes.ready() => {}
             () = self.storage_nodes.ready() => {}
+            () = self.storage_drivers.ready() => {}
+            () = self.capacities.ready() => {}
             () = self.budgets.ready() => {}
             () = self.device_claims.ready() => {}
             () = self.device_classes.ready() => {}
@@ -87,6 +93,16 @@ impl View {
             let limits = change.new.map(|node| Limits::new(&node));
             keep(&mut self.volumes.limits, change.key, limits);
             self.wake(Plugins::NODE_VOLUME_LIMITS);
+        }
+        while let Some(change) = self.suspects.next(&mut self.changes.storage_drivers) {
+            let reports = change.new.and_then(|driver| driver.spec.storage_capacity);
+            keep(&mut self.volumes.reports_capacity, change.key, reports);
+            self.wake(Plugins::VOLUME_BINDING);
+        }
+        while let Some(change) = self.suspects.next(&mut self.changes.capacities) {
+            let capacity = change.new.and_then(|capacity| Capacity::new(&capacity));
+            keep(&mut self.volumes.capacities, change.key, capacity);
+            self.wake(Plugins::VOLUME_BINDING);
         }
         while let Some(change) = self.suspects.next(&mut self.changes.volumes) {
             let volume = change.new.map(|volume| Volume::new(&volume));
