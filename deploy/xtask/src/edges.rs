@@ -305,6 +305,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "nodeagent-server-pods",
         &[
+            "duration",
             "http-client",
             "disk",
             "nodeagent-core",

@@ -65,7 +65,7 @@ pub enum Verdict {
     Reject(Rejection),
 }
 
-/// The reason and message of a rejected pod's status.
+/// The reason and message of a rejected pod's event.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rejection {
     pub reason: String,
@@ -88,7 +88,7 @@ impl Rejection {
     fn new(reason: &str, why: &dyn Display) -> Self {
         Self {
             reason: reason.to_owned(),
-            message: format!("Pod was rejected: {why}"),
+            message: why.to_string(),
         }
     }
 

@@ -1,5 +1,6 @@
 //! Turns a pod's spec into the runtime's configuration: environment, resources, security.
 
+mod annotations;
 mod app_armor;
 mod config;
 mod downward;
@@ -17,7 +18,7 @@ pub use environment::{EnvironmentSources, environment, service_environment};
 pub use references::{References, VolumeReferences, environment_files, references, volume_references};
 pub use resources::{
     ClassShares, PodCgroups, QosClass, cgroup_resources, class_shares, cpu_shares, pod_resources, qos_class,
-    saturating_sum,
+    saturating_sum, totals_as_limits,
 };
 pub(crate) use resources::{has_cgroup_limit, limited, requested};
 pub use security::{has_se_linux_options, has_strict_groups};
@@ -41,16 +42,34 @@ pub enum ConfigError {
     Resource(String),
     #[error("cannot find volume \"{volume}\" to mount into container \"{container}\"")]
     Volume { volume: String, container: String },
-    #[error("container has runAsNonRoot and image will run as root")]
-    RunsAsRoot,
-    #[error("container's runAsUser breaks non-root policy")]
-    RootRequested,
-    #[error(
-        "container has runAsNonRoot and image has non-numeric user ({0}), cannot verify user is non-root"
-    )]
-    UserNotNumeric(String),
+    #[error("{why} (pod: \"{pod}\", container: {container})")]
+    MayBeRoot {
+        why: RootUser,
+        pod: String,
+        container: String,
+    },
+    #[error("unable to find target container {0}")]
+    NoTarget(String),
     #[error("{0}")]
     Invalid(String),
     #[error(transparent)]
     TooLarge(#[from] crate::TooLarge),
+}
+
+/// Why `runAsNonRoot` keeps a container from starting.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum RootUser {
+    #[error("container's runAsUser breaks non-root policy")]
+    Requested,
+    #[error("container has runAsNonRoot and image will run as root")]
+    OfImage,
+    #[error(
+        "container has runAsNonRoot and image has non-numeric user ({0}), cannot verify user is non-root"
+    )]
+    NotNumeric(String),
+    /// A runtime may cut such a number down to 0.
+    #[error(
+        "container has runAsNonRoot and image has an invalid user id ({0}). (Must be 1-(2147483647)): must be between 0 and 2147483647, inclusive"
+    )]
+    OutOfRange(i64),
 }

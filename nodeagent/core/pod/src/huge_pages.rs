@@ -49,9 +49,8 @@ impl HugePages {
         self.limits(&amounts)
     }
 
-    /// Empty pools get no limit, so that a machine without huge pages needs no `hugetlb` controller.
     fn limits(&self, amounts: &Amounts) -> Vec<(String, i64)> {
-        let limits = self.0.iter().filter(|(_, pool)| *pool > 0).map(|(size, _)| {
+        let limits = self.0.iter().map(|(size, _)| {
             let size = binary_quantity(*size);
             let limit = amounts.get(&format!("hugepages-{size}"));
             (size.replace('i', "B"), limit.map_or(0, quantity::Quantity::value))
@@ -86,7 +85,13 @@ mod tests {
         let limited = |amount: &str| json!({"limits": {"hugepages-2Mi": amount}});
         let spec = json!({"resources": limited("8Mi"), "containers": [{"resources": limited("2Mi")}, {}]});
         let pod: Pod = serde_json::from_value(json!({"spec": spec})).unwrap();
-        let limits = |bytes| [("2MB".to_owned(), bytes), ("1GB".to_owned(), 0)];
+        let limits = |bytes| {
+            [
+                ("64KB".to_owned(), 0),
+                ("2MB".to_owned(), bytes),
+                ("1GB".to_owned(), 0),
+            ]
+        };
         let containers = &pod.spec.as_ref().unwrap().containers;
         assert_eq!(pages.pod_limits(&pod), limits(8 << 20));
         assert_eq!(pages.container_limits(&pod, &containers[0]), limits(2 << 20));

@@ -9,7 +9,9 @@
 pub mod admission;
 mod cgroup_driver;
 mod container;
+mod go_json;
 mod huge_pages;
+mod image_name;
 mod lifecycle;
 mod limits;
 mod name_resolution;
@@ -23,24 +25,23 @@ mod status;
 pub use admission::ResizePending;
 pub use cgroup_driver::CgroupDriver;
 pub use container::{
-    ClassShares, ConfigError, EnvironmentSources, NodeInfo, PodCgroups, QosClass, References, VolumePaths,
-    VolumeReferences, cgroup_resources, class_shares, container_config, cpu_shares, environment,
+    ClassShares, ConfigError, EnvironmentSources, NodeInfo, PodCgroups, QosClass, References, RootUser,
+    VolumePaths, VolumeReferences, cgroup_resources, class_shares, container_config, cpu_shares, environment,
     environment_files, expand, field_value, has_se_linux_options, has_strict_groups, linux_resources,
     pod_resources, qos_class, references, resource_value, sandbox_config, saturating_sum,
-    service_environment, volume_references,
+    service_environment, totals_as_limits, volume_references,
 };
 pub use huge_pages::{HugePages, binary_quantity};
-pub use lifecycle::{Action, Plan, StopCause, plan};
+pub use image_name::{ImageNameError, with_default_tag};
+pub use lifecycle::{Action, Plan, PodEvent, ResizeStep, StopCause, plan};
 pub use limits::{Budget, MAX_GRACE_SECONDS, TooLarge};
-pub use name_resolution::{DnsSettings, ResolvConf, hostname, hosts_file, resolv_conf};
+pub use name_resolution::{DnsSettings, ResolvConf, dns_warnings, hostname, hosts_file, resolv_conf};
 pub use observation::{ContainerState, ObservedContainer, ObservedSandbox, PodObservation};
 pub use pod_model::{
     CONFIG_SOURCE, ContainerKind, PodContainer, PodModel, RestartPolicy, has_files, is_critical,
     is_read_only, is_static, priority,
 };
-pub use pod_state::{
-    CrashBackoff, PodState, SHUT_DOWN, TerminationCause, TrackedContainer, WHOLE_POD, Waiting,
-};
+pub use pod_state::{CrashBackoff, PodState, SHUT_DOWN, TerminationCause, TrackedContainer, Waiting};
 pub use probe::{
     HandlerTarget, ProbeKind, ProbeOutcome, ProbeSettings, ProbeTracker, handler_target, probe_settings,
     resolve_port,

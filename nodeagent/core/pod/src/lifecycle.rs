@@ -4,12 +4,18 @@
 //! Follows kubelet `pkg/kubelet/kuberuntime` (`computePodActions`, `computeInitContainerActions`) and
 //! `pkg/kubelet/pod_workers.go` of Kubernetes 1.36.
 
+mod events;
+mod resizing;
 mod restart_all;
 mod starting;
 mod stopping;
 
+pub use events::PodEvent;
+pub(crate) use events::ResizeReport;
+pub use resizing::ResizeStep;
+
 use crate::observation::PodObservation;
-use crate::pod_model::PodModel;
+use crate::pod_model::{ContainerKind, PodContainer, PodModel, RestartPolicy};
 use crate::pod_state::PodState;
 use crate::status::{StatusInputs, pod_status};
 use jiff::{SignedDuration, Timestamp};
@@ -21,7 +27,10 @@ pub enum StopCause {
     PodStops,
     LivenessFailed,
     StartupFailed,
+    PostStartFailed,
     SpecChanged,
+    /// The runtime doesn't know whether the container runs.
+    StateUnknown,
     /// A change of the container's resources requires a restart.
     Resized,
     SandboxLost,
@@ -30,25 +39,38 @@ pub enum StopCause {
 }
 
 impl StopCause {
-    pub fn message(&self, container: &str) -> String {
+    pub fn message(&self, model: &PodModel, name: &str) -> String {
+        let (subject, sequel) = match model.container(name) {
+            Some(container) if container.kind != ContainerKind::Regular => ("Init container", ""),
+            Some(container) if self.restarts(model, container) => ("Container", ", will be restarted"),
+            _ => ("Container", ""),
+        };
         match self {
-            Self::PodStops => format!("Stopping container {container}"),
-            Self::LivenessFailed => {
-                format!("Container {container} failed liveness probe, will be restarted")
+            Self::PodStops | Self::SandboxLost => format!("Stopping container {name}"),
+            Self::LivenessFailed => format!("{subject} {name} failed liveness probe{sequel}"),
+            Self::StartupFailed => format!("{subject} {name} failed startup probe{sequel}"),
+            Self::SpecChanged => format!("{subject} {name} definition changed{sequel}"),
+            Self::StateUnknown => format!("{subject} is in \"unknown\" state, try killing it before restart"),
+            Self::Resized => format!("Container {name} resize requires restart"),
+            Self::PodRestarts => "killing".to_owned(),
+            Self::PostStartFailed => "FailedPostStartHook".to_owned(),
+        }
+    }
+
+    /// Whether the container is started again, whatever its exit code.
+    fn restarts(&self, model: &PodModel, container: &PodContainer) -> bool {
+        match self {
+            Self::SpecChanged | Self::Resized => true,
+            Self::LivenessFailed | Self::StartupFailed => {
+                container.restart_policy(model.restart_policy) != RestartPolicy::Never
             }
-            Self::StartupFailed => format!("Container {container} failed startup probe, will be restarted"),
-            Self::SpecChanged => format!("Container {container} definition changed, will be restarted"),
-            Self::Resized => format!("Container {container} resize requires restart"),
-            Self::PodRestarts => {
-                format!("Container {container} will be restarted with all others of the pod")
-            }
-            Self::SandboxLost => "Pod sandbox changed, it will be killed and re-created.".to_owned(),
+            _ => false,
         }
     }
 }
 
 /// One operation for the caller to execute. All actions of a plan may run concurrently.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 pub enum Action {
     CreateSandbox {
         attempt: u32,
@@ -70,13 +92,14 @@ pub enum Action {
         name: String,
         grace_seconds: i64,
     },
-    /// Sets the resources of a running container and its pod according to the current spec.
+    /// Changes one resource of a running container.
     Resize {
         id: String,
         name: String,
+        step: ResizeStep,
     },
-    /// Applies the pod-level resources of the current spec to the pod's cgroup.
-    ResizePod,
+    /// Changes one setting of the pod's cgroup.
+    ResizePod(ResizeStep),
     StopSandbox {
         id: String,
     },
@@ -98,6 +121,7 @@ pub enum Action {
 pub struct Plan {
     pub actions: Vec<Action>,
     pub status: PodStatus,
+    pub events: Vec<PodEvent>,
     pub wake_after: Option<SignedDuration>,
     /// Whether all containers have stopped and none will be restarted.
     pub finished: bool,
@@ -119,6 +143,7 @@ pub fn plan(
         finished = stopping::plan(model, observed, state, now, &mut actions);
     } else {
         starting::plan(model, observed, state, now, &mut actions, &mut wake);
+        events::follow_resize(model, observed, state);
         if let Some(deadline) = state.active_deadline(model) {
             wake.at(deadline, now);
         }
@@ -127,6 +152,7 @@ pub fn plan(
     Plan {
         actions,
         status,
+        events: std::mem::take(&mut state.events),
         wake_after: wake.after,
         finished,
     }

@@ -69,23 +69,44 @@ impl ResolvConf {
         }
     }
 
-    /// Removes duplicates, and truncates servers and search domains to the limits of resolvers.
-    fn fit_limits(&mut self) {
-        for list in [&mut self.servers, &mut self.searches] {
-            let mut seen = BTreeSet::new();
-            list.retain(|item| seen.insert(item.clone()));
-        }
+    /// Truncates servers and search domains to the limits of resolvers. Returns a warning for each list that was cut.
+    fn fit_limits(&mut self) -> Vec<String> {
+        let (servers, searches) = (self.servers.len(), self.searches.len());
         self.servers.truncate(MAX_SERVERS);
         self.searches.truncate(MAX_SEARCHES);
         self.searches.retain(|domain| domain.len() <= MAX_DOMAIN);
         while self.searches.join(" ").len() > MAX_SEARCH_LINE {
             self.searches.pop();
         }
+        let mut warnings = Vec::new();
+        for (title, items, line, left, before) in [
+            ("Nameserver", "nameservers", "nameserver", &self.servers, servers),
+            ("Search Line", "search paths", "search", &self.searches, searches),
+        ] {
+            if left.len() < before {
+                let left = left.join(" ");
+                warnings.push(format!(
+"{title} limits were exceeded, some {items} have been omitted, the applied {line} line is: {left}"
+));
+            }
+        }
+        warnings
     }
 }
 
 /// The contents of the pod's resolv.conf according to `dnsPolicy` and `dnsConfig`.
 pub fn resolv_conf(model: &PodModel, settings: &DnsSettings) -> ResolvConf {
+    let mut conf = wanted(model, settings);
+    conf.fit_limits();
+    conf
+}
+
+/// Says what [`resolv_conf`] has to leave out.
+pub fn dns_warnings(model: &PodModel, settings: &DnsSettings) -> Vec<String> {
+    wanted(model, settings).fit_limits()
+}
+
+fn wanted(model: &PodModel, settings: &DnsSettings) -> ResolvConf {
     let spec = model.pod.spec.as_ref();
     let policy = spec
         .and_then(|s| s.dns_policy.as_deref())
@@ -118,13 +139,16 @@ pub fn resolv_conf(model: &PodModel, settings: &DnsSettings) -> ResolvConf {
         conf.searches.extend(own.searches.iter().flatten().cloned());
         for option in own.options.iter().flatten() {
             let name = option.name.clone().unwrap_or_default();
-            conf.set_option(match &option.value {
+            conf.set_option(match option.value.as_ref().filter(|value| !value.is_empty()) {
                 Some(value) => format!("{name}:{value}"),
                 None => name,
             });
         }
     }
-    conf.fit_limits();
+    for list in [&mut conf.servers, &mut conf.searches] {
+        let mut seen = BTreeSet::new();
+        list.retain(|item| seen.insert(item.clone()));
+    }
     conf
 }
 

@@ -14,8 +14,9 @@ use std::sync::Arc;
 /// The priority of `system-cluster-critical`. Pods at or above it are critical.
 const CRITICAL_PRIORITY: i32 = 2_000_000_000;
 
-/// The annotation that says where a static pod comes from.
+/// The annotation that says where a pod comes from.
 pub const CONFIG_SOURCE: &str = "kubernetes.io/config.source";
+const CONFIG_SEEN: &str = "kubernetes.io/config.seen";
 
 /// The action of a restart rule that restarts all containers of the pod.
 const RESTART_ALL: &str = "RestartAllContainers";
@@ -85,16 +86,18 @@ impl PodContainer {
         if matches!(self.rule_after(exit_code), Some("Restart" | RESTART_ALL)) {
             return true;
         }
-        let policy = self
-            .spec
-            .restart_policy
-            .as_deref()
-            .map_or(pod_policy, parse_restart_policy);
-        match (self.kind, policy) {
+        match (self.kind, self.restart_policy(pod_policy)) {
             (_, RestartPolicy::Never) => false,
             (ContainerKind::Init, _) | (_, RestartPolicy::OnFailure) => exit_code != 0,
             (_, RestartPolicy::Always) => true,
         }
+    }
+
+    pub(crate) fn restart_policy(&self, of_pod: RestartPolicy) -> RestartPolicy {
+        self.spec
+            .restart_policy
+            .as_deref()
+            .map_or(of_pod, parse_restart_policy)
     }
 
     /// Whether the whole pod is restarted after a container ended with `exit_code`.
@@ -201,6 +204,25 @@ impl PodModel {
         let spec = self.allocated.spec.as_ref()?;
         let mut all = spec.init_containers.iter().flatten().chain(&spec.containers);
         all.find(|container| container.name == name)?.resources.as_ref()
+    }
+
+    /// Returns the pod's name as the kubelet writes it in messages.
+    pub fn full_name(&self) -> String {
+        format!("{}_{}({})", self.name, self.namespace, self.uid)
+    }
+
+    /// Returns the pod's annotations with those that the kubelet adds. The pod counts as seen since its creation, so that
+    /// a restart of the agent changes no file of a downward API volume.
+    pub fn annotations(&self) -> BTreeMap<String, String> {
+        let meta = &self.pod.metadata;
+        let mut all = meta.annotations.clone().unwrap_or_default();
+        if !is_static(&self.pod) {
+            all.insert(CONFIG_SOURCE.to_owned(), "api".to_owned());
+        }
+        if let Some(created) = &meta.creation_timestamp {
+            all.insert(CONFIG_SEEN.to_owned(), format!("{:.9}", created.0));
+        }
+        all
     }
 
     pub fn container(&self, name: &str) -> Option<&PodContainer> {

@@ -6,6 +6,7 @@ pub use backoff::CrashBackoff;
 
 use crate::admission::{ResizePending, actuated};
 use crate::container::pod_resources;
+use crate::lifecycle::{PodEvent, ResizeReport};
 use crate::observation::{ContainerState, ObservedContainer, PodObservation};
 use crate::pod_model::{ContainerKind, PodContainer, PodModel, RestartPolicy};
 use jiff::{SignedDuration, Timestamp};
@@ -13,8 +14,6 @@ use k8s_openapi::api::core::v1::{ContainerStatus, ResourceRequirements, Resource
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The key that stands for the whole pod in collections that are otherwise keyed by container ID.
-pub const WHOLE_POD: &str = "pod";
 /// The status reason of a pod that was terminated by a node shutdown.
 pub const SHUT_DOWN: &str = "Terminated";
 /// The status reason of a pod that has made room for a critical pod.
@@ -40,6 +39,10 @@ pub struct TrackedContainer {
     pub last_attempt: Option<u32>,
     pub waiting: Option<Waiting>,
     pub crash: CrashBackoff,
+    /// The runtime ID of the last attempt whose back-off was reported.
+    pub backed_off: String,
+    /// The runtime ID of the last attempt that was stopped to be restarted.
+    pub replaced: Option<String>,
     /// The runtime ID of the container instance that the stored probe results belong to.
     pub probed_id: String,
     pub startup: Option<bool>,
@@ -112,14 +115,19 @@ pub struct PodState {
     pub pod_resources: Option<ResourceRequirements>,
     /// Whether the runtime has recursive read-only mounts. It is known once a container that wants one was created.
     pub recursive_read_only: Option<bool>,
-    /// Runtime IDs of the containers that are being resized, and [`WHOLE_POD`] while the pod's cgroup is.
-    pub resizing: BTreeSet<String>,
+    /// Whether a step of a resize is in flight.
+    pub is_resizing: bool,
     /// Why the requested resize can't be applied now.
     pub resize_pending: Option<ResizePending>,
     /// The health of the allocated devices, by the name of the regular container.
     pub devices: BTreeMap<String, Vec<ResourceStatus>>,
-    /// The last failure to resize each container, by runtime ID.
-    pub resize_waiting: BTreeMap<String, Waiting>,
+    /// The failure of the last step of a resize.
+    pub resize_waiting: Option<Waiting>,
+    pub resize_report: ResizeReport,
+    /// The runtime ID of the last sandbox whose loss was reported.
+    pub lost_sandbox: String,
+    /// The events for the next plan.
+    pub events: Vec<PodEvent>,
 }
 
 impl PodState {
@@ -129,6 +137,7 @@ impl PodState {
 
     /// Handles a change of the pod. A container with a new image or new resources doesn't wait out its back-off.
     pub fn respecify(&mut self, old: &PodModel, new: &PodModel) {
+        let mut is_resized = old.own_resources() != new.own_resources();
         for container in &new.containers {
             let Some(old) = old.container(container.name()) else {
                 continue;
@@ -138,8 +147,42 @@ impl PodState {
             }
             if old.spec.resources != container.spec.resources {
                 self.container(container.name()).crash.reset();
+                is_resized = true;
             }
         }
+        // Before the first plan, the change may go back to what an earlier agent has granted.
+        if is_resized && self.start_time.is_some() {
+            (self.resize_report.is_granted, self.resize_waiting) = (true, None);
+        }
+    }
+
+    /// Records that a step of a resize was applied to the container with this runtime ID, or else to the pod.
+    pub fn resized(&mut self, id: Option<String>, result: Result<ResourceRequirements, Waiting>) {
+        (self.is_resizing, self.resize_waiting) = (false, None);
+        match (result, id) {
+            (Ok(has), Some(id)) => {
+                self.resources.insert(id, Some(has));
+            }
+            (Ok(has), None) => self.pod_resources = Some(has),
+            (Err(waiting), _) => self.resize_waiting = Some(waiting),
+        }
+    }
+
+    /// Whether another attempt follows the one that has `ended`.
+    pub(crate) fn restarts(
+        &self,
+        model: &PodModel,
+        container: &PodContainer,
+        ended: &ObservedContainer,
+    ) -> bool {
+        self.is_replaced(container.name(), &ended.id)
+            || container.restarts_after(ended.exit_code, model.restart_policy)
+    }
+
+    pub(crate) fn is_replaced(&self, name: &str, id: &str) -> bool {
+        self.containers
+            .get(name)
+            .is_some_and(|tracked| tracked.replaced.as_deref() == Some(id))
     }
 
     /// Terminates the pod permanently. The first cause stays, but a later one can shorten the grace period.
@@ -219,7 +262,9 @@ impl PodState {
                 let name = container.name().to_owned();
                 let state = self.containers.entry(name).or_default();
                 if latest.spec_hash == container.hash() {
-                    state.crash.note(latest);
+                    state
+                        .crash
+                        .note(latest, state.replaced.as_ref() == Some(&latest.id));
                 } else {
                     state.crash.start_over(latest);
                 }
@@ -240,15 +285,13 @@ impl PodState {
         }
         let of_containers = self.containers.values_mut().filter_map(|c| c.waiting.as_mut());
         let waits = of_containers.chain(&mut self.sandbox_waiting);
-        for waiting in waits.chain(self.resize_waiting.values_mut()) {
+        for waiting in waits.chain(&mut self.resize_waiting) {
             if waiting.retry_at.duration_since(now) > MAX_WAIT {
                 waiting.retry_at = now;
             }
         }
         let alive: BTreeSet<&str> = observed.containers.iter().map(|c| c.id.as_str()).collect();
         self.resources.retain(|id, _| alive.contains(id.as_str()));
-        self.resize_waiting
-            .retain(|id, _| id == WHOLE_POD || alive.contains(id.as_str()));
         self.stopped_sandboxes
             .retain(|id| observed.sandboxes.iter().any(|s| s.id == *id));
         self.hooks.retain(|id, _| alive.contains(id.as_str()));
@@ -305,9 +348,14 @@ impl PodState {
             .active_deadline(model)
             .is_some_and(|deadline| deadline <= now)
         {
+            let (reason, message) = (
+                "DeadlineExceeded",
+                "Pod was active on the node longer than the specified deadline",
+            );
+            self.events.push(PodEvent::normal(reason, message.to_owned()));
             self.cause = Some(TerminationCause {
-                reason: "DeadlineExceeded".to_owned(),
-                message: "Pod was active on the node longer than the specified deadline".to_owned(),
+                reason: reason.to_owned(),
+                message: message.to_owned(),
                 is_disruption: false,
                 grace_seconds: None,
             });
@@ -324,7 +372,7 @@ impl PodState {
         };
         let final_exit_code = |container: &PodContainer| {
             let code = match observed.latest(container.name()) {
-                Some(latest) if is_restarted(latest) => None,
+                Some(latest) if is_restarted(latest) || self.is_replaced(&latest.name, &latest.id) => None,
                 Some(latest) => (latest.state == ContainerState::Exited).then_some(latest.exit_code),
                 None => is_lost(model, container).then_some(KILLED),
             };

@@ -145,17 +145,18 @@ pub enum HandlerTarget {
 }
 
 impl HandlerTarget {
-    /// Expands `$(NAME)` in a probe's command, using the container's variables that have literal values.
+    /// Expands `$(NAME)` in a probe's command, where a variable without a literal value is empty.
     #[must_use]
     pub fn with_variables(self, container: &PodContainer) -> Self {
         let Self::Exec(command) = self else { return self };
         let variables = container.spec.env.iter().flatten();
-        let values: BTreeMap<&str, Option<&str>> =
-            variables.map(|v| (v.name.as_str(), v.value.as_deref())).collect();
+        let values: BTreeMap<&str, &str> = variables
+            .map(|v| (v.name.as_str(), v.value.as_deref().unwrap_or_default()))
+            .collect();
         let mut budget = Budget::new("the variables in the command", MAX_VARIABLE_BYTES);
         let words = command
             .iter()
-            .map(|word| expand(word, &mut budget, |name| *values.get(name)?));
+            .map(|word| expand(word, &mut budget, |name| values.get(name).copied()));
         words
             .collect::<Result<_, _>>()
             .map_or_else(Self::TooLarge, Self::Exec)

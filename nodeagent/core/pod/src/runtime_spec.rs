@@ -17,6 +17,8 @@ pub mod annotation {
     pub const RESTART_COUNT: &str = "io.kubernetes.container.restartCount";
     pub const TERMINATION_MESSAGE_PATH: &str = "io.kubernetes.container.terminationMessagePath";
     pub const TERMINATION_MESSAGE_POLICY: &str = "io.kubernetes.container.terminationMessagePolicy";
+    pub const PRE_STOP: &str = "io.kubernetes.container.preStopHandler";
+    pub const PORTS: &str = "io.kubernetes.container.ports";
     pub const GRACE_PERIOD: &str = "io.kubernetes.pod.terminationGracePeriod";
 }
 
@@ -105,6 +107,7 @@ pub struct PortMapping {
     /// `TCP`, `UDP` or `SCTP`.
     pub protocol: String,
     pub container_port: i32,
+    /// Zero if the port isn't forwarded.
     pub host_port: i32,
     pub host_ip: String,
 }
@@ -135,6 +138,9 @@ pub struct SandboxConfig {
     pub strict_groups: bool,
     pub seccomp: SecurityProfile,
     pub runtime_handler: String,
+    /// The sum of the containers' resources, by which runtimes size a virtual machine.
+    pub resources: LinuxResources,
+    pub overhead: LinuxResources,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -207,6 +213,10 @@ pub struct LinuxResources {
     pub oom_score_adj: i64,
     /// Whether the OOM killer kills all processes of the container (`memory.oom.group`) instead of only one.
     pub oom_kills_all: bool,
+    /// The limit of memory and swap together, on cgroup v1.
+    pub memory_and_swap_bytes: i64,
+    /// Whether `memory.swap.max` is zero, on cgroup v2.
+    pub forbids_swap: bool,
     /// The bytes of huge pages by the kernel's name of their size, such as `2MB`. Here, zero allows none.
     pub huge_pages: Vec<(String, i64)>,
 }

@@ -7,12 +7,13 @@ mod conditions;
 mod containers;
 mod phase;
 
+pub(crate) use conditions::RESIZING;
 pub use conditions::is_own_condition;
 
 use crate::container::{has_cgroup_limit, pod_resources, qos_class};
 use crate::observation::PodObservation;
 use crate::pod_model::{ContainerKind, PodModel};
-use crate::pod_state::{PodState, SHUT_DOWN, WHOLE_POD, restart_all_triggers};
+use crate::pod_state::{PodState, SHUT_DOWN, restart_all_triggers};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{HostIP, PodIP, PodStatus, ResourceRequirements};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -66,7 +67,7 @@ pub(crate) fn pod_status(
         // A pod that was only stopped for a node shutdown hasn't ended, because it restarts after the next boot.
         let rests = state.shutdown_grace_seconds.is_some() && state.cause.is_none() && !model.is_deleted();
         let ended = terminating && !still && !rests;
-        phase::phase(model, &init, &regular, ended)
+        phase::phase(model, state, &init, &regular, ended)
     };
     let cause = state.cause.as_ref();
     // A rejected pod has no container statuses, as upstream. kubectl would show them instead of the reason.
@@ -75,7 +76,13 @@ pub(crate) fn pod_status(
         true => inputs.host_ips.clone(),
         false => pod_ips(observed, &api),
     };
-    let conditions = conditions::conditions(
+    let has_ended = is_terminal_phase(phase);
+    let host_ips = if was_admitted {
+        inputs.host_ips.as_slice()
+    } else {
+        &[]
+    };
+    let mut conditions = conditions::conditions(
         &conditions::Inputs {
             model,
             init: &init,
@@ -83,16 +90,17 @@ pub(crate) fn pod_status(
             phase,
             resizing: resizing(model, observed, state).filter(|_| state.resize_pending.is_none()),
             restarting,
-            resize_pending: state.resize_pending.as_ref(),
+            resize_pending: state.resize_pending.as_ref().filter(|_| !has_ended),
+            resize_generation: state.resize_report.started,
             disruption: state.cause.as_ref().and_then(|cause| cause.disruption()),
             sandbox_ready: observed.ready_sandbox().is_some() && !ips.is_empty(),
         },
         api.conditions.as_deref().unwrap_or_default(),
         now,
     );
+    conditions.retain(|condition| was_admitted || !is_own_condition(&condition.type_));
     // Others take a terminal phase to mean that the pod's resources are free, so it waits for the last container
     // (`mergePodStatus` in `pkg/kubelet/status/status_manager.go`).
-    let has_ended = is_terminal_phase(phase);
     let (phase, cause) = match has_ended && still && !model.api_phase_is_terminal() {
         true => (model.api_phase(), None),
         false => (phase, cause),
@@ -109,18 +117,12 @@ pub(crate) fn pod_status(
         phase: Some(phase.to_owned()),
         reason: cause.map(|c| c.reason.clone()).or(api.reason),
         message: cause.map(|c| c.message.clone()).or(api.message),
-        conditions: Some(conditions),
+        conditions: some(conditions),
         container_statuses: some(regular).filter(|_| was_admitted),
         init_container_statuses: some(init).filter(|_| was_admitted),
         ephemeral_container_statuses: some(ephemeral),
-        host_ip: inputs.host_ips.first().cloned(),
-        host_ips: some(
-            inputs
-                .host_ips
-                .iter()
-                .map(|ip| HostIP { ip: ip.clone() })
-                .collect(),
-        ),
+        host_ip: host_ips.first().cloned(),
+        host_ips: some(host_ips.iter().map(|ip| HostIP { ip: ip.clone() }).collect()),
         pod_ip: ips.first().cloned(),
         pod_ips: some(ips.into_iter().map(|ip| PodIP { ip }).collect()),
         qos_class: Some(
@@ -161,22 +163,27 @@ fn reported_resources(model: &PodModel, actual: &ResourceRequirements, phase: &s
 
 /// Returns `Some` while a resize hasn't been applied to a container or to the pod's cgroup yet. The inner value is the
 /// last error, if any.
-fn resizing(model: &PodModel, observed: &PodObservation, state: &PodState) -> Option<Option<String>> {
-    let running = observed.containers.iter().filter(|c| c.is_running());
-    let mut behind = running.filter(|c| {
+pub(crate) fn resizing(
+    model: &PodModel,
+    observed: &PodObservation,
+    state: &PodState,
+) -> Option<Option<String>> {
+    let mut running = observed.containers.iter().filter(|c| c.is_running());
+    let is_behind = running.any(|c| {
         let wanted = model.container(&c.name).map(|spec| &spec.spec.resources);
         let has = state.resources.get(&c.id);
         wanted.is_some() && has.is_some() && wanted != has
     });
-    let problem = |id: &String| state.resize_waiting.get(id).map(|w| w.message.clone());
-    let whole_pod = || {
-        let has = state.pod_resources.as_ref()?;
-        (*has != pod_resources(&model.allocated)).then(|| problem(&WHOLE_POD.to_owned()))
-    };
-    behind
-        .next()
-        .map(|container| problem(&container.id))
-        .or_else(whole_pod)
+    let is_pod_behind = state
+        .pod_resources
+        .as_ref()
+        .is_some_and(|has| *has != pod_resources(&model.allocated));
+    (is_behind || is_pod_behind).then(|| {
+        state
+            .resize_waiting
+            .as_ref()
+            .map(|waiting| waiting.message.clone())
+    })
 }
 
 fn pod_ips(observed: &PodObservation, api: &PodStatus) -> Vec<String> {

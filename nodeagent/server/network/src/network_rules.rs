@@ -54,6 +54,9 @@ fn set(context: &Context, rules: Rules, state: &RuleState) -> bool {
 /// controller would replace a rejected pod again and again.
 pub fn drop_reserved_host_ports(context: &Context, model: &PodModel, sandbox: &mut SandboxConfig) {
     sandbox.port_mappings.retain(|mapping| {
+        if mapping.host_port == 0 || model.host_network() {
+            return true;
+        }
         let Some(owner) = context.reserved.borrow().host_port_owner(mapping) else {
             return true;
         };

@@ -11,6 +11,7 @@ mod manifests;
 mod mirrors;
 mod port_check;
 mod prober;
+mod resize;
 mod sources;
 mod start;
 mod status_writer;

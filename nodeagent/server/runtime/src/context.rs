@@ -124,6 +124,7 @@ impl Context {
             cgroup_root: self.config.cgroup_root.clone(),
             cgroup_driver: self.config.cgroup_driver,
             has_cgroup_v2: self.host_facts.has_cgroup_v2,
+            limits_swap: self.own_node.limits_swap,
             cluster_domain: self.config.cluster_domain.clone(),
             masked_paths: self.host_facts.masked_paths.clone(),
         }

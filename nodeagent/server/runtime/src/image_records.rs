@@ -2,7 +2,7 @@
 
 use crate::runtime::{ImageInfo, Result, Runtime, RuntimeError};
 use disk::{Checkpoint, CheckpointError};
-use nodeagent_core::{CredentialId, ImageAccess, NamedImage, PullId, RegistryAuth};
+use nodeagent_core::{CredentialId, ImageAccess, NamedImage, PullId, RegistryAuth, SandboxConfig};
 use nodeagent_server_host::host::NodeHost;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -55,14 +55,24 @@ impl ImageRecords {
     }
 
     /// Pulls an image with the node's credentials or anonymously. All pods may use such an image.
-    pub async fn pull_for_all(&self, reference: &str, auth: Option<RegistryAuth>) -> Result<ImageInfo> {
-        let id = self.runtime.pull_image(reference, auth).await?;
+    pub async fn pull_for_all(
+        &self,
+        reference: &str,
+        auth: Option<RegistryAuth>,
+        sandbox: &SandboxConfig,
+    ) -> Result<ImageInfo> {
+        let id = self.runtime.pull_image(reference, auth, sandbox).await?;
         let image = self.pulled(&id, reference).await?;
         self.open(&image).await?;
         Ok(image)
     }
 
-    pub async fn pull(&self, reference: &str, credentials: PullCredentials) -> Result<ImageInfo> {
+    pub async fn pull(
+        &self,
+        reference: &str,
+        credentials: PullCredentials,
+        sandbox: &SandboxConfig,
+    ) -> Result<ImageInfo> {
         let running = Arc::new(());
         let pull = {
             let mut state = self.state().await?;
@@ -73,7 +83,11 @@ impl ImageRecords {
             self.save(&mut state).await?;
             pull
         };
-        let result = match self.runtime.pull_image(reference, Some(credentials.auth)).await {
+        let result = match self
+            .runtime
+            .pull_image(reference, Some(credentials.auth), sandbox)
+            .await
+        {
             Ok(id) => Ok(self.pulled(&id, reference).await?),
             // The pull may have succeeded anyway, so leave it recorded as pending. `tidy` determines its outcome later.
             Err(error @ (RuntimeError::Unavailable(_) | RuntimeError::TimedOut)) => return Err(error),

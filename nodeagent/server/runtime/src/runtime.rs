@@ -36,6 +36,19 @@ pub enum RuntimeError {
     TimedOut,
 }
 
+impl RuntimeError {
+    /// Formats the error as grpc-go does. Some of the kubelet's messages have this form.
+    pub fn with_code(&self) -> String {
+        let (code, text) = match self {
+            Self::NotFound(text) => ("NotFound", text.as_str()),
+            Self::Failed(text) => ("Unknown", text.as_str()),
+            Self::Unavailable(text) => ("Unavailable", text.as_str()),
+            Self::TimedOut => ("DeadlineExceeded", "context deadline exceeded"),
+        };
+        format!("rpc error: code = {code} desc = {text}")
+    }
+}
+
 pub type Result<T> = std::result::Result<T, RuntimeError>;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -134,6 +147,10 @@ pub trait Runtime: Send + Sync + 'static {
     /// Stops a sandbox and kills its remaining containers. Succeeds if it is already stopped or gone.
     async fn stop_sandbox(&self, id: &str) -> Result<()>;
     async fn remove_sandbox(&self, id: &str) -> Result<()>;
+    /// Tells the runtime the new size of a pod. It needn't act on that.
+    async fn announce_resize(&self, _id: &str, _config: &SandboxConfig) -> Result<()> {
+        Ok(())
+    }
     /// Returns the PID of a process in the sandbox, through which its network namespace can be entered.
     async fn sandbox_pid(&self, id: &str) -> Result<u32>;
 
@@ -152,14 +169,20 @@ pub trait Runtime: Send + Sync + 'static {
     async fn log_path(&self, id: &str) -> Result<String>;
     async fn reopen_log(&self, id: &str) -> Result<()>;
 
+    /// Runs a command. With a `timeout` of zero, it runs until the call is dropped.
     async fn exec(&self, id: &str, command: &[String], timeout: Duration) -> Result<ExecOutput>;
     /// Prepares an exec session, and returns its URL on the runtime's streaming server.
     async fn exec_url(&self, id: &str, command: &[String], options: &StreamOptions) -> Result<String>;
     async fn attach_url(&self, id: &str, options: &StreamOptions) -> Result<String>;
 
     async fn image(&self, name: &str) -> Result<Option<ImageInfo>>;
-    /// Pulls an image, and returns its ID.
-    async fn pull_image(&self, name: &str, auth: Option<RegistryAuth>) -> Result<String>;
+    /// Pulls an image for a sandbox, and returns its ID.
+    async fn pull_image(
+        &self,
+        name: &str,
+        auth: Option<RegistryAuth>,
+        sandbox: &SandboxConfig,
+    ) -> Result<String>;
     async fn list_images(&self) -> Result<Vec<ImageInfo>>;
     async fn remove_image(&self, id: &str) -> Result<()>;
     /// Mounts an image's files read-only at `dir`, unless they are mounted. The image must be kept for as long as it

@@ -4,7 +4,7 @@
 //! is also there after an upgrade. A resize that was granted but not yet reported is decided again.
 
 use super::resize::RESIZABLE;
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as ApiQuantity;
 use kuberules::resources::{self, Amounts, Options, parse};
 use quantity::Quantity;
@@ -28,11 +28,15 @@ pub(crate) fn actuated(pod: &Pod) -> Option<Pod> {
     reported(pod, Stage::Actuated)
 }
 
+/// A pod from a release without generations has the first one after its first resize.
+fn may_be_resized(pod: &Pod, status: &PodStatus) -> bool {
+    let mut conditions = status.conditions.iter().flatten();
+    (pod.metadata.generation, status.observed_generation) != (Some(1), Some(1))
+        || conditions.any(|c| c.type_.starts_with("PodResize"))
+}
+
 fn reported(pod: &Pod, stage: Stage) -> Option<Pod> {
-    let status = pod
-        .status
-        .as_ref()
-        .filter(|_| pod.metadata.generation != Some(1))?;
+    let status = pod.status.as_ref().filter(|status| may_be_resized(pod, status))?;
     let requests = |allocated: &List, actuated: &List| match stage {
         Stage::Allocated => parse(allocated.as_ref()),
         Stage::Actuated => parse(actuated.as_ref()),

@@ -13,8 +13,8 @@ pub(super) const RESIZABLE: [&str; 2] = ["cpu", "memory"];
 /// Why an in-place resize of a pod can't be applied now.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ResizePending {
-    /// The request exceeds the node's allocatable resources, so waiting for other pods to end won't help.
-    pub infeasible: bool,
+    /// The reason with which a new pod would be rejected, such as `OutOfcpu`.
+    pub reason: String,
     pub message: String,
 }
 
@@ -27,17 +27,9 @@ pub fn resize_pending(
 ) -> Option<ResizePending> {
     let mut shortages = shortages(desired, others, allocatable);
     shortages.retain(|short| short.wanted > request(allocated, &short.name));
-    let beyond = shortages.iter().find(|short| short.wanted > short.capacity);
-    let message = match beyond {
-        Some(short) => format!(
-            "Node didn't have enough capacity: {}, requested: {}, capacity: {}",
-            short.name, short.wanted, short.capacity
-        ),
-        None => format!("Node didn't have enough resource: {}", shortages.first()?.name),
-    };
-    Some(ResizePending {
-        infeasible: beyond.is_some(),
-        message,
+    shortages.first().map(|short| ResizePending {
+        reason: format!("OutOf{}", short.name),
+        message: short.to_string(),
     })
 }
 

@@ -193,8 +193,8 @@ fn what_cannot_be_enforced_is_refused() {
 }
 
 #[test]
-fn a_resize_waits_for_room_and_says_when_there_will_never_be_any() {
-    let is_infeasible = |cpu: &str, of_others: &str| {
+fn a_resize_waits_for_room() {
+    let reason = |cpu: &str, of_others: &str| {
         let others = [asking("cpu", of_others)];
         resize_pending(
             &asking("cpu", cpu),
@@ -202,13 +202,12 @@ fn a_resize_waits_for_room_and_says_when_there_will_never_be_any() {
             &others,
             &node(&[]).allocatable,
         )
-        .map(|pending| pending.infeasible)
+        .map(|pending| pending.reason)
     };
-    assert_eq!(is_infeasible("8", "2"), None);
-    assert_eq!(is_infeasible("8", "3"), Some(false));
-    assert_eq!(is_infeasible("11", "0"), Some(true));
+    assert_eq!(reason("8", "2"), None);
+    assert_eq!(reason("8", "3").as_deref(), Some("OutOfcpu"));
     assert_eq!(
-        is_infeasible("1", "10"),
+        reason("1", "10"),
         None,
         "a pod may shrink on an overcommitted node"
     );

@@ -2,11 +2,12 @@
 //!
 //! Follows kubelet `kuberuntime_sandbox.go` and `kuberuntime_container.go` of Kubernetes 1.36.
 
+use super::ConfigError;
+use super::annotations::annotations;
 use super::environment::{EnvironmentSources, environment};
-use super::resources::{PodCgroups, container_resources, qos_class};
-use super::security::{ImageUser, has_strict_groups, seccomp, security_context};
+use super::resources::{PodCgroups, container_resources, qos_class, sandbox_resources};
+use super::security::{ImageUser, has_strict_groups, security_context};
 use super::variables::{MAX_PROCESS_BYTES, expand};
-use super::{ConfigError, QosClass};
 use crate::cgroup_driver::CgroupDriver;
 use crate::huge_pages::HugePages;
 use crate::limits::{Budget, TooLarge};
@@ -14,7 +15,7 @@ use crate::name_resolution::{ResolvConf, hostname};
 use crate::pod_model::{ContainerKind, PodContainer, PodModel, RestartPolicy, is_critical, is_read_only};
 use crate::runtime_spec::{
     ContainerConfig, Device, LinuxResources, Mount, MountPropagation, NamespaceMode, Namespaces, PortMapping,
-    SandboxConfig, SecurityProfile, annotation, label,
+    SandboxConfig, SecurityProfile, label,
 };
 use k8s_openapi::api::core::v1::VolumeDevice;
 use std::collections::BTreeMap;
@@ -28,6 +29,8 @@ pub struct NodeInfo {
     pub cgroup_root: String,
     pub cgroup_driver: CgroupDriver,
     pub has_cgroup_v2: bool,
+    /// Whether cgroups can limit swap.
+    pub limits_swap: bool,
     /// The DNS domain of the cluster, such as `cluster.local`.
     pub cluster_domain: String,
     /// Machine-specific paths to mask in containers, in addition to the default masked paths.
@@ -79,21 +82,7 @@ pub fn sandbox_config(
         .any(|c| c.spec.security_context.as_ref().and_then(|s| s.privileged) == Some(true));
     let mut labels = model.pod.metadata.labels.clone().unwrap_or_default();
     labels.extend(pod_labels(model));
-    let port_mappings = model
-        .containers
-        .iter()
-        .flat_map(|c| c.spec.ports.iter().flatten())
-        .filter(|_| !host_network)
-        .filter_map(|p| {
-            let host_port = p.host_port.filter(|port| *port > 0)?;
-            Some(PortMapping {
-                protocol: p.protocol.clone().unwrap_or_else(|| "TCP".to_owned()),
-                container_port: p.container_port,
-                host_port,
-                host_ip: p.host_ip.clone().unwrap_or_default(),
-            })
-        })
-        .collect();
+    let (resources, overhead) = sandbox_resources(&model.allocated, facts.has_cgroup_v2);
     let cgroups = PodCgroups::new(&facts.cgroup_root, qos_class(&model.pod), &model.uid);
     SandboxConfig {
         name: model.name.clone(),
@@ -109,9 +98,9 @@ pub fn sandbox_config(
         dns_servers: resolv.servers.clone(),
         dns_searches: resolv.searches.clone(),
         dns_options: resolv.options.clone(),
-        port_mappings,
+        port_mappings: port_mappings(model),
         labels,
-        annotations: model.pod.metadata.annotations.clone().unwrap_or_default(),
+        annotations: model.annotations(),
         cgroup_parent: facts.cgroup_driver.path(&cgroups.pod),
         sysctls: security
             .sysctls
@@ -125,17 +114,26 @@ pub fn sandbox_config(
         run_as_group: security.run_as_group,
         supplemental_groups: pod_groups(model),
         strict_groups: has_strict_groups(model),
-        seccomp: if privileged {
-            SecurityProfile::Unconfined
-        } else {
-            match seccomp(security.seccomp_profile.as_ref()) {
-                // The pause process doesn't need a custom profile.
-                SecurityProfile::Localhost(_) => SecurityProfile::RuntimeDefault,
-                profile => profile,
-            }
-        },
+        seccomp: SecurityProfile::RuntimeDefault,
         runtime_handler: String::new(),
+        resources,
+        overhead,
     }
+}
+
+/// Lists the ports of regular containers, and the host ports of the others.
+fn port_mappings(model: &PodModel) -> Vec<PortMapping> {
+    let mut all = Vec::new();
+    for container in &model.containers {
+        let mappings = container.spec.ports.iter().flatten().map(|port| PortMapping {
+            protocol: port.protocol.clone().unwrap_or_else(|| "TCP".to_owned()),
+            container_port: port.container_port,
+            host_port: port.host_port.unwrap_or(0),
+            host_ip: port.host_ip.clone().unwrap_or_default(),
+        });
+        all.extend(mappings.filter(|port| container.kind == ContainerKind::Regular || port.host_port > 0));
+    }
+    all
 }
 
 /// Builds the runtime's configuration for one attempt of a container.
@@ -148,6 +146,9 @@ pub fn container_config(
     facts: &NodeInfo,
 ) -> Result<ContainerConfig, ConfigError> {
     let spec = &container.spec;
+    if let (Some(target), None) = (&container.target, &paths.target_id) {
+        return Err(ConfigError::NoTarget(target.clone()));
+    }
     let environment = environment(model, container, sources)?;
     let values: BTreeMap<&str, &str> = environment
         .iter()
@@ -197,31 +198,28 @@ pub fn container_config(
 
 /// The resources that the container may use.
 pub fn linux_resources(model: &PodModel, container: &PodContainer, facts: &NodeInfo) -> LinuxResources {
-    let class = effective_class(container, qos_class(&model.pod));
-    let critical = is_critical(&model.pod);
-    LinuxResources {
-        // cgroup v1 has no `memory.oom.group`, and the runtime rejects the setting there.
-        oom_kills_all: facts.has_cgroup_v2,
-        huge_pages: facts
-            .huge_pages
-            .container_limits(&model.allocated, &container.spec),
-        ..container_resources(
-            &model.allocated,
-            &container.spec,
-            class,
-            critical,
-            facts.memory_bytes,
-        )
+    let pod = &model.allocated;
+    let class_name = pod
+        .spec
+        .as_ref()
+        .and_then(|spec| spec.priority_class_name.as_deref());
+    let is_node_critical = is_critical(pod) && class_name == Some("system-node-critical");
+    let mut resources = container_resources(
+        pod,
+        &container.spec,
+        qos_class(&model.pod),
+        is_node_critical,
+        facts.memory_bytes,
+    );
+    resources.huge_pages = facts.huge_pages.container_limits(pod, &container.spec);
+    // On cgroup v1, the runtime rejects the settings of v2.
+    if facts.has_cgroup_v2 {
+        resources.oom_kills_all = true;
+        resources.forbids_swap = facts.limits_swap;
+    } else if facts.limits_swap {
+        resources.memory_and_swap_bytes = resources.memory_limit_bytes;
     }
-}
-
-/// Ephemeral containers request no resources, so in a Burstable pod they are the first to be OOM-killed.
-fn effective_class(container: &PodContainer, class: QosClass) -> QosClass {
-    if container.kind == ContainerKind::Ephemeral && class == QosClass::Burstable {
-        QosClass::BestEffort
-    } else {
-        class
-    }
+    resources
 }
 
 /// Returns a sysctl's name with dots as separators. If the first separator is a slash, dots are part of names, so the
@@ -241,27 +239,6 @@ fn pod_labels(model: &PodModel) -> BTreeMap<String, String> {
         (label::POD_NAME.to_owned(), model.name.clone()),
         (label::POD_NAMESPACE.to_owned(), model.namespace.clone()),
         (label::POD_UID.to_owned(), model.uid.clone()),
-    ])
-}
-
-fn annotations(model: &PodModel, container: &PodContainer, attempt: u32) -> BTreeMap<String, String> {
-    let path = container.spec.termination_message_path.as_deref();
-    let policy = container.spec.termination_message_policy.as_deref();
-    BTreeMap::from([
-        (annotation::HASH.to_owned(), container.hash()),
-        (annotation::RESTART_COUNT.to_owned(), attempt.to_string()),
-        (
-            annotation::TERMINATION_MESSAGE_PATH.to_owned(),
-            path.unwrap_or("/dev/termination-log").to_owned(),
-        ),
-        (
-            annotation::TERMINATION_MESSAGE_POLICY.to_owned(),
-            policy.unwrap_or("File").to_owned(),
-        ),
-        (
-            annotation::GRACE_PERIOD.to_owned(),
-            model.grace_period_seconds().to_string(),
-        ),
     ])
 }
 
@@ -294,7 +271,7 @@ fn namespaces(model: &PodModel, target: Option<String>) -> Namespaces {
             _ if shared => NamespaceMode::Pod,
             _ => NamespaceMode::Container,
         },
-        pid_target: target,
+        pid_target: target.filter(|_| !shared && spec.and_then(|s| s.host_pid) != Some(true)),
         users: None,
     }
 }

@@ -5,6 +5,7 @@ use super::resources::{limited, requested};
 use crate::pod_model::PodModel;
 use k8s_openapi::api::core::v1::ResourceFieldSelector;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use kuberules::names::quote;
 use quantity::{milli, whole};
 use std::collections::BTreeMap;
 
@@ -22,6 +23,9 @@ pub fn field_value(
     if let Some((list, key)) = subscript(path) {
         let map = match list {
             "metadata.labels" => meta.labels.as_ref(),
+            "metadata.annotations" if key.starts_with("kubernetes.io/config.") => {
+                return Ok(model.annotations().remove(key).unwrap_or_default());
+            }
             "metadata.annotations" => meta.annotations.as_ref(),
             _ => return Err(unsupported()),
         };
@@ -32,7 +36,7 @@ pub fn field_value(
         "metadata.namespace" => model.namespace.clone(),
         "metadata.uid" => model.uid.clone(),
         "metadata.labels" => pairs(meta.labels.as_ref()),
-        "metadata.annotations" => pairs(meta.annotations.as_ref()),
+        "metadata.annotations" => pairs(Some(&model.annotations())),
         "spec.nodeName" => spec.and_then(|s| s.node_name.clone()).unwrap_or_default(),
         "spec.serviceAccountName" => spec
             .and_then(|s| s.service_account_name.clone())
@@ -64,10 +68,13 @@ pub fn resource_value(
         .ok_or_else(|| ConfigError::Resource(selector.resource.clone()))?;
     let resources = container.spec.resources.as_ref();
     let allocatable = || allocatable.get(resource).map(|amount| amount.0.as_str());
-    let limit = limited(resources, resource).or_else(allocatable);
+    let limit = limited(resources, resource).filter(|limit| milli(limit) != 0);
+    let limit = limit.or_else(|| allocatable().filter(|_| !resource.starts_with("hugepages-")));
     let amount = match kind {
         "limits" => limit,
-        "requests" => requested(resources, resource).or_else(|| limited(resources, resource)),
+        "requests" => {
+            requested(resources, resource).or_else(|| limited(model.declared_resources(name), resource))
+        }
         _ => return Err(ConfigError::Resource(selector.resource.clone())),
     };
     let unit = if resource == "cpu" { milli } else { whole };
@@ -93,14 +100,7 @@ fn pairs(map: Option<&BTreeMap<String, String>>) -> String {
     let lines: Vec<String> = map
         .into_iter()
         .flatten()
-        .map(|(k, v)| {
-            let escaped = v
-                .replace('\\', "\\\\")
-                .replace('"', "\\\"")
-                .replace('\n', "\\n")
-                .replace('\t', "\\t");
-            format!("{k}=\"{escaped}\"")
-        })
+        .map(|(key, value)| format!("{key}={}", quote(value)))
         .collect();
     lines.join("\n")
 }

@@ -205,7 +205,12 @@ pub fn service_environment<'a>(
         let protocol = |p: &Option<String>| p.clone().unwrap_or_else(|| "TCP".to_owned());
         result.insert(format!("{upper}_SERVICE_HOST"), ip.to_owned());
         result.insert(format!("{upper}_SERVICE_PORT"), first.port.to_string());
-        let url = |port: i32, proto: &str| format!("{}://{ip}:{port}", proto.to_lowercase());
+        let host = if ip.contains(':') {
+            format!("[{ip}]")
+        } else {
+            ip.to_owned()
+        };
+        let url = |port: i32, proto: &str| format!("{}://{host}:{port}", proto.to_lowercase());
         result.insert(
             format!("{upper}_PORT"),
             url(first.port, &protocol(&first.protocol)),
@@ -265,5 +270,15 @@ mod tests {
         let missing = environment(json!([variable("B", "Y", false)]), &["X='1'"]);
         let text = missing.expect_err("a missing key").to_string();
         assert!(text.contains("key \"Y\" not found"), "{text}");
+    }
+
+    #[test]
+    fn an_ipv6_address_has_brackets_only_in_urls() {
+        let service =
+            json!({"metadata": {"name": "db"}, "spec": {"clusterIP": "fd00::1", "ports": [{"port": 5}]}});
+        let service: super::Service = serde_json::from_value(service).expect("a Service");
+        let all = super::service_environment([&service].into_iter(), "", true);
+        assert_eq!(all["DB_PORT"], "tcp://[fd00::1]:5");
+        assert_eq!(all["DB_SERVICE_HOST"], "fd00::1");
     }
 }

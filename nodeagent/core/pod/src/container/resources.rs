@@ -72,8 +72,7 @@ pub(super) fn container_resources(
                 1000_i64.saturating_sub(share).clamp(3, 999)
             }
         },
-        oom_kills_all: false,
-        huge_pages: Vec::new(),
+        ..LinuxResources::default()
     }
 }
 
@@ -138,16 +137,47 @@ pub fn cgroup_resources(pod: &Pod) -> LinuxResources {
         requests_from_limits: true,
         ..Options::default()
     };
-    let (requests, limits) = (resources::requests(pod, options), resources::limits(pod, options));
-    let limit = |name: &str| limits.get(name).filter(|_| has_cgroup_limit(pod, name));
+    let mut limits = resources::limits(pod, options);
+    limits.retain(|name, _| has_cgroup_limit(pod, name));
+    from_amounts(&resources::requests(pod, options), &limits)
+}
+
+/// Converts totals such as those of [`pod_resources`], with only the limits that the pod's cgroup has.
+pub fn totals_as_limits(pod: &Pod, totals: &ResourceRequirements) -> LinuxResources {
+    let mut limits = resources::parse(totals.limits.as_ref());
+    limits.retain(|name, _| has_cgroup_limit(pod, name));
+    from_amounts(&resources::parse(totals.requests.as_ref()), &limits)
+}
+
+/// Returns the resources of the pod's containers, and its overhead.
+pub(super) fn sandbox_resources(pod: &Pod, oom_kills_all: bool) -> (LinuxResources, LinuxResources) {
+    let convert = |requests: &Amounts, limits: &Amounts| LinuxResources {
+        oom_kills_all,
+        ..from_amounts(requests, limits)
+    };
+    let options = Options {
+        exclude_overhead: true,
+        ..Options::default()
+    };
+    let own = convert(
+        &resources::requests(pod, options),
+        &resources::limits(pod, options),
+    );
+    let overhead = resources::parse(pod.spec.as_ref().and_then(|spec| spec.overhead.as_ref()));
+    match overhead.is_empty() {
+        true => (own, LinuxResources::default()),
+        false => (own, convert(&overhead, &overhead)),
+    }
+}
+
+fn from_amounts(requests: &Amounts, limits: &Amounts) -> LinuxResources {
+    let cpu_limit = limits.get("cpu").map_or(0, Quantity::milli_value);
     LinuxResources {
-        cpu_shares: cpu_shares(requests.get("cpu").map_or(0, Quantity::milli_value)),
-        cpu_quota_us: quota(limit("cpu").map_or(0, Quantity::milli_value)),
+        cpu_shares: cpu_shares(requests.get("cpu").map_or(cpu_limit, Quantity::milli_value)),
+        cpu_quota_us: quota(cpu_limit),
         cpu_period_us: CPU_PERIOD_US,
-        memory_limit_bytes: limit("memory").map_or(0, Quantity::value),
-        oom_score_adj: 0,
-        oom_kills_all: false,
-        huge_pages: Vec::new(),
+        memory_limit_bytes: limits.get("memory").map_or(0, Quantity::value),
+        ..LinuxResources::default()
     }
 }
 

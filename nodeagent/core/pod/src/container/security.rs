@@ -1,7 +1,7 @@
 //! Security contexts: the pod's, overridden by the container's.
 
-use super::ConfigError;
 use super::app_armor::app_armor;
+use super::{ConfigError, RootUser};
 use crate::pod_model::{PodContainer, PodModel};
 use crate::runtime_spec::{CapabilitySet, SecurityContext, SecurityProfile};
 use k8s_openapi::api::core::v1::{SELinuxOptions, SeccompProfile as ApiSeccomp};
@@ -75,22 +75,21 @@ pub(super) fn security_context(
     let non_root = own
         .and_then(|c| c.run_as_non_root)
         .or(pod.and_then(|p| p.run_as_non_root));
-    if non_root == Some(true) {
-        match (run_as_user.or(image_user.uid), image_user.name) {
-            (Some(0), _) if run_as_user.is_some() => return Err(ConfigError::RootRequested),
-            (Some(0), _) => return Err(ConfigError::RunsAsRoot),
-            (Some(_), _) => {}
-            (None, "") => return Err(ConfigError::RunsAsRoot),
-            (None, name) => return Err(ConfigError::UserNotNumeric(name.to_owned())),
-        }
+    if non_root == Some(true)
+        && let Some(why) = root_user(run_as_user, image_user)
+    {
+        return Err(ConfigError::MayBeRoot {
+            why,
+            pod: model.full_name(),
+            container: container.name().to_owned(),
+        });
     }
-    // The runtime rejects a group without a user, so default to the image's user, or else to root.
-    let (run_as_user, run_as_user_name) = match (run_as_user, run_as_group, image_user) {
-        (None, Some(_), ImageUser { uid: None, name: "" }) => (Some(0), String::new()),
-        (None, Some(_), user) => (user.uid, user.uid.map_or(user.name, |_| "").to_owned()),
-        (user, _, _) => (user, String::new()),
+    let (run_as_user, run_as_user_name) = match (run_as_user.or(image_user.uid), image_user.name) {
+        (None, name) if !name.is_empty() => (None, name.to_owned()),
+        (uid, _) => (uid.or(Some(0)), String::new()),
     };
-    let unmasked = privileged || own.and_then(|c| c.proc_mount.as_deref()) == Some("Unmasked");
+    // For a privileged container, the runtime itself ignores these paths and the seccomp profile.
+    let unmasked = own.and_then(|c| c.proc_mount.as_deref()) == Some("Unmasked");
     let paths = |list: &[&str]| -> Vec<String> {
         let list = if unmasked { &[] } else { list };
         list.iter().map(|p| (*p).to_owned()).collect()
@@ -104,7 +103,7 @@ pub(super) fn security_context(
         |p: &ApiSeccomp| p.type_ == "Localhost" && p.localhost_profile.as_deref().is_none_or(str::is_empty);
     if !privileged && profile.is_some_and(lacks_file) {
         return Err(ConfigError::Invalid(
-            "localhostProfile must be set if seccompProfile type is Localhost".to_owned(),
+            "localhostProfile must be set if seccompProfile type is Localhost.".to_owned(),
         ));
     }
     Ok(SecurityContext {
@@ -123,15 +122,21 @@ pub(super) fn security_context(
                 drop: c.drop.clone().unwrap_or_default(),
             })
             .unwrap_or_default(),
-        seccomp: if privileged {
-            SecurityProfile::Unconfined
-        } else {
-            seccomp(profile)
-        },
+        seccomp: seccomp(profile),
         app_armor: app_armor(&model.pod, &container.spec)?,
         masked_paths: paths(&masked),
         readonly_paths: paths(&READ_ONLY),
     })
+}
+
+fn root_user(run_as_user: Option<i64>, image: &ImageUser<'_>) -> Option<RootUser> {
+    match (run_as_user, image.uid, image.name) {
+        (Some(uid), ..) => (uid == 0).then_some(RootUser::Requested),
+        (_, Some(0), _) | (_, None, "") => Some(RootUser::OfImage),
+        (_, Some(1..=0x7fff_ffff), _) => None,
+        (_, Some(uid), _) => Some(RootUser::OutOfRange(uid)),
+        (_, None, name) => Some(RootUser::NotNumeric(name.to_owned())),
+    }
 }
 
 impl SecurityContext {
@@ -157,7 +162,7 @@ fn given_seccomp<'a>(model: &'a PodModel, container: &'a PodContainer) -> Option
     })
 }
 
-pub(super) fn seccomp(profile: Option<&ApiSeccomp>) -> SecurityProfile {
+fn seccomp(profile: Option<&ApiSeccomp>) -> SecurityProfile {
     match profile.map(|p| (p.type_.as_str(), p.localhost_profile.as_deref())) {
         Some(("RuntimeDefault", _)) => SecurityProfile::RuntimeDefault,
         Some(("Localhost", Some(path))) => SecurityProfile::Localhost(format!("{SECCOMP_ROOT}/{path}")),
@@ -174,19 +179,28 @@ mod tests {
 
     #[test]
     fn root_is_blamed_on_whoever_has_chosen_it() {
-        for (run_as_user, expected) in [
-            (Some(0), "container's runAsUser breaks non-root policy"),
-            (None, "container has runAsNonRoot and image will run as root"),
+        for (run_as_user, uid, expected) in [
+            (
+                None,
+                1 << 32,
+                "container has runAsNonRoot and image has an invalid user id",
+            ),
+            (Some(0), 0, "container's runAsUser breaks non-root policy"),
+            (None, 0, "container has runAsNonRoot and image will run as root"),
         ] {
             let security = json!({"runAsNonRoot": true, "runAsUser": run_as_user});
             let pod = json!({"spec": {"securityContext": security, "containers": [{"name": "c"}]}});
             let model = PodModel::new(Arc::new(serde_json::from_value(pod).expect("a pod")));
             let user = ImageUser {
-                uid: Some(0),
+                uid: Some(uid),
                 name: "",
             };
             let context = security_context(&model, &model.containers[0], &user, Vec::new(), &[]);
-            assert_eq!(context.map(drop).expect_err("a refusal").to_string(), expected);
+            let text = context.expect_err("a refusal").to_string();
+            assert!(
+                text.starts_with(expected) && text.ends_with("container: c)"),
+                "{text}"
+            );
         }
     }
 
@@ -209,17 +223,21 @@ mod tests {
     }
 
     #[test]
-    fn power_and_thermal_counters_are_masked_unless_the_container_is_privileged() {
+    fn power_and_thermal_counters_are_masked_by_default() {
         let thermal = ["/sys/devices/system/cpu/cpu0/thermal_throttle".to_owned()];
-        for privileged in [false, true] {
-            let container = json!({"name": "c", "securityContext": {"privileged": privileged}});
+        for mount in ["Default", "Unmasked"] {
+            let container = json!({"name": "c", "securityContext": {"procMount": mount}});
             let pod = json!({"spec": {"containers": [container]}});
             let model = PodModel::new(Arc::new(serde_json::from_value(pod).expect("a pod")));
             let user = ImageUser { uid: None, name: "" };
             let context = security_context(&model, &model.containers[0], &user, Vec::new(), &thermal);
             let masked = context.expect("a context").masked_paths;
             for path in ["/sys/devices/virtual/powercap", &thermal[0]] {
-                assert_eq!(masked.iter().any(|masked| masked == path), !privileged, "{path}");
+                assert_eq!(
+                    masked.iter().any(|masked| masked == path),
+                    mount == "Default",
+                    "{path}"
+                );
             }
         }
     }

@@ -1,13 +1,11 @@
 //! Plans the start of a pod: its sandbox, then init containers and sidecars in order, then the other containers.
 
-use super::{Action, StopCause, Wake, restart_all};
-use crate::container::{limited, pod_resources, requested};
+use super::{Action, PodEvent, StopCause, Wake, resizing, restart_all};
 use crate::limits::MAX_GRACE_SECONDS;
 use crate::observation::{ContainerState, ObservedContainer, ObservedSandbox, PodObservation};
-use crate::pod_model::{ContainerKind, PodContainer, PodModel};
-use crate::pod_state::{KILLED, PodState, WHOLE_POD, is_lost};
+use crate::pod_model::{ContainerKind, PodContainer, PodModel, RestartPolicy};
+use crate::pod_state::{KILLED, PodState, is_lost};
 use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::api::core::v1::ResourceRequirements;
 
 /// The number of exited attempts that are kept for `kubectl logs --previous` and `lastState`.
 const DEAD_ATTEMPTS_KEPT: usize = 1;
@@ -39,8 +37,8 @@ pub(super) fn plan(
     step.stop_unhealthy_or_outdated();
     let initialized = step.initialize();
     step.start_others(initialized);
-    step.resize();
     step.remove_leftovers();
+    resizing::plan(model, observed, state, now, actions, wake);
 }
 
 /// Stops the containers of a lost sandbox and the sandbox itself, then creates a new one.
@@ -52,6 +50,17 @@ fn replace_sandbox(
     actions: &mut Vec<Action>,
     wake: &mut Wake,
 ) {
+    if let Some(lost) = observed.latest_sandbox()
+        && state.lost_sandbox != lost.id
+    {
+        state.lost_sandbox.clone_from(&lost.id);
+        if model.restart_policy != RestartPolicy::Never || observed.containers.is_empty() {
+            let text = "Pod sandbox changed, it will be killed and re-created.";
+            state
+                .events
+                .push(PodEvent::normal("SandboxChanged", text.to_owned()));
+        }
+    }
     let mut running = false;
     for container in observed.containers.iter().filter(|c| c.is_running()) {
         running = true;
@@ -114,8 +123,10 @@ impl Step<'_> {
             let (startup, _, live) = self.state.probes(&container.name, &container.id);
             let cause = if container.sandbox_id != self.sandbox.id {
                 StopCause::SandboxLost
-            } else if container.state == ContainerState::Unknown
-                || spec.kind != ContainerKind::Ephemeral && container.spec_hash != spec.hash()
+            } else if container.state == ContainerState::Unknown {
+                StopCause::StateUnknown
+            } else if matches!(spec.kind, ContainerKind::Regular | ContainerKind::Sidecar)
+                && container.spec_hash != spec.hash()
             {
                 StopCause::SpecChanged
             } else if live == Some(false) {
@@ -196,7 +207,7 @@ impl Step<'_> {
             return;
         }
         if let Some(ended) = latest.filter(|c| c.state == ContainerState::Exited) {
-            if !container.restarts_after(ended.exit_code, self.model.restart_policy) {
+            if !self.state.restarts(self.model, container, ended) {
                 return;
             }
             let until = self
@@ -205,6 +216,7 @@ impl Step<'_> {
                 .get(name)
                 .map_or(self.now, |m| m.crash.until(ended, self.now));
             if until > self.now {
+                self.back_off(ended);
                 self.wake.at(until, self.now);
                 return;
             }
@@ -228,6 +240,24 @@ impl Step<'_> {
         });
     }
 
+    /// Reports a back-off once. The failure of the last start shows until its own retry is due.
+    fn back_off(&mut self, ended: &ObservedContainer) {
+        let tracked = self.state.container(&ended.name);
+        tracked.waiting.take_if(|waiting| waiting.retry_at <= self.now);
+        if let Some(waiting) = &tracked.waiting {
+            self.wake.at(waiting.retry_at, self.now);
+        }
+        if tracked.backed_off != ended.id {
+            tracked.backed_off.clone_from(&ended.id);
+            let (name, pod) = (&ended.name, self.model.full_name());
+            let text = format!("Back-off restarting failed container {name} in pod {pod}");
+            self.state.events.push(PodEvent {
+                container: Some(name.clone()),
+                ..PodEvent::warning("BackOff", text)
+            });
+        }
+    }
+
     /// Whether a sidecar counts as started, which requires its startup probe, if any, to have passed.
     fn is_started(&self, container: &PodContainer, running: &ObservedContainer) -> bool {
         if self.state.starting.contains(container.name()) {
@@ -235,65 +265,6 @@ impl Step<'_> {
         }
         container.spec.startup_probe.is_none()
             || self.state.probes(container.name(), &running.id).0 == Some(true)
-    }
-
-    /// Applies changed resources in place, or restarts a container that requires it.
-    fn resize(&mut self) {
-        if self.state.resize_pending.is_some() {
-            return;
-        }
-        let mut is_any_behind = false;
-        for container in &self.model.containers {
-            let name = container.name();
-            let running = self.observed.latest(name).filter(|c| c.is_running());
-            let Some(running) = running else { continue };
-            let Some(has) = self.state.resources.get(&running.id) else {
-                continue;
-            };
-            let is_busy =
-                self.state.stopping.contains_key(&running.id) || self.state.resizing.contains(&running.id);
-            is_any_behind |= *has != container.spec.resources;
-            if *has == container.spec.resources || is_busy {
-                continue;
-            }
-            if wants_restart(container, has.as_ref()) {
-                let cause = StopCause::Resized;
-                stop(self.model, self.state, running, cause, self.now, self.actions);
-                continue;
-            }
-            if let Some(waiting) = self.state.resize_waiting.get(&running.id)
-                && waiting.retry_at > self.now
-            {
-                self.wake.at(waiting.retry_at, self.now);
-                continue;
-            }
-            self.state.resizing.insert(running.id.clone());
-            self.actions.push(Action::Resize {
-                id: running.id.clone(),
-                name: name.to_owned(),
-            });
-        }
-        if !is_any_behind {
-            self.resize_pod();
-        }
-    }
-
-    /// Resizes the pod's cgroup. This comes last, because its limits must never be below those of a container.
-    fn resize_pod(&mut self) {
-        let has = self.state.pod_resources.as_ref();
-        if has.is_none_or(|has| *has == pod_resources(&self.model.allocated))
-            || !self.state.resizing.is_empty()
-        {
-            return;
-        }
-        if let Some(waiting) = self.state.resize_waiting.get(WHOLE_POD)
-            && waiting.retry_at > self.now
-        {
-            self.wake.at(waiting.retry_at, self.now);
-            return;
-        }
-        self.state.resizing.insert(WHOLE_POD.to_owned());
-        self.actions.push(Action::ResizePod);
     }
 
     /// Removes old exited attempts, attempts that never started, and old sandboxes.
@@ -346,6 +317,12 @@ pub(super) fn stop(
     now: Timestamp,
     actions: &mut Vec<Action>,
 ) {
+    if model
+        .container(&container.name)
+        .is_some_and(|spec| cause.restarts(model, spec))
+    {
+        state.container(&container.name).replaced = Some(container.id.clone());
+    }
     let grace_seconds = match cause {
         StopCause::LivenessFailed => probe_grace(model, &container.name, |c| c.spec.liveness_probe.as_ref()),
         StopCause::StartupFailed => probe_grace(model, &container.name, |c| c.spec.startup_probe.as_ref()),
@@ -379,17 +356,6 @@ pub(super) fn stop_within(
         grace_seconds,
         cause,
     });
-}
-
-/// Whether the container's `resizePolicy` requires a restart for one of the changed resources.
-fn wants_restart(container: &PodContainer, has: Option<&ResourceRequirements>) -> bool {
-    let wants = container.spec.resources.as_ref();
-    let mut policies = container.spec.resize_policy.iter().flatten();
-    policies.any(|policy| {
-        let name = policy.resource_name.as_str();
-        policy.restart_policy == "RestartContainer"
-            && (requested(has, name), limited(has, name)) != (requested(wants, name), limited(wants, name))
-    })
 }
 
 fn probe_grace(

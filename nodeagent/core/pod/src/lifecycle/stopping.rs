@@ -53,6 +53,8 @@ fn stop_some(
         .and_then(|c| c.grace_seconds)
         .unwrap_or_else(|| model.grace_period_seconds())
         .min(state.shutdown_grace_seconds.unwrap_or(i64::MAX));
+    // Even a forced deletion leaves a second for preStop hooks.
+    let grace = grace.max(1);
     let is_sidecar = |c: &ObservedContainer| {
         model
             .container(&c.name)
@@ -60,7 +62,7 @@ fn stop_some(
     };
     // The preStop hooks of sidecars run concurrently with those of the other containers, as upstream.
     for sidecar in running.iter().filter(|c| is_sidecar(c) && has_hook(model, c)) {
-        if grace > 0 && !state.hooks.contains_key(&sidecar.id) {
+        if !state.hooks.contains_key(&sidecar.id) {
             state.hooks.insert(sidecar.id.clone(), false);
             actions.push(Action::PreStop {
                 id: sidecar.id.clone(),

@@ -17,12 +17,21 @@ pub struct CrashBackoff {
     level: u32,
     /// Whether the back-off was reset after the last counted attempt.
     is_new: bool,
+    /// Whether the last counted attempt has already run for as long as its delay.
+    is_served: bool,
 }
 
 impl CrashBackoff {
     /// Counts an exited attempt. Repeated calls for the same attempt have no effect.
-    pub fn note(&mut self, container: &ObservedContainer) {
+    ///
+    /// The kubelet replaces a container that it has stopped before it sees the exit. So the first such exit doesn't
+    /// count, and the delay of a later one runs from the end of the attempt before.
+    pub fn note(&mut self, container: &ObservedContainer, was_stopped: bool) {
         if container.state != ContainerState::Exited || self.counted.as_deref() == Some(&container.id) {
+            return;
+        }
+        if was_stopped && container.attempt == 0 {
+            self.start_over(container);
             return;
         }
         let ran = match (container.started_at, container.finished_at) {
@@ -36,6 +45,7 @@ impl CrashBackoff {
         } else {
             self.level.saturating_add(1)
         };
+        self.is_served = was_stopped && ran >= self.delay();
         self.counted = Some(container.id.clone());
     }
 
@@ -65,7 +75,7 @@ impl CrashBackoff {
     /// future, which means that the clock has been set back.
     pub fn until(&self, container: &ObservedContainer, now: Timestamp) -> Timestamp {
         let from = container.finished_at.unwrap_or(container.created_at);
-        if from.duration_since(now).as_secs() > MAX_SECONDS {
+        if self.is_served || from.duration_since(now).as_secs() > MAX_SECONDS {
             return now;
         }
         from.checked_add(self.delay()).unwrap_or(from)

@@ -16,6 +16,8 @@ pub(super) struct Inputs<'a> {
     /// Whether all containers are being removed for a restart of the whole pod.
     pub restarting: bool,
     pub resize_pending: Option<&'a ResizePending>,
+    /// The generation whose resize is in progress.
+    pub resize_generation: Option<i64>,
     pub sandbox_ready: bool,
     /// The message of the `DisruptionTarget` condition, if the node is terminating the pod.
     pub disruption: Option<&'a str>,
@@ -55,7 +57,7 @@ const ALWAYS: [&str; 5] = [
 ];
 
 /// The two resize conditions, which are present only while they are true.
-const RESIZING: &str = "PodResizeInProgress";
+pub(crate) const RESIZING: &str = "PodResizeInProgress";
 const PENDING: &str = "PodResizePending";
 /// The condition that shows whether all containers are restarting. Only pods with a `RestartAllContainers` rule have
 /// it.
@@ -75,46 +77,56 @@ pub(super) fn conditions(inputs: &Inputs<'_>, api: &[PodCondition], now: Timesta
     let ready = ready(inputs, &containers_ready, api);
     let sandbox = ConditionValue::plain(inputs.sandbox_ready);
     let scheduled = ConditionValue::plain(true);
-    let mut result: Vec<PodCondition> = [sandbox, initialized, ready, containers_ready, scheduled]
-        .into_iter()
-        .zip(ALWAYS)
-        .map(|(value, type_)| condition(type_, value, inputs, api, now))
-        .collect();
-    if let Some(problem) = &inputs.resizing {
-        let value = ConditionValue {
-            status: true,
-            reason: problem.as_ref().map(|_| "Error"),
-            message: problem.clone(),
-        };
-        result.push(condition(RESIZING, value, inputs, api, now));
+    let make = |type_: &str, value: ConditionValue| condition(type_, value, inputs, api, now);
+    let holds = |type_: &str, reason: Option<&'static str>, message: Option<String>| {
+        make(
+            type_,
+            ConditionValue {
+                status: true,
+                reason,
+                message,
+            },
+        )
+    };
+    let probed = |condition: PodCondition| PodCondition {
+        last_probe_time: condition.last_transition_time.clone(),
+        ..condition
+    };
+    let mut result = api.to_vec();
+    result.retain(|other| !is_own_condition(&other.type_));
+    if let Some(message) = inputs.disruption {
+        result.retain(|other| other.type_ != DISRUPTED);
+        result.push(holds(
+            DISRUPTED,
+            Some("TerminationByKubelet"),
+            Some(message.to_owned()),
+        ));
     }
     if let Some(pending) = inputs.resize_pending {
-        let value = ConditionValue {
-            status: true,
-            reason: Some(if pending.infeasible {
-                "Infeasible"
-            } else {
-                "Deferred"
-            }),
-            message: Some(pending.message.clone()),
-        };
-        result.push(condition(PENDING, value, inputs, api, now));
+        result.push(probed(holds(
+            PENDING,
+            Some("Deferred"),
+            Some(pending.message.clone()),
+        )));
     }
-    if let Some(message) = inputs.disruption {
-        let value = ConditionValue {
-            status: true,
-            reason: Some("TerminationByKubelet"),
-            message: Some(message.to_owned()),
-        };
-        result.push(condition(DISRUPTED, value, inputs, api, now));
+    if let Some(problem) = &inputs.resizing {
+        let mut resizing = probed(holds(
+            RESIZING,
+            problem.as_ref().map(|_| "Error"),
+            problem.clone(),
+        ));
+        resizing.observed_generation = inputs.resize_generation.or(resizing.observed_generation);
+        result.push(resizing);
     }
+    let values = [sandbox, initialized, ready, containers_ready, scheduled];
+    result.extend(
+        ALWAYS
+            .into_iter()
+            .zip(values)
+            .map(|(type_, value)| make(type_, value)),
+    );
     if inputs.model.can_restart_all() {
-        result.push(condition(RESTARTING_ALL, restarting(inputs), inputs, api, now));
-    }
-    for condition in api.iter().filter(|c| !is_own_condition(&c.type_)) {
-        if !result.iter().any(|own| own.type_ == condition.type_) {
-            result.push(condition.clone());
-        }
+        result.push(make(RESTARTING_ALL, restarting(inputs)));
     }
     result
 }

@@ -46,7 +46,11 @@ impl Builder<'_> {
     fn status(&self, container: &PodContainer) -> ContainerStatus {
         let name = container.name();
         let old = self.reported(container);
-        let Some(latest) = self.observed.latest(name) else {
+        // A container is being created until its postStart hook has ended.
+        let is_new = |latest: &ObservedContainer| {
+            latest.attempt == 0 && latest.state != Observed::Exited && self.state.starting.contains(name)
+        };
+        let Some(latest) = self.observed.latest(name).filter(|latest| !is_new(latest)) else {
             return self.never_observed(container, old);
         };
         let ended = (latest.state == Observed::Exited).then(|| self.terminated(latest));
@@ -203,7 +207,10 @@ impl Builder<'_> {
 
     /// Returns the status of a container that was removed for a restart of the whole pod and isn't recreated yet.
     fn removed_for_restart(&self, container: &PodContainer) -> Option<ContainerStatus> {
-        if !self.model.can_restart_all() || self.state.is_terminating(self.model) {
+        if !self.model.can_restart_all()
+            || self.observed.latest(container.name()).is_some()
+            || self.state.is_terminating(self.model)
+        {
             return None;
         }
         let last = self.state.last_attempt(self.model, container.name())?;
@@ -235,8 +242,7 @@ impl Builder<'_> {
         if self.state.is_terminating(self.model) {
             return None;
         }
-        let restarts = latest.state != Observed::Exited
-            || container.restarts_after(latest.exit_code, self.model.restart_policy);
+        let restarts = latest.state != Observed::Exited || self.state.restarts(self.model, container, latest);
         let state = self.state.containers.get(container.name())?;
         if !restarts {
             return None;
@@ -246,12 +252,10 @@ impl Builder<'_> {
         }
         (latest.state == Observed::Exited && state.crash.until(latest, self.now) > self.now).then(|| {
             let message = format!(
-                "back-off {} restarting failed container={} pod={}_{}({})",
+                "back-off {} restarting failed container={} pod={}",
                 short_duration(state.crash.delay().as_secs()),
                 container.name(),
-                self.model.name,
-                self.model.namespace,
-                self.model.uid,
+                self.model.full_name(),
             );
             ("CrashLoopBackOff".to_owned(), message)
         })
@@ -289,7 +293,8 @@ impl Builder<'_> {
             exit_code: container.exit_code,
             reason: Some(container.termination_reason().to_owned()),
             message: Some(message).filter(|message| !message.is_empty()),
-            started_at: container.started_at.map(Time),
+            // The kubelet reports the epoch for a container that couldn't be started.
+            started_at: Some(Time(container.started_at.unwrap_or_default())),
             finished_at: container.finished_at.map(Time),
             signal: None,
         }

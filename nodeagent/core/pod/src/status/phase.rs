@@ -2,6 +2,7 @@
 
 use super::containers::RESTARTING_ALL;
 use crate::pod_model::{ContainerKind, PodContainer, PodModel};
+use crate::pod_state::PodState;
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus};
 
 #[derive(Default)]
@@ -17,6 +18,7 @@ struct ContainerCounts {
 /// Computes the pod's phase. `stopped` means that no container runs or will run again.
 pub(super) fn phase(
     model: &PodModel,
+    state: &PodState,
     init: &[ContainerStatus],
     regular: &[ContainerStatus],
     stopped: bool,
@@ -30,7 +32,7 @@ pub(super) fn phase(
             pending_init |= !sidecar || status.started != Some(true);
         } else if let Some(t) = end(status).or(last_end(status)) {
             failed_init |= !sidecar && t.exit_code != 0;
-            failed_for_good |= !sidecar && t.exit_code != 0 && !restarts(model, container, t);
+            failed_for_good |= !sidecar && t.exit_code != 0 && !restarts(model, state, container, t);
         } else {
             pending_init = true;
         }
@@ -42,7 +44,7 @@ pub(super) fn phase(
         } else if let Some(t) = end(status).or(last_end(status)) {
             tally.stopped += 1;
             tally.succeeded += usize::from(end(status).is_some_and(|end| end.exit_code == 0));
-            tally.restarting += usize::from(restarts(model, container, t));
+            tally.restarting += usize::from(restarts(model, state, container, t));
         } else {
             tally.waiting += 1;
         }
@@ -75,8 +77,15 @@ pub(super) fn phase(
 }
 
 /// Whether a container is restarted after the termination `end`.
-fn restarts(model: &PodModel, container: &PodContainer, end: &ContainerStateTerminated) -> bool {
+fn restarts(
+    model: &PodModel,
+    state: &PodState,
+    container: &PodContainer,
+    end: &ContainerStateTerminated,
+) -> bool {
+    let id = end.container_id.as_ref().and_then(|id| id.split_once("://"));
     end.reason.as_deref() == Some(RESTARTING_ALL)
+        || id.is_some_and(|(_, id)| state.is_replaced(container.name(), id))
         || container.restarts_after(end.exit_code, model.restart_policy)
 }
 

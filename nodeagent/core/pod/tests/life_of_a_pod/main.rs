@@ -1,6 +1,7 @@
 //! Scenarios for the pod state machine: a pod, a fake runtime that executes every action, and the actions that are
 //! planned.
 
+mod configuration;
 mod fields;
 mod resizing;
 mod restarts;
@@ -11,8 +12,8 @@ mod stopping;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use nodeagent_pod_core::{
-    Action, ContainerState, ObservedContainer, ObservedSandbox, Plan, PodModel, PodObservation, PodState,
-    StatusInputs, WHOLE_POD, plan, pod_resources,
+    Action, ContainerState, ObservedContainer, ObservedSandbox, Plan, PodEvent, PodModel, PodObservation,
+    PodState, StatusInputs, plan,
 };
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -29,6 +30,7 @@ struct Story {
     state: PodState,
     now: Timestamp,
     status: PodStatus,
+    events: Vec<PodEvent>,
 }
 
 impl Story {
@@ -43,6 +45,7 @@ impl Story {
             state: PodState::default(),
             now: "2026-01-01T00:00:00Z".parse().expect("a time"),
             status: PodStatus::default(),
+            events: Vec::new(),
         }
     }
 
@@ -66,6 +69,7 @@ impl Story {
         };
         let plan = plan(&self.model(), &self.observed, &mut self.state, &inputs, self.now);
         self.status = plan.status.clone();
+        self.events.extend_from_slice(&plan.events);
         plan
     }
 
@@ -138,21 +142,12 @@ impl Story {
                 self.state.hooks.insert(id, true);
                 said
             }
-            Action::ResizePod => {
-                self.state.resizing.remove(WHOLE_POD);
-                self.state.pod_resources = Some(pod_resources(&self.model().pod));
+            Action::ResizePod(step) => {
+                self.state.resized(None, Ok(step.to));
                 "resize pod".to_owned()
             }
-            Action::Resize { id, name } => {
-                self.state.resizing.remove(&id);
-                let resources = self
-                    .model()
-                    .container(&name)
-                    .expect("a container")
-                    .spec
-                    .resources
-                    .clone();
-                self.state.resources.insert(id.clone(), resources);
+            Action::Resize { id, step, .. } => {
+                self.state.resized(Some(id.clone()), Ok(step.to));
                 format!("resize {id}")
             }
             Action::StopSandbox { id } => {
@@ -185,6 +180,10 @@ impl Story {
         container.state = ContainerState::Exited;
         container.exit_code = code;
         container.finished_at = Some(now);
+    }
+
+    fn reasons(&self) -> Vec<&str> {
+        self.events.iter().map(|event| event.reason).collect()
     }
 
     fn phase(&self) -> &str {

@@ -23,7 +23,7 @@ fn resources_that_need_a_new_container_get_one() {
         "resizePolicy": [{"resourceName": "memory", "restartPolicy": "RestartContainer"}]}]}));
     story.settle();
     story.pod["spec"]["containers"][0]["resources"]["limits"]["cpu"] = json!("2");
-    assert_eq!(story.settle(), ["resize c-0", "resize pod"]);
+    assert_eq!(story.settle(), ["resize pod", "resize c-0"]);
     story.pod["spec"]["containers"][0]["resources"]["limits"]["memory"] = json!("2Gi");
     assert_eq!(story.settle(), ["stop c-0 30", "start c 1"]);
 }
@@ -46,23 +46,30 @@ fn a_resize_is_told_as_under_way_until_it_is_done() {
         "not before it has them"
     );
     // A resize that the kernel rejected is retried later.
-    story.state.resizing.clear();
     let retry_at = story.now + SignedDuration::from_secs(15);
     let waiting = Waiting {
         reason: "Error".to_owned(),
         message: "the memory limit is below what is used".to_owned(),
         retry_at,
     };
-    story.state.resize_waiting.insert("c-0".to_owned(), waiting);
+    story.state.resized(None, Err(waiting));
     assert!(story.step().actions.is_empty());
     story.pass(15);
     assert_eq!(story.settle(), ["resize c-0", "resize pod"]);
     assert_eq!(story.condition("PodResizeInProgress"), "absent");
     assert!(has(&story).expect("running").limits.is_some());
+    assert_eq!(
+        story.reasons(),
+        ["ResizeStarted", "ResizeError", "ResizeCompleted"]
+    );
+    assert_eq!(
+        story.events[2].message,
+        r#"Pod resize completed: {"containers":[{"name":"c","resources":{"limits":{"memory":"1Mi"}}}],"generation":1}"#
+    );
 }
 
 #[test]
-fn a_pod_is_resized_as_a_whole_after_the_containers_that_follow_it() {
+fn a_pod_grows_before_the_containers_that_follow_it() {
     let resources = |state: &str| json!({"requests": {"memory": state}, "limits": {"memory": state}});
     let mut story = Story::new(json!({"resources": resources("200Mi"), "containers": [
         {"name": "free", "image": "b"}, {"name": "own", "image": "b", "resources": resources("50Mi")}]}));
@@ -73,8 +80,8 @@ fn a_pod_is_resized_as_a_whole_after_the_containers_that_follow_it() {
     let has =
         |story: &Story| json!(story.status.resources.clone().expect("resources"))["limits"]["memory"].clone();
     assert_eq!(has(&story), "200Mi");
-    story.state.resizing.clear();
-    assert_eq!(story.settle(), ["resize free-0", "resize pod"]);
+    story.state.is_resizing = false;
+    assert_eq!(story.settle(), ["resize pod", "resize free-0"]);
     assert_eq!(story.condition("PodResizeInProgress"), "absent");
     assert_eq!(has(&story), "300Mi");
 }
@@ -86,7 +93,7 @@ fn a_resize_without_room_waits() {
     story.granted = Some(Pod::clone(&story.model().pod));
     story.pod["spec"]["containers"][0]["resources"] = json!({"requests": {"cpu": "8"}});
     story.state.resize_pending = Some(ResizePending {
-        infeasible: false,
+        reason: "OutOfcpu".to_owned(),
         message: "Node didn't have enough resource: cpu".to_owned(),
     });
     assert!(story.settle().is_empty());
@@ -98,7 +105,11 @@ fn a_resize_without_room_waits() {
     assert_eq!(story.reported("/containerStatuses/0/resources"), json!({}));
     assert_eq!(story.reported("/allocatedResources"), Value::Null);
     (story.state.resize_pending, story.granted) = (None, None);
-    assert_eq!(story.settle(), ["resize c-1", "resize pod"]);
+    assert_eq!(story.settle(), ["resize pod", "resize c-1"]);
+    assert_eq!(
+        story.reasons(),
+        ["ResizeDeferred", "ResizeStarted", "ResizeCompleted"]
+    );
     assert_eq!(story.condition("PodResizePending"), "absent");
 }
 
@@ -119,7 +130,7 @@ fn a_new_agent_applies_the_resize_that_its_predecessor_has_missed_and_no_other()
     assert_eq!(story.settle(), ["resize own-0"]);
     story.state = Default::default();
     story.pod["spec"]["resources"] = both("300Mi");
-    assert_eq!(story.settle(), ["resize free-0", "resize half-0", "resize pod"]);
+    assert_eq!(story.settle(), ["resize pod", "resize free-0", "resize half-0"]);
 }
 
 #[test]
@@ -130,6 +141,32 @@ fn the_status_tells_what_was_granted_even_before_a_container_exists() {
     let granted = story.model().pod;
     story.pod["metadata"]["generation"] = json!(2);
     story.pod["spec"]["containers"][0]["resources"] = json!({"requests": {"cpu": "8", "memory": "1Gi"}});
+    assert!(has_same_requests(
+        &allocated(&story.model().pod).expect("a status"),
+        &granted
+    ));
+}
+
+#[test]
+fn memory_comes_before_cpu_and_shrinking_before_growing() {
+    let sized = |name: &str, cpu: &str, memory: &str| json!({"name": name, "resources": {"limits": {"cpu": cpu, "memory": memory}}});
+    let mut story = Story::new(json!({"containers": [sized("a", "3", "1Gi"), sized("b", "1", "2Gi")]}));
+    story.settle();
+    story.pod["spec"]["containers"] = json!([sized("a", "1", "3Gi"), sized("b", "2", "1Gi")]);
+    assert_eq!(
+        story.settle(),
+        ["pod", "b-0", "a-0", "a-0", "b-0", "pod"].map(|what| format!("resize {what}"))
+    );
+}
+
+#[test]
+fn the_first_generation_of_an_old_pod_can_be_a_resize() {
+    let mut story = Story::new(one(json!({})));
+    story.pod["metadata"]["generation"] = Value::Null;
+    story.settle();
+    let granted = story.model().pod;
+    story.pod["metadata"]["generation"] = json!(1);
+    story.pod["spec"]["containers"][0]["resources"] = json!({"requests": {"cpu": "8"}});
     assert!(has_same_requests(
         &allocated(&story.model().pod).expect("a status"),
         &granted

@@ -29,6 +29,7 @@ fn a_crashing_container_backs_off_from_ten_seconds_to_five_minutes() {
         assert!(said.contains(&format!("start c {}", attempt + 1)), "{said:?}");
     }
     assert_eq!(waits, [10, 20, 40, 80, 160, 300, 300]);
+    assert_eq!(story.reasons(), ["BackOff"; 7]);
     // One dead attempt is kept for `kubectl logs --previous`.
     assert_eq!(story.observed.containers.len(), 2);
     story.pass(601);
@@ -85,6 +86,7 @@ fn a_lost_sandbox_is_replaced_and_everything_starts_again_in_it() {
     assert!(story.step().actions.is_empty());
     story.state.busy.clear();
     assert_eq!(story.settle(), ["stop sandbox s0", "sandbox 1", "start i 1"]);
+    assert_eq!(story.reasons(), ["SandboxChanged"]);
     story.exit("i-1", 0);
     let said = story.settle();
     assert!(said.contains(&"start c 1".to_owned()), "{said:?}");
@@ -304,4 +306,31 @@ fn a_new_image_or_new_resources_reset_the_back_off() {
         story.pass(10);
         assert!(starts(&mut story), "{field}");
     }
+}
+
+#[test]
+fn a_container_that_ends_well_after_its_probe_has_failed_has_not_succeeded() {
+    let mut story = Story::new(one(json!({"restartPolicy": "OnFailure"})));
+    story.settle();
+    // The third and fourth attempts have run for longer than their delays.
+    for attempt in 0..5 {
+        story.pass(25);
+        story.state.container("c").live = Some(false);
+        story.step();
+        story.exit(&format!("c-{attempt}"), 0);
+        assert_eq!(
+            story.settle().contains(&format!("start c {}", attempt + 1)),
+            attempt < 4
+        );
+        assert_eq!(story.phase(), "Running");
+    }
+}
+
+#[test]
+fn a_new_image_restarts_a_container_that_otherwise_runs_once() {
+    let mut story = Story::new(one(json!({"restartPolicy": "Never"})));
+    story.settle();
+    story.pod["spec"]["containers"][0]["image"] = json!("busybox:2");
+    assert_eq!(story.settle(), ["stop c-0 30", "start c 1"]);
+    assert_eq!(story.phase(), "Running");
 }

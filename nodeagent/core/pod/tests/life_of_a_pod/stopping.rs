@@ -96,6 +96,7 @@ fn a_pod_past_its_deadline_fails() {
     );
     assert_eq!(story.phase(), "Failed");
     assert_eq!(story.status.reason.as_deref(), Some("DeadlineExceeded"));
+    assert_eq!(story.reasons(), ["DeadlineExceeded"]);
 }
 
 #[test]

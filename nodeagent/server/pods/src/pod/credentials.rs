@@ -9,9 +9,12 @@ use nodeagent_server_runtime::image_records::PullCredentials;
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
+use std::time::Duration;
 
 /// The maximum number of a pod's credentials that are tried for one image.
 const MAX_CREDENTIALS: usize = 32;
+/// A pod whose images are present must also start while its Secrets can't be read.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 /// The Secret keys that hold credentials. The first one that exists is used.
 const SECRET_KEYS: [(&str, DockerFormat); 2] = [
     (".dockerconfigjson", DockerFormat::ConfigJson),
@@ -23,12 +26,18 @@ const NODE_FILES: [(&str, DockerFormat); 2] = [
     (".dockercfg", DockerFormat::Legacy),
 ];
 
-pub(super) async fn of_pod(context: &Context, model: &PodModel, image: &str) -> Vec<PullCredentials> {
+/// Warns of pull Secrets that are missing or invalid, before a pull needs them.
+pub(super) async fn check_secrets(context: &Context, model: &PodModel) {
+    let _ = tokio::time::timeout(CHECK_TIMEOUT, pod_keyring(context, model)).await;
+}
+
+async fn pod_keyring(context: &Context, model: &PodModel) -> Keyring<Option<String>> {
+    let mut missing = Vec::new();
     let mut keyring = Keyring::default();
     let mut seen = BTreeSet::new();
     let warn = |text: String| context.warn(model, None, "FailedToRetrieveImagePullSecret", &text);
     for name in references(model).pull_secrets {
-        if !seen.insert(name.clone()) {
+        if name.is_empty() || !seen.insert(name.clone()) {
             continue;
         }
         match context.objects.secret(&model.namespace, &name).await {
@@ -37,10 +46,21 @@ pub(super) async fn of_pod(context: &Context, model: &PodModel, image: &str) -> 
                     warn(format!("Unable to use image pull secret {name}: {error}"));
                 }
             }
-            Ok(None) => warn(format!("Unable to retrieve some image pull secrets ({name})")),
+            Ok(None) => missing.push(name),
             Err(error) => tracing::warn!(%error, secret = %name, "failed to read a pull secret"),
         }
     }
+    if !missing.is_empty() {
+        let names = missing.join(", ");
+        warn(format!(
+            "Unable to retrieve some image pull secrets ({names}); attempting to pull the image may not succeed."
+        ));
+    }
+    keyring
+}
+
+pub(super) async fn of_pod(context: &Context, model: &PodModel, image: &str) -> Vec<PullCredentials> {
+    let keyring = pod_keyring(context, model).await;
     let found = keyring.lookup(image).into_iter().take(MAX_CREDENTIALS);
     let credentials = |(auth, secret_uid): &(RegistryAuth, Option<String>)| PullCredentials {
         id: CredentialId {

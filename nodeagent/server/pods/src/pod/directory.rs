@@ -158,7 +158,7 @@ pub(super) fn of_plugin(plugin: &str) -> PathBuf {
 
 /// Returns the file for a container's termination message, relative to [`CONTAINERS`].
 pub(super) fn termination_log(container: &str, attempt: u32) -> String {
-    format!("{container}/{attempt}.termination")
+    format!("{container}/{attempt:08x}")
 }
 
 /// Whether `name` is a UUID, or the hash that a static pod has in its place.

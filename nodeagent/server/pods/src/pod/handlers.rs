@@ -7,6 +7,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use http::header::AUTHORIZATION;
 use http_client::{Dial, HttpError, Url};
+use kuberules::names::quote;
 use nodeagent_core::{HandlerTarget, PodModel, ProbeOutcome};
 use nodeagent_server_runtime::context::Context;
 use nodeagent_server_runtime::runtime::RuntimeError;
@@ -15,8 +16,8 @@ use std::time::Duration;
 use support::BoxedIo;
 use tokio::time::{Instant, timeout};
 
-/// The maximum number of bytes of a command's output that an event contains.
-const MAX_OUTPUT: usize = 1024;
+/// The maximum number of bytes of a command's output that a message contains.
+const MAX_OUTPUT: usize = 4096;
 /// How often a probe is run in a row while its outcome is unknown.
 const MAX_ATTEMPTS: usize = 3;
 const PROBE_AGENT: &str = "kube-probe/1.36";
@@ -81,10 +82,18 @@ pub(super) async fn run_hook(
                 context.warn(model, None, "LifecycleHTTPFallback", &text);
             }
         }
-        _ => match attempt(context, id, pod_ips, target, limit).await {
-            ProbeOutcome::Success | ProbeOutcome::Warning(_) => {}
-            ProbeOutcome::Failure(text) | ProbeOutcome::Unknown(text) => return Err(anyhow!(text)),
-        },
+        HandlerTarget::Exec(command) => {
+            let ran = timeout(limit, context.runtime.exec(id, command, Duration::ZERO)).await?;
+            let output = ran.map_err(|error| anyhow!("{}, message: \"\"", error.with_code()))?;
+            let (command, code, errors) = (command.join(" "), output.exit_code, excerpt(&output.stderr));
+            let all = quote(&(excerpt(&output.stdout) + &errors));
+            anyhow::ensure!(
+                code == 0,
+                "command '{command}' exited with {code}: {errors}, message: {all}"
+            );
+        }
+        HandlerTarget::NoPort(port) => anyhow::bail!(no_port(port)),
+        _ => anyhow::bail!("invalid handler"),
     }
     Ok(())
 }
@@ -100,7 +109,7 @@ async fn attempt(
         HandlerTarget::Exec(command) => exec_probe(context, id, command, limit).await,
         HandlerTarget::Sleep(_) => ProbeOutcome::Success,
         HandlerTarget::TooLarge(error) => ProbeOutcome::Unknown(error.to_string()),
-        HandlerTarget::NoPort(port) => ProbeOutcome::Unknown(format!("the container has no port \"{port}\"")),
+        HandlerTarget::NoPort(port) => ProbeOutcome::Unknown(no_port(port)),
         _ if context.config.simulated.is_some() => ProbeOutcome::Success,
         HandlerTarget::Http {
             https,
@@ -122,20 +131,29 @@ async fn attempt(
     }
 }
 
+/// The kubelet reads the name of a port that the container doesn't have as a number.
+fn no_port(name: &str) -> String {
+    format!("strconv.Atoi: parsing {name:?}: invalid syntax")
+}
+
+fn excerpt(output: &[u8]) -> String {
+    String::from_utf8_lossy(&output[..output.len().min(MAX_OUTPUT)]).into_owned()
+}
+
 async fn exec_probe(context: &Context, id: &str, command: &[String], limit: Duration) -> ProbeOutcome {
     match context.runtime.exec(id, command, limit).await {
         Ok(output) if output.exit_code == 0 => ProbeOutcome::Success,
         Ok(mut output) => {
             output.stdout.extend_from_slice(&output.stderr);
-            output.stdout.truncate(MAX_OUTPUT);
-            ProbeOutcome::Failure(String::from_utf8_lossy(&output.stdout).into_owned())
+            ProbeOutcome::Failure(excerpt(&output.stdout))
         }
         Err(RuntimeError::TimedOut) => ProbeOutcome::Failure(format!(
-            "command timed out: {command:?} timed out after {}s",
-            limit.as_secs()
+            "command timed out: {} timed out after {}",
+            quote(&command.join(" ")),
+            duration::format(i64::try_from(limit.as_nanos()).unwrap_or(i64::MAX))
         )),
         // The command couldn't be run, which says nothing about the container's health. Upstream ignores this too.
-        Err(error) => ProbeOutcome::Unknown(error.to_string()),
+        Err(error) => ProbeOutcome::Unknown(error.with_code()),
     }
 }
 
@@ -153,7 +171,7 @@ async fn tcp_probe(
         format!("{host}:{port}")
     };
     let check = async {
-        let stream = context.host.dial(&address).await;
+        let stream = dial(context, &address).await;
         let stream = stream.with_context(|| format!("dial tcp {address}"))?;
         if let Some(service) = grpc_service {
             crate::grpc_health::check(stream, service).await?;
@@ -221,8 +239,21 @@ fn host_of<'a>(given: Option<&'a String>, pod_ips: &'a [String]) -> &'a str {
     given.or(pod_ips.first()).map_or("", String::as_str)
 }
 
+/// Connects, with Go's words for the usual errors.
+async fn dial(context: &Context, address: &str) -> io::Result<BoxedIo> {
+    context.host.dial(address).await.map_err(|error| {
+        let text = match error.kind() {
+            io::ErrorKind::ConnectionRefused => "connect: connection refused",
+            io::ErrorKind::HostUnreachable => "connect: no route to host",
+            io::ErrorKind::NetworkUnreachable => "connect: network is unreachable",
+            _ => return error,
+        };
+        io::Error::new(error.kind(), text)
+    })
+}
+
 fn dialer<'a>(context: &'a Context) -> impl Fn(String) -> BoxFuture<'a, io::Result<BoxedIo>> {
-    move |address| async move { context.host.dial(&address).await }.boxed()
+    move |address| async move { dial(context, &address).await }.boxed()
 }
 
 #[cfg(test)]

@@ -1,9 +1,9 @@
 //! Images of containers and of volumes: pull policies and back-off.
 
 use super::credentials;
-use super::steps::ActionError;
+use super::steps::{ActionError, sandbox_of};
 use kubeclient::EventKind;
-use nodeagent_core::{CredentialId, PodModel};
+use nodeagent_core::{CredentialId, PodModel, with_default_tag};
 use nodeagent_server_runtime::containerd::Preload;
 use nodeagent_server_runtime::context::Context;
 use nodeagent_server_runtime::runtime::{ImageInfo, RuntimeError};
@@ -49,13 +49,21 @@ pub(super) async fn ensure(
     wanted: ImageRequest<'_>,
     pulls: &Pulls,
 ) -> Result<ImageInfo, ActionError> {
-    tokio::select! {
+    let fetched = tokio::select! {
         biased;
-        () = pulls.ending.cancelled() => Err(ActionError::ending()),
-        image = fetch(context, model, wanted, pulls) => image.inspect(|image| {
-            pulls.allowed.lock().insert(image.id.clone());
-        }),
-    }
+        () = pulls.ending.cancelled() => return Err(ActionError::ending()),
+        fetched = fetch(context, model, wanted, pulls) => fetched,
+    };
+    let image = fetched.inspect_err(|error| {
+        context.warn(
+            model,
+            wanted.container,
+            "Failed",
+            &format!("Error: {}", error.reason),
+        )
+    })?;
+    pulls.allowed.lock().insert(image.id.clone());
+    Ok(image)
 }
 
 async fn fetch(
@@ -65,13 +73,22 @@ async fn fetch(
     pulls: &Pulls,
 ) -> Result<ImageInfo, ActionError> {
     let (image, container) = (wanted.reference, wanted.container);
+    let tagged = with_default_tag(image).map_err(|error| {
+        let text = format!(
+            "Failed to apply default image tag {image:?}: couldn't parse image name {image:?}: {error}"
+        );
+        context.warn(model, container, "InspectFailed", &text);
+        // A new name ends the wait.
+        ActionError::new("InvalidImageName", text, 300)
+    })?;
     let policy = match wanted.pull_policy {
         Some(policy) => policy,
-        None if is_latest(image) => "Always",
+        None if tagged.ends_with(":latest") => "Always",
         None => "IfNotPresent",
     };
     let inspect_error = |error: RuntimeError| {
         let text = format!("Failed to inspect image \"{image}\": {error}");
+        context.warn(model, container, "InspectFailed", &text);
         ActionError::new("ImageInspectError", text, 5)
     };
     let look = async || context.runtime.image(image).await.map_err(inspect_error);
@@ -115,18 +132,18 @@ async fn fetch(
             seconds,
         ));
     }
-    match pull(context, model, wanted).await {
+    match pull(context, model, wanted, &tagged).await {
         Ok(info) => {
             pulls.failed.lock().remove(image);
             Ok(info)
         }
         Err(error) => {
+            let error = pull_error(&error);
             pulls.note_failure(image, &error);
             let text = format!("Failed to pull image \"{image}\": {error}");
             context.warn(model, container, "Failed", &text);
-            context.warn(model, container, "Failed", "Error: ErrImagePull");
             // Retry soon, so that the status changes to `ImagePullBackOff`.
-            Err(ActionError::new("ErrImagePull", text, 1))
+            Err(ActionError::new("ErrImagePull", error, 1))
         }
     }
 }
@@ -157,14 +174,14 @@ impl Pulls {
         (!left.is_zero()).then(|| (left, failed.last_error.clone()))
     }
 
-    fn note_failure(&self, image: &str, error: &RuntimeError) {
+    fn note_failure(&self, image: &str, error: &str) {
         let mut all = self.failed.lock();
         let count = all.get(image).map_or(0, |failed| failed.count);
         let delay = (BACKOFF_INITIAL * 2_u32.pow(count.min(5))).min(BACKOFF_MAX);
         let failed = FailedPulls {
             count: count + 1,
             back_off_until: Instant::now() + delay,
-            last_error: error.to_string(),
+            last_error: error.to_owned(),
         };
         all.insert(image.to_owned(), failed);
     }
@@ -174,26 +191,27 @@ async fn pull(
     context: &Context,
     model: &PodModel,
     wanted: ImageRequest<'_>,
+    tagged: &str,
 ) -> Result<ImageInfo, RuntimeError> {
     let (image, container) = (wanted.reference, wanted.container);
+    let text = format!("Pulling image \"{image}\"");
+    context.event(model, container, EventKind::Normal, "Pulling", text);
     let requested_at = Instant::now();
     let permit = context.pulls.acquire().await;
     let _permit = permit.map_err(|_| RuntimeError::Failed("the agent is stopping".to_owned()))?;
-    let text = format!("Pulling image \"{image}\"");
-    context.event(model, container, EventKind::Normal, "Pulling", text);
     let started = Instant::now();
     let before = match context.config.external_runtime {
         Some(_) => Some(context.runtime.list_images().await?),
         None => None,
     };
-    let info = pull_with_any_credentials(context, model, image).await?;
+    let info = pull_with_any_credentials(context, model, tagged).await?;
     if before.is_some_and(|images| images.iter().all(|other| other.id != info.id)) {
         context.image_records.adopt(&info).await?;
     }
     let text = format!(
-        "Successfully pulled image \"{image}\" in {:.3}s ({:.3}s including waiting). Image size: {} bytes.",
-        started.elapsed().as_secs_f64(),
-        requested_at.elapsed().as_secs_f64(),
+        "Successfully pulled image \"{image}\" in {} ({} including waiting). Image size: {} bytes.",
+        time_since(started),
+        time_since(requested_at),
         info.size_bytes
     );
     context.event(model, container, EventKind::Normal, "Pulled", text);
@@ -208,27 +226,39 @@ async fn pull_with_any_credentials(
     image: &str,
 ) -> Result<ImageInfo, RuntimeError> {
     let records = &context.image_records;
+    let sandbox = sandbox_of(context, model, 0);
     let mut errors = Vec::new();
     for credentials in credentials::of_pod(context, model, image).await {
-        match records.pull(image, credentials).await {
+        match records.pull(image, credentials, &sandbox).await {
             Ok(info) => return Ok(info),
             Err(error) => errors.push(error),
         }
     }
     for auth in credentials::of_node(context, image).await {
-        match records.pull_for_all(image, Some(auth)).await {
+        match records.pull_for_all(image, Some(auth), &sandbox).await {
             Ok(info) => return Ok(info),
             Err(error) => errors.push(error),
         }
     }
-    let pulled = records.pull_for_all(image, None).await;
+    let pulled = records.pull_for_all(image, None, &sandbox).await;
     pulled.map_err(|error| aggregate(&errors).map_or(error, RuntimeError::Failed))
+}
+
+fn time_since(start: Instant) -> String {
+    duration::format(i64::try_from(start.elapsed().as_millis() * 1_000_000).unwrap_or(i64::MAX))
+}
+
+fn pull_error(error: &RuntimeError) -> String {
+    match error {
+        RuntimeError::Failed(text) => text.clone(),
+        other => other.with_code(),
+    }
 }
 
 /// Joins the distinct error messages in the format of upstream's `Aggregate`.
 fn aggregate(errors: &[RuntimeError]) -> Option<String> {
     let mut seen = BTreeSet::new();
-    let texts = errors.iter().map(ToString::to_string);
+    let texts = errors.iter().map(pull_error);
     let mut texts: Vec<String> = texts.filter(|text| seen.insert(text.clone())).collect();
     if texts.len() > 1 {
         return Some(format!("[{}]", texts.join(", ")));
@@ -236,24 +266,9 @@ fn aggregate(errors: &[RuntimeError]) -> Option<String> {
     texts.pop()
 }
 
-/// Whether an image reference has no digest, and either no tag or the tag `latest`.
-fn is_latest(image: &str) -> bool {
-    if image.contains('@') {
-        return false;
-    }
-    let name = image.rsplit('/').next().unwrap_or(image);
-    name.split_once(':').is_none_or(|(_, tag)| tag == "latest")
-}
-
 #[cfg(test)]
 mod tests {
-    use super::{RuntimeError, aggregate, is_latest};
-
-    #[test]
-    fn names_say_whether_they_move() {
-        assert!(is_latest("busybox") && is_latest("host:5000/a/b:latest"));
-        assert!(!is_latest("busybox:1") && !is_latest("a@sha256:00"));
-    }
+    use super::{RuntimeError, aggregate};
 
     #[test]
     fn each_different_error_is_shown_once() {

@@ -34,6 +34,8 @@ struct Probe {
     settings: ProbeSettings,
     pod_ips: Vec<String>,
     delay: std::time::Duration,
+    /// The kubelet's first liveness or startup probe comes after one period, so an earlier failure doesn't count.
+    fails_from: Instant,
 }
 
 impl Probers {
@@ -105,6 +107,7 @@ impl Probers {
                 kind,
                 target,
                 delay: settings.initial_delay.saturating_sub(ran),
+                fails_from: Instant::now() + settings.period.saturating_sub(ran),
                 settings,
                 pod_ips: sources::pod_ips(&self.context, model, observed),
             };
@@ -122,7 +125,7 @@ impl Probe {
         let mut ticks = interval_at(Instant::now() + self.delay, self.settings.period);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            ticks.tick().await;
+            let is_early = ticks.tick().await < self.fails_from && self.kind != ProbeKind::Readiness;
             let probe = handlers::probe(
                 &self.context,
                 &self.id,
@@ -132,6 +135,10 @@ impl Probe {
             );
             let outcome = panics::contained("probe", probe).await;
             let outcome = outcome.unwrap_or_else(|panic| ProbeOutcome::Unknown(panic.to_string()));
+            if is_early && outcome != ProbeOutcome::Success {
+                ticks.reset_at(self.fails_from);
+                continue;
+            }
             let counts = &self.context.probes;
             counts.count(&self.model.uid, &self.container, self.kind, &outcome);
             self.record_event(&outcome);

@@ -3,17 +3,18 @@
 use super::directory::{self, PodDirectory};
 use super::images;
 use super::log_files;
+use super::resize;
 use super::sources;
 use super::steps::{self, ActionError, ActionState, without_ids};
 use super::users;
 use super::{handlers, steps::sandbox_of};
 use crate::cdi;
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, anyhow, bail};
 use k8s_openapi::api::core::v1::VolumeMount;
 use kubeclient::EventKind;
 use nodeagent_core::{
-    Budget, ContainerConfig, MountedVolume, PodContainer, PodModel, PodObservation, VolumePaths,
-    container_config, environment, expand, handler_target, has_se_linux_options, hosts_file,
+    Budget, ContainerConfig, HandlerTarget, MountedVolume, PodContainer, PodModel, PodObservation, StopCause,
+    VolumePaths, container_config, environment, expand, handler_target, has_se_linux_options, hosts_file,
 };
 use nodeagent_server_runtime::context::Context;
 use std::collections::BTreeMap;
@@ -21,8 +22,6 @@ use std::fmt::Display;
 use std::path::Path;
 use std::time::Duration;
 
-/// The timeout of a postStart hook. Upstream has none, but no useful hook runs for an hour.
-const POST_START_LIMIT: Duration = Duration::from_secs(3600);
 /// Linux's limit for a path.
 const MAX_PATH_BYTES: usize = 4096;
 
@@ -42,13 +41,6 @@ pub(super) async fn start(
     let container = model
         .container(&target.name)
         .ok_or_else(|| ActionError::new("CreateContainerConfigError", "no such container", 10))?;
-    if target.attempt > 1 && observed.latest(&target.name).is_some_and(|c| c.exit_code != 0) {
-        let text = format!(
-            "Back-off restarting failed container {} in pod {}_{}({})",
-            target.name, model.name, model.namespace, model.uid
-        );
-        context.warn(model, Some(&target.name), "BackOff", &text);
-    }
     let wanted = images::ImageRequest {
         reference: container.spec.image.as_deref().unwrap_or_default(),
         pull_policy: container.spec.image_pull_policy.as_deref(),
@@ -68,8 +60,9 @@ pub(super) async fn start(
         .watch_start(context.runtime.start_container(&id))
         .await
     {
-        let text = without_ids(&error.to_string());
-        context.warn(model, Some(&target.name), "Failed", &format!("Error: {text}"));
+        let text = error.to_string();
+        let event = format!("Error: {}", text.replace(&id, &target.name));
+        context.warn(model, Some(&target.name), "Failed", &event);
         return Err(shared.failure(&target.name, "RunContainerError", text));
     }
     shared.succeeded(&target.name);
@@ -77,12 +70,25 @@ pub(super) async fn start(
     context.event(model, Some(&target.name), EventKind::Normal, "Started", text);
     // A hook that sleeps must not delay the pod's termination.
     let hook = post_start(context, model, observed, container, &id);
-    shared
-        .pulls
-        .ending
-        .run_until_cancelled(hook)
-        .await
-        .unwrap_or(Ok(()))
+    let Some(Err(failure)) = shared.pulls.ending.run_until_cancelled(hook).await else {
+        return Ok(());
+    };
+    // Events don't get the hook's command and output, which may have secrets.
+    tracing::debug!(
+        container = target.name,
+        error = failure.message,
+        "failed to run a postStart hook"
+    );
+    context.warn(
+        model,
+        Some(&target.name),
+        "FailedPostStartHook",
+        "PostStartHook failed",
+    );
+    let (grace, cause) = (model.grace_period_seconds(), StopCause::PostStartFailed);
+    let stop = steps::stop_container(context, model, observed, shared, &id, &target.name, grace, &cause);
+    shared.pulls.ending.run_until_cancelled(stop).await;
+    Err(failure)
 }
 
 async fn create(
@@ -150,7 +156,6 @@ async fn create(
     let variables: BTreeMap<String, String> = variables.into_iter().collect();
     paths.sub_paths = sub_paths(context, &dir, container, &mounted, &variables)
         .await
-        .context("failed to prepare subPath")
         .map_err(|error| config_error(&error))?;
     if let Some(target_name) = &container.target {
         paths.target_id = observed.latest(target_name).map(|c| c.id.clone());
@@ -161,16 +166,13 @@ async fn create(
     if context.config.seccomp_default {
         config.security.default_seccomp(model, container);
     }
-    for group in mounted.values().filter_map(|volume| volume.group) {
-        if !config.security.supplemental_groups.contains(&group) {
-            config.security.supplemental_groups.push(group);
-        }
-    }
+    shared.add_volume_groups(&mut config.security.supplemental_groups);
     add_devices(context, model, container, &mut config)
         .await
         .map_err(|error| config_error(&error))?;
     let attempt = observed.latest_sandbox().map_or(0, |s| s.attempt);
     let mut sandbox = sandbox_of(context, model, attempt);
+    shared.add_volume_groups(&mut sandbox.supplemental_groups);
     config.namespaces.users = users::of_sandbox(context, model)
         .await
         .map_err(|error| config_error(&error))?;
@@ -178,7 +180,7 @@ async fn create(
     // The pod may have been resized since its cgroup was last set. On cgroup v1, the kernel rejects a container whose
     // CPU limit exceeds the pod's. A failure is left to the pod's resize, which reports it.
     if target.attempt > 0 || model.pod.metadata.generation > Some(1) {
-        let _ = steps::limit_pod(context, model).await;
+        let _ = resize::limit_pod(context, model).await;
     }
     let creation = context
         .runtime
@@ -255,6 +257,12 @@ async fn sub_paths(
             (_, Some(expression)) if !expression.is_empty() => expand_sub_path(expression, variables)?,
             _ => continue,
         };
+        if sub_path.starts_with('/') {
+            bail!("error SubPath `{sub_path}` must not be an absolute path");
+        }
+        if sub_path.split('/').any(|part| part == "..") {
+            bail!("unable to provision SubPath `{sub_path}`: must not contain '..'");
+        }
         let Some(volume) = mounted.get(&mount.name) else {
             continue;
         };
@@ -263,7 +271,15 @@ async fn sub_paths(
         let bound = context
             .host
             .bind_sub_path(Path::new(&volume.path), &sub_path, &target)
-            .await?;
+            .await
+            .map_err(|error| {
+                log_limit::warn!(volume = mount.name, %error, "failed to prepare a subPath");
+                anyhow!(
+                    "failed to prepare subPath for volumeMount {:?} of container {:?}",
+                    mount.name,
+                    container.name()
+                )
+            })?;
         result.insert(index, bound.to_string_lossy().into_owned());
     }
     Ok(result)
@@ -290,7 +306,7 @@ fn expand_sub_path(expression: &str, variables: &BTreeMap<String, String>) -> an
     }
 }
 
-/// Runs the container's postStart hook, and stops the container if the hook fails.
+/// Runs the container's postStart hook.
 async fn post_start(
     context: &Context,
     model: &PodModel,
@@ -303,18 +319,15 @@ async fn post_start(
         return Ok(());
     };
     let ips = sources::pod_ips(context, model, observed);
-    let result = handlers::run_hook(context, model, id, &ips, &target, POST_START_LIMIT).await;
+    let result = handlers::run_hook(context, model, id, &ips, &target, Duration::MAX).await;
     let Err(error) = result else { return Ok(()) };
-    let text = format!("PostStartHook failed: {error:#}");
-    let name = Some(container.name());
-    context.warn(model, name, "FailedPostStartHook", &text);
-    let killing = "FailedPostStartHook".to_owned();
-    context.event(model, name, EventKind::Normal, "Killing", killing);
-    let grace = model.grace_period_seconds();
-    steps::report(
-        context.runtime.stop_container(id, grace).await,
-        "stop a container",
-    );
+    let hook = match &target {
+        HandlerTarget::Exec(command) => format!("Exec lifecycle hook ([{}])", command.join(" ")),
+        HandlerTarget::Http { path, .. } => format!("HTTP lifecycle hook ({path})"),
+        _ => "Lifecycle hook".to_owned(),
+    };
+    let (name, pod) = (container.name(), model.full_name());
+    let text = format!("{hook} for Container {name:?} in Pod {pod:?} failed - error: {error:#}");
     Err(ActionError::new("PostStartHookError", text, 1))
 }
 

@@ -83,10 +83,12 @@ fn keep_foreign(base: Option<&PodStatus>, next: &mut PodStatus) {
         .collect();
     let conditions = next.conditions.get_or_insert_default();
     conditions.retain(|c| is_own_condition(&c.type_) || !foreign.iter().any(|f| f.type_ == c.type_));
-    conditions.extend(foreign);
+    conditions.splice(..0, foreign);
     next.nominated_node_name.clone_from(&base.nominated_node_name);
     next.resource_claim_statuses
         .clone_from(&base.resource_claim_statuses);
+    next.extended_resource_claim_status
+        .clone_from(&base.extended_resource_claim_status);
     // The class is immutable. Admission can give a mirror pod another one than its static pod has.
     if base.qos_class.is_some() {
         next.qos_class.clone_from(&base.qos_class);
@@ -131,6 +133,6 @@ mod tests {
         let mut next = status(&["Ready"]);
         keep_foreign(Some(&base), &mut next);
         let types: Vec<String> = next.conditions.into_iter().flatten().map(|c| c.type_).collect();
-        assert_eq!(types, ["Ready", "example.com/gate"]);
+        assert_eq!(types, ["example.com/gate", "Ready"]);
     }
 }

@@ -1,11 +1,12 @@
 //! Performs one action of a plan in a separate task.
 
 use super::log_files;
+use super::resize;
 use super::start::{self, ContainerAttempt};
-use super::steps::{self, ActionResult, ActionState};
+use super::steps::{self, ActionError, ActionResult, ActionState, MAX_RETRY_SECONDS};
 use k8s_openapi::api::core::v1::PodStatus;
 use kubeclient::EventKind;
-use nodeagent_core::{Action, PodModel, PodObservation, StopCause, WHOLE_POD, pod_resources};
+use nodeagent_core::{Action, PodModel, PodObservation, ResizeStep, StopCause};
 use nodeagent_server_host::metrics::{METRICS, observe_since};
 use nodeagent_server_runtime::context::Context;
 use std::sync::Arc;
@@ -88,25 +89,20 @@ impl Step {
                 grace_seconds,
             } => {
                 if shared.is_first_stop(&id) {
-                    let text = StopCause::PodStops.message(&name);
+                    let text = StopCause::PodStops.message(&model, &name);
                     context.event(&model, Some(&name), EventKind::Normal, "Killing", text);
                     steps::run_pre_stop(&context, &model, &observed, &id, &name, grace_seconds).await;
                 }
                 ActionResult::Hooked { id }
             }
-            Action::Resize { id, name } => {
-                let container = model.container(&name);
-                ActionResult::Resized {
-                    result: steps::resize(&context, &model, &id, &name).await,
-                    resources: container.and_then(|c| c.spec.resources.clone()),
-                    id,
-                }
+            Action::Resize { id, name, step } => {
+                let result = resize::container(&context, &model, &id, &name, &step).await;
+                resized(Some(id), step, result)
             }
-            Action::ResizePod => ActionResult::Resized {
-                result: steps::resize_pod(&context, &model).await,
-                resources: Some(pod_resources(&model.allocated)),
-                id: WHOLE_POD.to_owned(),
-            },
+            Action::ResizePod(step) => {
+                let result = resize::pod(&context, &model, &observed, &step).await;
+                resized(None, step, result)
+            }
             Action::StopSandbox { id } => steps::stop_sandbox(&context, &model, &shared, id).await,
             Action::RemoveContainer { id } => {
                 let removed = context.runtime.remove_container(&id).await;
@@ -131,6 +127,14 @@ impl Step {
     }
 }
 
+fn resized(id: Option<String>, step: ResizeStep, result: anyhow::Result<()>) -> ActionResult {
+    let result = match result {
+        Ok(()) => Ok(step.to),
+        Err(error) => Err(ActionError::new("Error", format!("{error:#}"), MAX_RETRY_SECONDS)),
+    };
+    ActionResult::Resized { id, result }
+}
+
 fn span_name(action: &Action) -> &'static str {
     match action {
         Action::CreateSandbox { .. } => "CreateSandbox",
@@ -138,7 +142,7 @@ fn span_name(action: &Action) -> &'static str {
         Action::StopContainer { .. } => "StopContainer",
         Action::PreStop { .. } => "PreStop",
         Action::Resize { .. } => "Resize",
-        Action::ResizePod => "ResizePod",
+        Action::ResizePod(_) => "ResizePod",
         Action::StopSandbox { .. } => "StopSandbox",
         Action::RemoveContainer { .. } => "RemoveContainer",
         Action::RemoveSandbox { .. } => "RemoveSandbox",
@@ -151,7 +155,7 @@ fn span_name(action: &Action) -> &'static str {
 fn operation_type(action: &Action) -> &'static str {
     match action {
         Action::CreateSandbox { attempt: 0 } | Action::StartContainer { attempt: 0, .. } => "create",
-        Action::Resize { .. } | Action::ResizePod => "update",
+        Action::Resize { .. } | Action::ResizePod(_) => "update",
         Action::StopContainer { .. } | Action::PreStop { .. } | Action::StopSandbox { .. } => "kill",
         Action::ReleaseVolumes | Action::Finalize => "terminated",
         Action::CreateSandbox { .. }

@@ -1,5 +1,6 @@
 //! Implements the actions of a plan, except for starting containers.
 
+use super::credentials;
 use super::directory;
 use super::handlers;
 use super::images::Pulls;
@@ -17,7 +18,7 @@ use kube::api::{Api, DeleteParams, Preconditions};
 use kubeclient::EventKind;
 use nodeagent_core::{
     LogOptions, ObservedContainer, PodCgroups, PodModel, PodObservation, QosClass, SandboxConfig, StopCause,
-    UserRange, Waiting, cgroup_resources, handler_target, has_strict_groups, linux_resources, parse_stream,
+    UserRange, Waiting, cgroup_resources, dns_warnings, handler_target, has_strict_groups, parse_stream,
     qos_class, resolv_conf, sandbox_config,
 };
 use nodeagent_server_runtime::containerd::Preload;
@@ -41,7 +42,9 @@ const LOG_END_BYTES: usize = 64 << 10;
 /// The key under which failures to unmount a terminated pod's volumes are counted.
 const VOLUME_TEARDOWN: &str = "volumes";
 const RETRY: Duration = Duration::from_secs(1);
-const MAX_RETRY_SECONDS: i64 = 15;
+/// The kernel's limit.
+const MAX_HOSTNAME: usize = 64;
+pub(super) const MAX_RETRY_SECONDS: i64 = 15;
 /// The shortest time that a container gets to stop, even if its preStop hook has used up the grace period.
 const MIN_GRACE_SECONDS: i64 = 2;
 
@@ -68,6 +71,13 @@ impl ActionError {
     /// The failure for a start that was aborted because the pod is terminating.
     pub fn ending() -> Self {
         Self::new("ContainerCreating", "the pod is terminating", 1)
+    }
+
+    pub fn rejection(reason: &str, message: impl Into<String>) -> Self {
+        Self {
+            is_final: true,
+            ..Self::new(reason, message, 0)
+        }
     }
 
     pub fn waiting(self, now: Timestamp) -> Waiting {
@@ -106,10 +116,9 @@ pub(super) enum ActionResult {
     },
     Refreshed,
     Resized {
-        id: String,
-        /// The requested resources.
-        resources: Option<ResourceRequirements>,
-        result: Result<(), ActionError>,
+        /// The container's ID, or `None` for the pod's cgroup.
+        id: Option<String>,
+        result: Result<ResourceRequirements, ActionError>,
     },
     /// The result of releasing the volumes. `Err` holds the delay until the next attempt.
     Released(Result<(), Duration>),
@@ -144,6 +153,15 @@ impl ActionState {
     /// Marks the container as stopping. Returns true on the first call, so that its preStop hook runs only once.
     pub fn is_first_stop(&self, id: &str) -> bool {
         self.hooked.lock().insert(id.to_owned())
+    }
+
+    /// Adds the groups that the pod's PersistentVolumes name.
+    pub fn add_volume_groups(&self, groups: &mut Vec<i64>) {
+        for group in self.volumes.mounted().values().filter_map(|volume| volume.group) {
+            if !groups.contains(&group) {
+                groups.push(group);
+            }
+        }
     }
 
     pub fn succeeded(&self, what: &str) {
@@ -186,7 +204,7 @@ pub(super) async fn stop_sandbox(
         return ActionResult::SandboxStopped { id };
     };
     context.trials.doubt();
-    let text = format!("error killing pod: {}", without_ids(&error.to_string()));
+    let text = format!("error killing pod: {}", without_ids(&error.with_code()));
     context.warn(model, None, "FailedKillPod", &text);
     free(id, Err(error), shared, "stop a sandbox").await
 }
@@ -213,6 +231,20 @@ pub(super) async fn create_sandbox(
         context.warn(model, None, reason, &text);
         Err(shared.failure("", "ContainerCreating", text))
     };
+    if attempt == 0
+        && has_strict_groups(model)
+        && context
+            .runtime
+            .health()
+            .await
+            .is_ok_and(|health| !health.strict_groups)
+    {
+        let text = "SupplementalGroupsPolicy=Strict is not supported in this node";
+        return Err(ActionError::rejection(
+            "SupplementalGroupsPolicyNotSupported",
+            text,
+        ));
+    }
     match context.device_plugins.allocate(model).await {
         Ok(()) => {}
         Err(error) if error.is_retryable() => {
@@ -220,11 +252,8 @@ pub(super) async fn create_sandbox(
             return failed("FailedAllocateDevices", text);
         }
         Err(error) => {
-            let text = format!("Pod was rejected: Allocate failed due to {error}, which is unexpected");
-            return Err(ActionError {
-                is_final: true,
-                ..ActionError::new("UnexpectedAdmissionError", text, 0)
-            });
+            let text = format!("Allocate failed due to {error}, which is unexpected");
+            return Err(ActionError::rejection("UnexpectedAdmissionError", text));
         }
     }
     shared.volumes.prepare(context, model, &[], &shared.pulls).await?;
@@ -243,10 +272,25 @@ pub(super) async fn create_sandbox(
     };
     if let Err(error) = made.await {
         context.trials.doubt();
-        let text = format!("Failed to prepare pod: {error}");
+        let text = format!("unable to ensure pod container exists: {error}");
         return failed("FailedCreatePodContainer", text);
     }
+    credentials::check_secrets(context, model).await;
+    let warnings = dns_warnings(model, &context.dns.borrow());
+    for warning in warnings {
+        context.warn(model, None, "DNSConfigForming", &warning);
+    }
     let mut config = sandbox_of(context, model, attempt);
+    if config.hostname.len() > MAX_HOSTNAME {
+        let text = format!(
+            "Failed to create pod sandbox: failed to construct FQDN from pod hostname and cluster domain, FQDN {} is \
+             too long ({MAX_HOSTNAME} characters is the max, {} characters requested)",
+            config.hostname,
+            config.hostname.len()
+        );
+        return failed("FailedCreatePodSandBox", text);
+    }
+    shared.add_volume_groups(&mut config.supplemental_groups);
     nodeagent_server_network::network_rules::drop_reserved_host_ports(context, model, &mut config);
     match isolation(context, model).await {
         Ok((handler, users)) => {
@@ -268,7 +312,7 @@ pub(super) async fn create_sandbox(
         .watch_start(context.runtime.run_sandbox(&config))
         .await
     {
-        let error = without_ids(&error.to_string());
+        let error = without_ids(&error.with_code());
         let text = format!("Failed to create pod sandbox: {error}");
         return failed("FailedCreatePodSandBox", text);
     }
@@ -322,80 +366,9 @@ async fn handler_of(context: &Context, model: &PodModel) -> anyhow::Result<Strin
     let classes: Api<RuntimeClass> = Api::all(context.client.clone());
     match classes.get_opt(name).await {
         Ok(Some(class)) => Ok(class.handler),
-        Ok(None) => Err(anyhow!("RuntimeClass \"{name}\" not found")),
+        Ok(None) => Err(anyhow!("runtimeclass.node.k8s.io \"{name}\" not found")),
         Err(error) => Err(anyhow!("RuntimeClass \"{name}\": {error}")),
     }
-}
-
-/// Sets new limits for a container. Rejects a memory limit below the current usage, because the kernel
-/// would kill the container (kubelet `kuberuntime_manager.go`, `validateMemoryResizeAction`).
-pub(super) async fn resize(
-    context: &Context,
-    model: &PodModel,
-    id: &str,
-    name: &str,
-) -> Result<(), ActionError> {
-    let Some(container) = model.container(name) else {
-        return Ok(());
-    };
-    let mut wanted = linux_resources(model, container, &context.node_info());
-    // A container of an earlier release may use huge pages without a limit.
-    wanted.huge_pages.clear();
-    let resized = async {
-        let usage = context.runtime.usage().await?;
-        let used = usage.iter().find(|usage| usage.container_id == id);
-        let used = used.map_or(0, |usage| i64::try_from(usage.usage_bytes).unwrap_or(i64::MAX));
-        let limit = wanted.memory_limit_bytes;
-        if limit > 0 && limit <= used {
-            bail!("attempting to set container {name:?} memory limit ({limit}) below current usage ({used})");
-        }
-        // The pod's limits must never be below a container's, so an increase applies to the pod first. A decrease may
-        // fail here. It is repeated by the pod's own resize, which follows those of the containers.
-        let _ = limit_pod(context, model).await;
-        let updated = context.runtime.update_resources(id, &wanted).await;
-        updated.map_err(|error| anyhow!(without_ids(&error.to_string())))
-    };
-    report_resize(context, model, Some(name), resized.await)
-}
-
-/// Sets new limits for the pod as a whole.
-pub(super) async fn resize_pod(context: &Context, model: &PodModel) -> Result<(), ActionError> {
-    match limit_pod(context, model).await {
-        // The limits follow from those of the containers, which have had their events.
-        Ok(()) if model.own_resources().is_none() => Ok(()),
-        result => report_resize(context, model, None, result),
-    }
-}
-
-/// Applies the spec to the pod's cgroup. Fails if the pod uses more memory than its new limit.
-pub(super) async fn limit_pod(context: &Context, model: &PodModel) -> anyhow::Result<()> {
-    let limits = cgroup_resources(&model.allocated);
-    let cgroups = PodCgroups::new(&context.config.cgroup_root, qos_class(&model.pod), &model.uid);
-    let used = context.host.group_usage(&cgroups.pod).await.working_set_bytes;
-    let limit = limits.memory_limit_bytes;
-    if limit > 0 && limit <= used {
-        bail!("attempting to set pod memory limit ({limit}) below current usage ({used})");
-    }
-    let limited = context.host.create_pod_cgroup(&cgroups, &limits).await;
-    limited.context("failed to set the pod's cgroup limits")
-}
-
-/// Records the event for the resize of a container, or of the whole pod if `container` is `None`.
-fn report_resize(
-    context: &Context,
-    model: &PodModel,
-    container: Option<&str>,
-    result: anyhow::Result<()>,
-) -> Result<(), ActionError> {
-    if let Err(error) = result {
-        let text = format!("{error:#}");
-        context.warn(model, container, "ResizeError", &format!("Resize failed: {text}"));
-        return Err(ActionError::new("Error", text, MAX_RETRY_SECONDS));
-    }
-    let what = container.map_or("Pod", |_| "Container");
-    let text = format!("{what} resized");
-    context.event(model, container, EventKind::Normal, "ResizeCompleted", text);
-    Ok(())
 }
 
 /// Runs the preStop hook, then stops the container, killing it after the grace period. Returns true on success.
@@ -412,7 +385,7 @@ pub(super) async fn stop_container(
 ) -> bool {
     let started = Instant::now();
     if shared.is_first_stop(id) {
-        let (kind, text) = (EventKind::Normal, cause.message(name));
+        let (kind, text) = (EventKind::Normal, cause.message(model, name));
         context.event(model, Some(name), kind, "Killing", text);
         run_pre_stop(context, model, observed, id, name, grace_seconds).await;
     }
@@ -446,8 +419,10 @@ pub(super) async fn run_pre_stop(
     let ips = sources::pod_ips(context, model, observed);
     let timeout = Duration::from_secs(u64::try_from(grace_seconds).unwrap_or(0));
     if let Err(error) = handlers::run_hook(context, model, id, &ips, &target, timeout).await {
-        let text = format!("PreStopHook failed: {error:#}");
-        context.warn(model, Some(name), "FailedPreStopHook", &text);
+        // Events don't get the hook's command and output, which may have secrets.
+        let error = format!("{error:#}");
+        tracing::debug!(container = name, error, "failed to run a preStop hook");
+        context.warn(model, Some(name), "FailedPreStopHook", "PreStopHook failed");
     }
 }
 
@@ -460,12 +435,12 @@ pub(super) async fn termination_message(
     let spec = model.container(&container.name);
     let logs = directory::locate(context, &model.uid, directory::CONTAINERS).await;
     let path = logs.join(directory::termination_log(&container.name, container.attempt));
-    let file = context
-        .host
-        .read_end(&path, MAX_MESSAGE)
-        .await
-        .unwrap_or_default();
-    let text = tail(&file, MAX_MESSAGE);
+    let mut file = context.host.read_end(&path, MAX_MESSAGE).await;
+    if file.is_err() {
+        let of_earlier_release = path.with_file_name(format!("{}.termination", container.attempt));
+        file = context.host.read_end(&of_earlier_release, MAX_MESSAGE).await;
+    }
+    let text = tail(&file.unwrap_or_default(), MAX_MESSAGE);
     let from_logs = spec.and_then(|c| c.spec.termination_message_policy.as_deref());
     if !text.is_empty() || container.exit_code == 0 || from_logs != Some("FallbackToLogsOnError") {
         return text;
@@ -504,7 +479,7 @@ pub(super) async fn release_devices(context: &Context, model: &PodModel) -> bool
     released.is_ok()
 }
 
-/// Unmounts the volumes of a pod that has ended, and releases its devices. If this isn't possible yet, returns the
+/// Unmounts the volumes of a pod that has ended, and releases its devices and its cgroup. `Err` holds the
 /// time until the next attempt.
 pub(super) async fn release_volumes(
     context: &Context,
@@ -516,6 +491,7 @@ pub(super) async fn release_volumes(
     }
     let Err(error) = shared.volumes.release(context, model).await else {
         shared.succeeded(VOLUME_TEARDOWN);
+        remove_cgroup(context, model).await;
         return Ok(());
     };
     tracing::warn!( %error, "failed to unmount a pod's volumes; retrying");
@@ -523,6 +499,16 @@ pub(super) async fn release_volumes(
     let failure = shared.failure(VOLUME_TEARDOWN, "FailedUnMount", text.clone());
     context.warn(model, None, "FailedUnMount", &text);
     Err(failure.retry_after.unsigned_abs())
+}
+
+async fn remove_cgroup(context: &Context, model: &PodModel) {
+    // Try all QoS classes, because an orphaned pod's class is unknown.
+    for class in QosClass::ALL {
+        let cgroups = PodCgroups::new(&context.config.cgroup_root, class, &model.uid);
+        if let Err(error) = context.host.remove_pod_cgroup(&cgroups).await {
+            tracing::debug!(%error, "failed to remove a pod's cgroup");
+        }
+    }
 }
 
 /// Removes what is left of the pod on the machine, then confirms its deletion to the API server. `Err` holds the
@@ -535,20 +521,12 @@ pub(super) async fn finalize(
     removed: bool,
 ) -> Result<(), Duration> {
     release_volumes(context, model, shared).await?;
-    let host = &context.host;
     if let Err(error) = directory::remove(context, &model.uid).await {
         tracing::warn!( %error, "failed to remove a pod's directory; retrying");
         return Err(RETRY);
     }
     if let Err(error) = log_files::remove_all(context, model).await {
         tracing::warn!( %error, "failed to remove a pod's logs");
-    }
-    // Try all QoS classes, because an orphaned pod's class is unknown.
-    for class in QosClass::ALL {
-        let cgroups = PodCgroups::new(&context.config.cgroup_root, class, &model.uid);
-        if let Err(error) = host.remove_pod_cgroup(&cgroups).await {
-            tracing::debug!( %error, "failed to remove a pod's cgroup");
-        }
     }
     if removed {
         return Ok(());

@@ -12,10 +12,11 @@ use super::step::Step;
 use super::steps::{self, ActionError, ActionResult, ActionState};
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
+use kubeclient::EventKind;
 use kuberules::status::is_terminal;
 use nodeagent_core::{
-    Action, ContainerKind, ContainerState, ObservedContainer, Plan, PodModel, PodObservation, PodState,
-    ProbeKind, ResizePending, TerminationCause, WHOLE_POD, is_static, plan,
+    Action, ContainerKind, ContainerState, ObservedContainer, Plan, PodEvent, PodModel, PodObservation,
+    PodState, ProbeKind, ResizePending, TerminationCause, is_static, plan,
 };
 use nodeagent_server_host::metrics::METRICS;
 use nodeagent_server_runtime::context::Context;
@@ -34,6 +35,8 @@ const RETRY: Duration = Duration::from_secs(1);
 const RESYNC: Duration = Duration::from_secs(60);
 /// How long the status of a new pod may stay unwritten while it only says that containers are being created.
 const FIRST_STATUS_DELAY: Duration = Duration::from_secs(1);
+/// The exit code after SIGKILL.
+const KILLED: i32 = 137;
 /// The label under which panics of a worker and its actions are counted.
 const UNIT: &str = "pod worker";
 
@@ -66,7 +69,7 @@ impl Command {
     pub fn reject(reason: String, message: String) -> Self {
         Self::Evict(TerminationCause {
             reason,
-            message,
+            message: format!("Pod was rejected: {message}"),
             is_disruption: false,
             grace_seconds: Some(0),
         })
@@ -110,6 +113,8 @@ pub(crate) struct Worker {
     /// Whether the pod must be observed again before the next plan.
     stale: bool,
     retry_at: Option<Instant>,
+    /// When to observe the pod again without any sign of a change.
+    observe_at: Option<Instant>,
     /// After a failed status write, the next one waits until this time.
     write_after: Option<Instant>,
     /// After a failed action, planning pauses until this time, so that the action isn't repeated at once.
@@ -147,6 +152,7 @@ impl Worker {
             finalized: false,
             stale: true,
             retry_at: None,
+            observe_at: None,
             write_after: None,
             plan_after: None,
             context,
@@ -187,7 +193,10 @@ impl Worker {
             if let Some(retry) = self.retry_at.take() {
                 wake = wake.min(retry);
             }
-            for later in [self.write_after, self.plan_after].into_iter().flatten() {
+            for later in [self.write_after, self.plan_after, self.observe_at]
+                .into_iter()
+                .flatten()
+            {
                 if later > now {
                     wake = wake.min(later);
                 }
@@ -299,6 +308,10 @@ impl Worker {
             if self.state.start_time.is_some() {
                 count_termination(&self.model, container);
             }
+            // containerd may learn of an OOM kill after the exit, and its list of containers doesn't show that change.
+            if container.exit_code == KILLED && container.reason == "Error" {
+                self.observe_at = Some(Instant::now() + RETRY);
+            }
             let message = steps::termination_message(&self.context, &self.model, container).await;
             self.state
                 .container(&container.name)
@@ -348,8 +361,26 @@ impl Worker {
             self.pins = Some(self.context.objects.pin(&self.model));
         }
         self.write_status(&plan);
+        for event in plan.events {
+            self.record(event);
+        }
         self.start(plan.actions, plan.status);
         plan.wake_after
+    }
+
+    fn record(&self, event: PodEvent) {
+        let kind = if event.is_warning {
+            EventKind::Warning
+        } else {
+            EventKind::Normal
+        };
+        self.context.event(
+            &self.model,
+            event.container.as_deref(),
+            kind,
+            event.reason,
+            event.message,
+        );
     }
 
     fn write_status(&mut self, plan: &Plan) {
@@ -399,7 +430,8 @@ impl Worker {
         let until = self.pending_since? + FIRST_STATUS_DELAY;
         let mut containers = self.observed.containers.iter();
         let is_creating = status.phase.as_deref() == Some("Pending")
-            && containers.all(|container| container.state == ContainerState::Created);
+            && containers
+                .all(|c| c.state == ContainerState::Created || self.state.starting.contains(&c.name));
         // Other nodes need the address to let the pod through their NetworkPolicies.
         let gate = self.context.policy_gate.get();
         let is_awaited = status.pod_ip.is_some() && gate.is_some_and(|gate| !gate.policies().is_empty());
@@ -479,25 +511,9 @@ impl Worker {
                 }
             }
             ActionResult::Refreshed => self.refreshing = false,
-            ActionResult::Resized {
-                id,
-                resources,
-                result,
-            } => {
-                self.state.resizing.remove(&id);
-                match result {
-                    Ok(()) => {
-                        self.state.resize_waiting.remove(&id);
-                        if id == WHOLE_POD {
-                            self.state.pod_resources = resources;
-                        } else {
-                            self.state.resources.insert(id, resources);
-                        }
-                    }
-                    Err(failure) => {
-                        self.state.resize_waiting.insert(id, failure.waiting(now));
-                    }
-                }
+            ActionResult::Resized { id, result } => {
+                self.state
+                    .resized(id, result.map_err(|failure| failure.waiting(now)));
             }
             ActionResult::Released(result) => {
                 self.is_released = result.is_ok();

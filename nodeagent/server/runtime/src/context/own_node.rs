@@ -17,6 +17,8 @@ pub struct OwnNode {
     pub pressure: Mutex<PressureTracker>,
     pub started: Instant,
     pub huge_pages: HugePages,
+    /// Whether cgroups can limit swap.
+    pub limits_swap: bool,
 }
 
 impl OwnNode {
@@ -29,6 +31,7 @@ impl OwnNode {
             cache: OnceLock::new(),
             pressure: Mutex::default(),
             started: Instant::now(),
+            limits_swap: limits_swap(host).await,
             huge_pages,
         }
     }
@@ -42,4 +45,20 @@ async fn huge_pages(host: &dyn NodeHost) -> io::Result<HugePages> {
         pages.add(&name, &String::from_utf8_lossy(&count));
     }
     Ok(pages)
+}
+
+async fn limits_swap(host: &dyn NodeHost) -> bool {
+    // The root of cgroup v2 has no such file, so this looks in the agent's own cgroup.
+    let groups = host
+        .read_file(Path::new("/proc/self/cgroup"))
+        .await
+        .unwrap_or_default();
+    let groups = String::from_utf8_lossy(&groups);
+    let own = groups
+        .lines()
+        .find_map(|line| line.strip_prefix("0::"))
+        .unwrap_or_default();
+    let v1 = "/sys/fs/cgroup/memory/memory.memsw.limit_in_bytes";
+    let v2 = format!("/sys/fs/cgroup{own}/memory.swap.max");
+    host.read_file(Path::new(v1)).await.is_ok() || host.read_file(Path::new(&v2)).await.is_ok()
 }

@@ -12,7 +12,6 @@ use proto::cri;
 use std::collections::{BTreeMap, HashMap};
 
 pub(super) fn sandbox_config(config: &SandboxConfig) -> cri::PodSandboxConfig {
-    let host = config.namespaces.network == NamespaceMode::Node;
     cri::PodSandboxConfig {
         metadata: Some(cri::PodSandboxMetadata {
             name: config.name.clone(),
@@ -27,11 +26,7 @@ pub(super) fn sandbox_config(config: &SandboxConfig) -> cri::PodSandboxConfig {
             searches: config.dns_searches.clone(),
             options: config.dns_options.clone(),
         }),
-        port_mappings: if host {
-            Vec::new()
-        } else {
-            config.port_mappings.iter().map(port_mapping).collect()
-        },
+        port_mappings: config.port_mappings.iter().map(port_mapping).collect(),
         labels: map(&config.labels),
         annotations: map(&config.annotations),
         linux: Some(cri::LinuxPodSandboxConfig {
@@ -50,7 +45,8 @@ pub(super) fn sandbox_config(config: &SandboxConfig) -> cri::PodSandboxConfig {
                 ..Default::default()
             }),
             sysctls: map(&config.sysctls),
-            ..Default::default()
+            overhead: Some(resources(&config.overhead)),
+            resources: Some(resources(&config.resources)),
         }),
         windows: None,
     }
@@ -161,6 +157,10 @@ fn id_mapping(users: UserRange) -> cri::IdMapping {
 }
 
 pub(super) fn resources(resources: &LinuxResources) -> cri::LinuxContainerResources {
+    let unified = [
+        resources.oom_kills_all.then_some(("memory.oom.group", "1")),
+        resources.forbids_swap.then_some(("memory.swap.max", "0")),
+    ];
     cri::LinuxContainerResources {
         cpu_period: resources.cpu_period_us,
         cpu_quota: resources.cpu_quota_us,
@@ -175,11 +175,12 @@ pub(super) fn resources(resources: &LinuxResources) -> cri::LinuxContainerResour
                 limit: u64::try_from(*bytes).unwrap_or(0),
             })
             .collect(),
-        unified: if resources.oom_kills_all {
-            HashMap::from([("memory.oom.group".to_owned(), "1".to_owned())])
-        } else {
-            HashMap::new()
-        },
+        memory_swap_limit_in_bytes: resources.memory_and_swap_bytes,
+        unified: unified
+            .into_iter()
+            .flatten()
+            .map(|(file, value)| (file.to_owned(), value.to_owned()))
+            .collect(),
         ..Default::default()
     }
 }
@@ -190,7 +191,8 @@ fn security(context: &SecurityContext, spaces: &Namespaces) -> cri::LinuxContain
             add_capabilities: context.capabilities.add.clone(),
             drop_capabilities: context.capabilities.drop.clone(),
             ..Default::default()
-        }),
+        })
+        .filter(|set| *set != cri::Capability::default()),
         privileged: context.privileged,
         namespace_options: Some(namespaces(spaces)),
         run_as_user: context.run_as_user.map(int64),
@@ -224,10 +226,10 @@ fn namespaces(spaces: &Namespaces) -> cri::NamespaceOption {
         },
         ipc: mode(spaces.ipc),
         target_id: spaces.pid_target.clone().unwrap_or_default(),
-        userns_options: spaces.users.map(|users| cri::UserNamespace {
-            mode: cri::NamespaceMode::Pod.into(),
-            uids: vec![id_mapping(users)],
-            gids: vec![id_mapping(users)],
+        userns_options: Some(cri::UserNamespace {
+            mode: mode(spaces.users.map_or(NamespaceMode::Node, |_| NamespaceMode::Pod)),
+            uids: spaces.users.map(id_mapping).into_iter().collect(),
+            gids: spaces.users.map(id_mapping).into_iter().collect(),
         }),
     }
 }
@@ -286,16 +288,7 @@ pub(super) fn observed_container(status: cri::ContainerStatus, sandbox_id: &str)
         exit_code: status.exit_code,
         reason: status.reason,
         message: status.message,
-        image: status
-            .image
-            .map(|i| {
-                if i.user_specified_image.is_empty() {
-                    i.image
-                } else {
-                    i.user_specified_image
-                }
-            })
-            .unwrap_or_default(),
+        image: status.image.map(|spec| spec.image).unwrap_or_default(),
         image_id: status.image_ref,
         user: status
             .user

@@ -351,6 +351,18 @@ impl Runtime for CriRuntime {
         ignore_not_found(self.runtime().remove_pod_sandbox(with_timeout(message)).await)
     }
 
+    async fn announce_resize(&self, id: &str, config: &SandboxConfig) -> Result<()> {
+        let message = cri::UpdatePodSandboxResourcesRequest {
+            pod_sandbox_id: id.to_owned(),
+            overhead: Some(convert::resources(&config.overhead)),
+            resources: Some(convert::resources(&config.resources)),
+        };
+        self.runtime()
+            .update_pod_sandbox_resources(with_timeout(message))
+            .await?;
+        Ok(())
+    }
+
     async fn sandbox_pid(&self, id: &str) -> Result<u32> {
         if let Some(pid) = pid_in(&self.sandbox_status(id.to_owned(), true).await?.info) {
             return Ok(pid);
@@ -447,9 +459,12 @@ impl Runtime for CriRuntime {
         let message = cri::ExecSyncRequest {
             container_id: id.to_owned(),
             cmd: command.to_vec(),
-            timeout: i64::try_from(timeout.as_secs().max(1)).unwrap_or(i64::MAX),
+            timeout: i64::try_from(timeout.as_millis().div_ceil(1000)).unwrap_or(i64::MAX),
         };
-        let request = request(message, timeout + Duration::from_secs(10));
+        let request = match timeout.is_zero() {
+            true => support::traces::request(message),
+            false => request(message, timeout + Duration::from_secs(10)),
+        };
         let response = self.runtime().exec_sync(request).await?.into_inner();
         Ok(ExecOutput {
             stdout: response.stdout.to_vec(),
@@ -492,9 +507,18 @@ impl Runtime for CriRuntime {
         Ok(response?.into_inner().image.map(convert::image_info))
     }
 
-    async fn pull_image(&self, name: &str, auth: Option<RegistryAuth>) -> Result<String> {
+    async fn pull_image(
+        &self,
+        name: &str,
+        auth: Option<RegistryAuth>,
+        sandbox: &SandboxConfig,
+    ) -> Result<String> {
+        let sandbox = self.sandbox_config(sandbox);
         let message = cri::PullImageRequest {
-            image: Some(convert::image_spec(name)),
+            image: Some(cri::ImageSpec {
+                annotations: sandbox.annotations.clone(),
+                ..convert::image_spec(name)
+            }),
             auth: auth.map(|auth| cri::AuthConfig {
                 username: auth.username,
                 password: auth.password,
@@ -502,7 +526,7 @@ impl Runtime for CriRuntime {
                 server_address: auth.server,
                 ..Default::default()
             }),
-            sandbox_config: None,
+            sandbox_config: Some(sandbox),
         };
         let request = request(message, PULL_TIMEOUT);
         let response = self.images.clone().pull_image(request).await;

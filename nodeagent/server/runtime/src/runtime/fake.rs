@@ -512,7 +512,12 @@ impl Runtime for FakeRuntime {
         }))
     }
 
-    async fn pull_image(&self, name: &str, _auth: Option<RegistryAuth>) -> Result<String> {
+    async fn pull_image(
+        &self,
+        name: &str,
+        _auth: Option<RegistryAuth>,
+        _sandbox: &SandboxConfig,
+    ) -> Result<String> {
         let pull = self.state.lock().behaviour.pull;
         self.delay().await;
         tokio::time::sleep(pull).await;

@@ -79,7 +79,7 @@ delegate! {
     exec_url(id: &str, command: &[String], options: &StreamOptions) -> String;
     attach_url(id: &str, options: &StreamOptions) -> String;
     image(name: &str) -> Option<ImageInfo>;
-    pull_image(name: &str, auth: Option<RegistryAuth>) -> String;
+    pull_image(name: &str, auth: Option<RegistryAuth>, sandbox: &SandboxConfig) -> String;
     list_images() -> Vec<ImageInfo>;
     remove_image(id: &str) -> ();
     mount_image(id: &str, dir: &Path) -> ();

@@ -63,7 +63,7 @@ impl PodManager {
             let check = || resize_pending(&desired, &granted, &others, &self.context.allocatable());
             let pending = panics::contain(ADMISSION, check).unwrap_or_else(|panic| {
                 Some(ResizePending {
-                    infeasible: true,
+                    reason: "UnexpectedAdmissionError".to_owned(),
                     message: panic.to_string(),
                 })
             });
