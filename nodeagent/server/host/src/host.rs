@@ -18,6 +18,7 @@ pub mod network;
 mod nfs;
 mod ownership;
 mod pod_dialer;
+mod rotated_logs;
 mod sub_path;
 
 pub use crate::programs::command;
@@ -27,6 +28,7 @@ pub use fake::FakeDisk;
 pub use fake::FakeHost;
 pub use linux::LinuxHost;
 pub use network::{RouteTable, RoutesSet, remove_network};
+pub use rotated_logs::is_plain_log;
 
 pub use cgroups::{Cgroups, DeviceIo, Traffic};
 pub use directories::protect_directories;
@@ -161,16 +163,6 @@ pub struct FilePart {
     pub data: Vec<u8>,
 }
 
-/// Returns the path of a log file after it has been rotated `times` times.
-pub fn rotated(path: &Path, times: usize) -> PathBuf {
-    if times == 0 {
-        return path.to_owned();
-    }
-    let mut name = path.as_os_str().to_owned();
-    name.push(format!(".{times}"));
-    PathBuf::from(name)
-}
-
 /// The network in which a pod's process runs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PodNetwork {
@@ -210,9 +202,19 @@ pub trait NodeHost: Send + Sync + 'static {
         let size = self.read_part(path, 0, 0).await?.file_bytes;
         Ok(self.read_part(path, size.saturating_sub(max), max).await?.data)
     }
-    /// Rotates a file that is larger than `max_bytes`, keeping `keep` files in total; see [`rotated`]. Returns
-    /// whether it did.
-    async fn rotate_file(&self, path: &Path, max_bytes: u64, keep: usize) -> io::Result<bool>;
+    /// Returns the older files of a container's log, oldest first.
+    async fn rotated_logs(&self, log: &Path) -> io::Result<Vec<PathBuf>> {
+        let names = self.list_directory(log.parent().unwrap_or(log)).await?;
+        Ok(rotated_logs::among(log, &names))
+    }
+    /// Rotates a log that has reached `max_bytes`, and keeps `keep` files in total. Returns the file's new path.
+    async fn rotate_log(&self, _log: &Path, _max_bytes: u64, _keep: usize) -> io::Result<Option<PathBuf>> {
+        Ok(None)
+    }
+    /// Gives a rotated file the log's name again, unless there is a new log.
+    async fn restore_log(&self, _rotated: &Path, _log: &Path) -> io::Result<()> {
+        Ok(())
+    }
     /// Creates a symbolic link to `target`, and the parent directories of both paths.
     async fn link(&self, target: &Path, link: &Path) -> io::Result<()>;
     async fn create_directory(&self, path: &Path) -> io::Result<()>;

@@ -1,14 +1,12 @@
 //! Reads a log that may grow and be rotated meanwhile. Each complete line is returned once, in order.
 
 use nodeagent_core::tail_offset;
-use nodeagent_server_host::host::{NodeHost, rotated};
-use std::path::PathBuf;
+use nodeagent_server_host::host::{NodeHost, is_plain_log};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// The maximum number of bytes per read. The runtime splits lines into entries of 16 KiB.
 const MAX_READ: usize = 128 << 10;
-/// How many rotated log files to search for the file being read. This is one more than rotation keeps.
-const OLDER: usize = 5;
 
 pub(super) struct LogReader {
     host: Arc<dyn NodeHost>,
@@ -54,8 +52,7 @@ impl LogReader {
 
     /// The bytes between `start` and the current offset.
     async fn read_from(&self, start: usize) -> Option<Vec<u8>> {
-        for age in 0..=OLDER {
-            let path = rotated(&self.path, age);
+        for path in self.files().await.into_iter().rev() {
             if let Ok(part) = self.host.read_part(&path, start, self.offset - start).await
                 && part.file == self.file
             {
@@ -72,35 +69,49 @@ impl LogReader {
 
     /// The next complete lines. Empty if there are none yet.
     pub async fn next(&mut self) -> Vec<u8> {
-        for age in 0..=OLDER {
-            let Some(lines) = self.lines_of(age).await else {
-                continue;
-            };
-            if !lines.is_empty() || age == 0 {
-                return lines;
-            }
-            // The runtime writes to the old file until the new one exists, so drain the old file before switching.
-            let newer = self.host.read_part(&rotated(&self.path, age - 1), 0, 0).await;
-            let Ok(newer) = newer else { return Vec::new() };
-            let last = self.lines_of(age).await.unwrap_or_default();
-            if last.is_empty() {
-                (self.file, self.offset) = (newer.file, 0);
-                return self.lines_of(age - 1).await.unwrap_or_default();
-            }
-            return last;
+        if let Some(lines) = self.lines_of(&self.path.clone()).await {
+            return lines;
         }
-        // The file was removed before it was read to its end, so continue with the newest one.
-        if let Ok(newest) = self.host.read_part(&self.path, 0, 0).await {
-            (self.file, self.offset) = (newest.file, 0);
+        let files = self.files().await;
+        for (index, path) in files.iter().enumerate() {
+            // The runtime writes to the old file until the new one exists, so look for that before the last read.
+            let newer = self.inode(files.get(index + 1)).await;
+            match (self.lines_of(path).await, newer) {
+                (None, _) => {}
+                (Some(lines), Some(newer)) if lines.is_empty() => {
+                    return self.begin(newer, &files[index + 1]).await;
+                }
+                (Some(lines), _) => return lines,
+            }
         }
-        Vec::new()
+        // The file was compressed before it was read to its end, unless a rotation has just renamed it.
+        let is_gone = files == self.files().await;
+        match self.inode(files.first()).await {
+            Some(oldest) if is_gone => self.begin(oldest, &files[0]).await,
+            _ => Vec::new(),
+        }
     }
 
-    /// Reads the next lines from the log file that was rotated `age` times. Returns `None` if that file is missing, or
-    /// isn't the file that this reader is reading.
-    async fn lines_of(&mut self, age: usize) -> Option<Vec<u8>> {
-        let path = rotated(&self.path, age);
-        let part = self.host.read_part(&path, self.offset, MAX_READ).await.ok()?;
+    /// Returns the log's uncompressed files, oldest first.
+    async fn files(&self) -> Vec<PathBuf> {
+        let mut files = self.host.rotated_logs(&self.path).await.unwrap_or_default();
+        files.retain(|path| is_plain_log(path));
+        files.push(self.path.clone());
+        files
+    }
+
+    async fn inode(&self, path: Option<&PathBuf>) -> Option<u64> {
+        Some(self.host.read_part(path?, 0, 0).await.ok()?.file)
+    }
+
+    async fn begin(&mut self, file: u64, path: &Path) -> Vec<u8> {
+        (self.file, self.offset) = (file, 0);
+        self.lines_of(path).await.unwrap_or_default()
+    }
+
+    /// Reads the next lines. Returns `None` if `path` isn't the file that this reader is reading.
+    async fn lines_of(&mut self, path: &Path) -> Option<Vec<u8>> {
+        let part = self.host.read_part(path, self.offset, MAX_READ).await.ok()?;
         if part.file != self.file {
             return None;
         }
@@ -143,7 +154,7 @@ mod tests {
         write!(log, "3").expect("written");
         assert_eq!(reader.next().await, b"2\n");
 
-        assert!(host.rotate_file(&path, 0, 5).await.expect("rotated"));
+        assert!(host.rotate_log(&path, 0, 5).await.expect("rotated").is_some());
         // Until the runtime opens a new file, it writes to the old one.
         writeln!(log).expect("written");
         assert_eq!(reader.next().await, b"3\n");
@@ -152,7 +163,7 @@ mod tests {
         let mut log = open();
         writeln!(log, "5").expect("written");
         // The reader is slow, and the log is rotated once more.
-        assert!(host.rotate_file(&path, 0, 5).await.expect("rotated"));
+        std::fs::rename(&path, dir.path().join("0.log.99990101-000000")).expect("rotated");
         writeln!(open(), "6").expect("written");
         let mut read = Vec::new();
         for _ in 0..4 {

@@ -278,10 +278,6 @@ impl NodeHost for FakeHost {
         })
     }
 
-    async fn rotate_file(&self, _path: &Path, _max_bytes: u64, _keep: usize) -> io::Result<bool> {
-        Ok(false)
-    }
-
     async fn link(&self, _target: &Path, _link: &Path) -> io::Result<()> {
         self.write_to_disk().await
     }

@@ -6,7 +6,7 @@ use super::network::{KernelRoutes, PodNetworkFiles, RouteTable};
 use super::{
     CgroupStatistics, Cgroups, DiskLoad, DiskUsage, EmptyDirOptions, FilePart, GroupUsage, HostFacts,
     HostLoad, NodeHost, Ownership, PodNetwork, atomic_files, cgroups, disks, empty_dir, mounts, network, nfs,
-    ownership, pod_dialer, rotated, sub_path,
+    ownership, pod_dialer, rotated_logs, sub_path,
 };
 use super::{LocalVolume, Medium, PathStatus, block_devices, directories};
 use crate::config::NodeAgentConfig;
@@ -226,20 +226,23 @@ impl NodeHost for LinuxHost {
         .await
     }
 
-    async fn rotate_file(&self, path: &Path, max_bytes: u64, keep: usize) -> io::Result<bool> {
-        let path = path.to_owned();
-        blocking(move || {
-            if fs::metadata(&path).is_ok_and(|m| m.len() <= max_bytes) {
-                return Ok(false);
-            }
-            // Rename the oldest file first, which overwrites the file that exceeds `keep`. Missing files don't matter.
-            for n in (1..keep.saturating_sub(1)).rev() {
-                let _ = fs::rename(rotated(&path, n), rotated(&path, n + 1));
-            }
-            fs::rename(&path, rotated(&path, 1))?;
-            Ok(true)
-        })
-        .await
+    async fn rotate_log(&self, log: &Path, max_bytes: u64, keep: usize) -> io::Result<Option<PathBuf>> {
+        if tokio::fs::metadata(log).await?.len() < max_bytes {
+            return Ok(None);
+        }
+        let (older, log) = (self.rotated_logs(log).await?, log.to_owned());
+        let time = self
+            .env
+            .clock
+            .now()
+            .strftime(rotated_logs::TIME_FORMAT)
+            .to_string();
+        blocking(move || rotated_logs::rotate(&log, &older, &time, keep).map(Some)).await
+    }
+
+    async fn restore_log(&self, rotated: &Path, log: &Path) -> io::Result<()> {
+        let (rotated, log) = (rotated.to_owned(), log.to_owned());
+        blocking(move || rotated_logs::rename_new(&rotated, &log)).await
     }
 
     async fn link(&self, target: &Path, link: &Path) -> io::Result<()> {

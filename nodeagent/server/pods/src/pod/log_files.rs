@@ -2,13 +2,12 @@
 //! for each container in `containers`. Follows kubelet `kuberuntime/legacy.go`.
 
 use nodeagent_core::{ObservedContainer, PodModel};
-use nodeagent_server_host::host::rotated;
 use nodeagent_server_runtime::context::Context;
 use std::io;
 use std::path::PathBuf;
 
-/// The number of rotated files that are kept.
-const ROTATED: usize = 5;
+/// The longest name of a file, without `.log`.
+const MAX_LINK_BYTES: usize = 251;
 
 /// The directory in which agents before version 0.2 kept pod logs.
 fn legacy_dir(context: &Context) -> PathBuf {
@@ -42,7 +41,8 @@ pub(super) fn file(context: &Context, model: &PodModel, name: &str, attempt: u32
 }
 
 fn link(context: &Context, model: &PodModel, name: &str, id: &str) -> PathBuf {
-    let link = format!("{}_{}_{name}-{id}.log", model.name, model.namespace);
+    let link = format!("{}_{}_{name}-{id}", model.name, model.namespace);
+    let link = format!("{}.log", &link[..link.floor_char_boundary(MAX_LINK_BYTES)]);
     context.config.logs_dir.join("containers").join(link)
 }
 
@@ -60,9 +60,9 @@ pub(super) async fn create_link(context: &Context, model: &PodModel, name: &str,
 /// Removes the log files of a container that is gone from the runtime.
 pub async fn remove(context: &Context, model: &PodModel, container: &ObservedContainer) {
     let newest = file(context, model, &container.name, container.attempt);
-    let older = (1..=ROTATED).map(|n| rotated(&newest, n));
+    let older = context.host.rotated_logs(&newest).await.unwrap_or_default();
     let link = link(context, model, &container.name, &container.id);
-    for path in [link, newest.clone()].into_iter().chain(older) {
+    for path in [link, newest].into_iter().chain(older) {
         if let Err(error) = context.host.remove_tree(&path).await {
             tracing::debug!(path = %path.display(), %error, "failed to remove a log file");
         }

@@ -4,6 +4,8 @@ use super::manager::PodManager;
 use futures::future::BoxFuture;
 use nodeagent_core::ContainerState;
 use nodeagent_server_runtime::context::Context;
+use std::io::ErrorKind;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{MissedTickBehavior, interval};
@@ -13,7 +15,6 @@ const CHECK: Duration = Duration::from_secs(10);
 /// Rotates logs until dropped.
 pub fn rotate_logs(context: Arc<Context>, pods: Arc<PodManager>) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        let (max_bytes, max_files) = (context.config.log_max_bytes, context.config.log_max_files);
         let mut ticks = interval(CHECK * context.config.recheck_slowdown);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -23,19 +24,30 @@ pub fn rotate_logs(context: Arc<Context>, pods: Arc<PodManager>) -> BoxFuture<'s
                 for container in containers.filter(|c| c.state == ContainerState::Running) {
                     let path =
                         super::log_files::file(&context, &view.model, &container.name, container.attempt);
-                    match context.host.rotate_file(&path, max_bytes, max_files).await {
-                        Ok(false) => continue,
-                        Ok(true) => {}
-                        Err(error) => {
-                            tracing::debug!(path = %path.display(), %error, "failed to rotate a container's log");
-                            continue;
-                        }
-                    }
-                    if let Err(error) = context.runtime.reopen_log(&container.id).await {
-                        tracing::warn!(container = %container.name, %error, "failed to reopen a container's log after rotating it");
+                    if let Err(error) = rotate(&context, &container.id, &path).await {
+                        log_limit::warn!(path = %path.display(), %error, "failed to rotate a container's log");
                     }
                 }
             }
         }
     })
+}
+
+async fn rotate(context: &Context, id: &str, log: &Path) -> anyhow::Result<()> {
+    let (host, config) = (&context.host, &context.config);
+    let rotated = match host
+        .rotate_log(log, config.log_max_bytes, config.log_max_files)
+        .await
+    {
+        Ok(None) => return Ok(()),
+        // The log was deleted, or an earlier agent has ended in the middle of a rotation.
+        Err(error) if error.kind() == ErrorKind::NotFound => None,
+        rotated => rotated?,
+    };
+    let reopened = context.runtime.reopen_log(id).await;
+    // A container that has just ended gets no new file.
+    if let (Err(_), Some(rotated)) = (&reopened, rotated) {
+        host.restore_log(&rotated, log).await?;
+    }
+    Ok(reopened?)
 }
