@@ -1,6 +1,8 @@
 //! The agent with a private containerd, in a network namespace that the test makes, on a machine that has
 //! containerd, runc, the CNI plugins and a static busybox. Needs root.
 
+mod archives;
+mod containerd_2;
 mod damage;
 mod isolation;
 mod layouts;
@@ -29,17 +31,30 @@ fn ran_in_a_namespace() -> bool {
     if std::env::var_os(INSIDE).is_some() {
         return false;
     }
-    run_in_a_namespace(std::thread::current().name().expect("the test's name"));
+    run_in_a_namespace(std::thread::current().name().expect("the test's name"), None);
     true
+}
+
+/// Like [`ran_in_a_namespace`], on the machine's containerd and then on containerd 2.
+fn ran_on_both_versions() -> bool {
+    let is_outside = ran_in_a_namespace();
+    if is_outside {
+        eprintln!("on containerd 2:");
+        run_in_a_namespace(
+            std::thread::current().name().expect("the test's name"),
+            Some(containerd_2::path()),
+        );
+    }
+    is_outside
 }
 
 #[test]
 #[should_panic(expected = "did not pass inside its namespace")]
 fn a_name_that_selects_no_test_is_a_failure() {
-    run_in_a_namespace("no_such_test");
+    run_in_a_namespace("no_such_test", None);
 }
 
-fn run_in_a_namespace(test: &str) {
+fn run_in_a_namespace(test: &str, path: Option<String>) {
     static RUNS: AtomicU32 = AtomicU32::new(0);
     let run = RUNS.fetch_add(1, Ordering::Relaxed);
     let name = format!("agenttest{}x{run:02}", std::process::id());
@@ -56,6 +71,7 @@ fn run_in_a_namespace(test: &str) {
         .arg(std::env::current_exe().expect("this test"))
         .args(["--exact", test, "--nocapture"])
         .env(INSIDE, &name)
+        .envs(path.map(|path| ("PATH", path)))
         .stdout(output.reopen().expect("a file"))
         .status()
         .expect("nsenter");

@@ -69,7 +69,7 @@ fn layer() -> Vec<u8> {
     layer.into_inner().expect("a layer")
 }
 
-fn append<W: std::io::Write>(archive: &mut tar::Builder<W>, path: &str, data: &[u8], mode: u32) {
+pub fn append<W: std::io::Write>(archive: &mut tar::Builder<W>, path: &str, data: &[u8], mode: u32) {
     let mut header = tar::Header::new_gnu();
     header.set_size(data.len() as u64);
     header.set_mode(mode);
@@ -81,6 +81,6 @@ fn descriptor(media_type: &str, data: &[u8]) -> Value {
     json!({"mediaType": media_type, "digest": digest(data), "size": data.len()})
 }
 
-fn digest(data: &[u8]) -> String {
+pub fn digest(data: &[u8]) -> String {
     format!("sha256:{}", hex::encode(Sha256::digest(data)))
 }

@@ -1,6 +1,8 @@
 //! The machine's own containerd, further handlers, damaged images, and the node's settings for registries.
 
-use super::{World, eventually, image, is_ready, ran_in_a_namespace, registry, streams};
+use super::{
+    World, eventually, image, is_ready, ran_in_a_namespace, ran_on_both_versions, registry, streams,
+};
 use nodeagent_core::SandboxConfig;
 use nodeagent_server::{CredentialProviders, CriRuntime, ExternalRuntime, Runtime as _, remove_pods};
 use serde_json::{Value, json};
@@ -147,7 +149,7 @@ async fn the_machines_containerd_runs_our_pods_and_keeps_those_of_others() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_runtime_class_selects_its_program_and_the_pause_image_is_repaired() {
-    if ran_in_a_namespace() {
+    if ran_on_both_versions() {
         return;
     }
     let mut world = World::new().await;
