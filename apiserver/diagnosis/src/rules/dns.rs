@@ -4,6 +4,7 @@ use crate::context::{Context, PATIENCE, metadata};
 use crate::finding::Finding;
 use crate::kind;
 use crate::references::pod_selector;
+use crate::source::Lookup;
 use kuberules::built_in::{DNS_NAME, NAMESPACE, Part};
 use kuberules::dns_settings::{CustomNames, Forwarding, KEYS};
 use kuberules::selector::Selector;
@@ -30,9 +31,14 @@ pub(super) fn invalid_settings(context: &Context<'_>, config_map: &Value) -> Opt
     if !context.runs(Part::Dns)? {
         return None;
     }
-    let cluster = context
-        .find(&kind::CONFIG_MAP.named(NAMESPACE, "trireme-settings"))
-        .unwrap_or_default();
+    let cluster = match context
+        .source
+        .get(&kind::CONFIG_MAP.named(NAMESPACE, "trireme-settings"))
+    {
+        Lookup::Found(settings) => settings,
+        Lookup::Absent => Value::Null,
+        Lookup::Unknown => return None,
+    };
     let domain = ConfigMap::new(&cluster)
         .data()
         .get("cluster-domain")

@@ -19,7 +19,7 @@ const DNS_PORT: i64 = 53;
 
 enum Replacement {
     Ready,
-    /// Only this workload's own configuration would tell.
+    /// Only this object's own configuration would tell.
     Possible(Reference),
     Missing,
 }
@@ -55,7 +55,7 @@ fn judge(context: &Context<'_>, part: Part) -> Option<Finding> {
         ),
         Replacement::Missing => (
             Severity::Failing,
-            format!("{effect}, because nothing in the cluster replaces it."),
+            format!("Nothing in the cluster replaces it. {effect}, unless a program outside does."),
         ),
     };
     let remedy = format!(
@@ -78,7 +78,10 @@ fn dns_server(context: &Context<'_>) -> Option<Replacement> {
                 .iter()
                 .any(|port| port.port() == DNS_PORT);
             if has_port && serves(context, &Reference::to(&service))? {
-                return Some(Replacement::Ready);
+                return Some(match namespace {
+                    NAMESPACE => Replacement::Ready,
+                    _ => Replacement::Possible(Reference::to(&service)),
+                });
             }
         }
     }

@@ -45,9 +45,15 @@ nothing replaces DNS and the proxy:
 both are replaced:
   disabled: dns,service-proxy,network-policy
   Namespace kube-system: {like: Namespace shop}
+  Service web-dns: {metadata: {namespace: kube-system}, spec: {ports: [{port: 53}]}}
+  EndpointSlice web-dns: {like: EndpointSlice web, metadata: {namespace: kube-system, labels: {kubernetes.io/service-name: web-dns}}}
+  Pod proxy: {like: Pod web-1, metadata: {namespace: kube-system, labels: {k8s-app: kube-proxy}}}
+a DNS server in another namespace:
+  disabled: dns,network-policy
+  Namespace kube-system: {like: Namespace shop}
   Ingress web: null
   Service web: {spec: {ports: [{port: 53, targetPort: 80, protocol: TCP}]}}
-  Pod proxy: {like: Pod web-1, metadata: {namespace: kube-system, labels: {k8s-app: kube-proxy}}}
+  problems: ["Unknown dns-off | Service shop/web"]
 a network plugin may replace the proxy:
   disabled: service-proxy
   Namespace kube-system: {like: Namespace shop}
