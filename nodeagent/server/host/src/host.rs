@@ -238,6 +238,10 @@ pub trait NodeHost: Send + Sync + 'static {
     async fn mount_device(&self, volume: &LocalVolume, path: &Path) -> io::Result<()>;
     /// Grows the file system that is mounted at `path` to the size of its block device.
     async fn grow_file_system(&self, volume: &LocalVolume, path: &Path) -> io::Result<()>;
+    /// Unmounts a block device, and what is mounted inside it. Fails while it has open files.
+    async fn unmount_device(&self, path: &Path) -> io::Result<()> {
+        self.unmount(path).await
+    }
     /// Makes `link` point to a block device, and then bind-mounts the device at the file `map`.
     async fn map_device(&self, device: &Path, link: &Path, map: &Path) -> io::Result<()>;
     /// Follows links. Returns `None` only if there is nothing.

@@ -322,6 +322,11 @@ impl NodeHost for LinuxHost {
         blocking(move || block_devices::grow(&volume, &path)).await
     }
 
+    async fn unmount_device(&self, path: &Path) -> io::Result<()> {
+        let path = path.to_owned();
+        blocking(move || mounts::unmount_idle(&path)).await
+    }
+
     async fn map_device(&self, device: &Path, link: &Path, map: &Path) -> io::Result<()> {
         let (device, link, map) = (device.to_owned(), link.to_owned(), map.to_owned());
         blocking(move || mounts::map_device(&device, &link, &map)).await

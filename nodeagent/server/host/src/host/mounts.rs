@@ -4,7 +4,8 @@ use super::directories;
 use disk::is_mount_point;
 use rustix::fs::StatVfsMountFlags;
 use rustix::mount::{
-    MountFlags, MountPropagationFlags, mount, mount_bind, mount_bind_recursive, mount_change, mount_remount,
+    MountFlags, MountPropagationFlags, UnmountFlags, mount, mount_bind, mount_bind_recursive, mount_change,
+    mount_remount,
 };
 use std::ffi::CString;
 use std::fs;
@@ -120,6 +121,25 @@ pub(super) fn map_device(device: &Path, link: &Path, map: &Path) -> io::Result<(
     Ok(())
 }
 
+/// Like [`unmount`], but `path` itself isn't unmounted lazily, which would hide that its file system is still in use.
+pub(super) fn unmount_idle(path: &Path) -> io::Result<()> {
+    let points = disk::mounts::below(path)?;
+    let top = points.iter().min();
+    points
+        .iter()
+        .filter(|point| Some(*point) != top)
+        .try_for_each(|point| unmount(point))?;
+    while is_mount_point(path)? {
+        rustix::mount::unmount(path, UnmountFlags::NOFOLLOW).map_err(|error| {
+            io::Error::new(
+                error.kind(),
+                format!("failed to unmount {}: {error}", path.display()),
+            )
+        })?;
+    }
+    Ok(())
+}
+
 /// Unmounts everything at and below `path`.
 pub(super) fn unmount(path: &Path) -> io::Result<()> {
     // The table of mounts is long, so it is read only if needed. `readlink` doesn't wait for a file system's server.
@@ -151,7 +171,7 @@ pub(super) fn remove_if_empty(path: &Path) -> io::Result<bool> {
 
 #[cfg(test)]
 mod tests {
-    use super::{MountFlags, StatVfsMountFlags as Flags, bind, mount, remove_tree, share};
+    use super::{MountFlags, StatVfsMountFlags as Flags, bind, mount, share, unmount_idle};
 
     #[test]
     fn as_root_a_bind_mount_keeps_the_restrictions_of_its_source_and_exists_once() {
@@ -169,7 +189,11 @@ mod tests {
         .unwrap();
         let flags = rustix::fs::statvfs(&target).unwrap().f_flag;
         let (points, is_shared) = (disk::mounts::below(&pods), disk::mounts::is_shared(&pods));
-        remove_tree(top).unwrap();
+        let open = std::fs::File::open(top).unwrap();
+        assert!(unmount_idle(top).is_err());
+        drop(open);
+        assert_eq!(disk::mounts::below(top).unwrap(), [top]);
+        super::unmount(top).unwrap();
         assert!(
             flags.contains(Flags::NOSUID | Flags::NOEXEC | Flags::RDONLY) && !flags.contains(Flags::NODEV)
         );

@@ -98,8 +98,8 @@ impl PodVolumes {
         }
     }
 
-    /// Updates the files of each volume. Files whose source can't be read stay as they are. Returns the problems that
-    /// haven't been reported yet.
+    /// Updates the files of each volume. Files whose source can't be read stay as they are. Returns why CSI volumes
+    /// couldn't be published again.
     pub async fn refresh(
         &self,
         context: &Context,

@@ -86,7 +86,10 @@ pub(super) async fn set_up(
     }
     (mounted.persistent_volume, mounted.group) = (Some(bound.clone()), *group);
     let expanded = all.maintenance.expand(context, model, found).await;
-    expanded.map_err(|error| found.failed(Step::ExpandAtMount, error))?;
+    // A running pod gets here if its record is missing. Its containers must still be able to restart.
+    if model.api_phase() != "Running" {
+        expanded.map_err(|error| found.failed(Step::ExpandAtMount, error))?;
+    }
     // The next pod that gets the lock must see this one.
     all.table.lock().set_up(name, mounted.clone());
     all.record(context, model).await;

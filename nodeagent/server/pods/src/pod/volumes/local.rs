@@ -118,6 +118,7 @@ pub(super) async fn release(context: &Context, uid: &str, pod_dir: &Path) -> io:
         if host.status(&device).await?.is_some()
             && !sharing::is_mounted_by_others(context, uid, PLUGIN, &name).await?
         {
+            host.unmount_device(&device).await?;
             directory::remove_mount_point(context, &device).await?;
         }
         directory::remove_mount_point(context, &target).await?;
