@@ -32,7 +32,7 @@ const PULLS: &[Meaning] = &[
 
 #[rustfmt::skip]
 pub(super) const STARTS: &[Meaning] = &[
-    ("poststart", "its postStart hook fails", "Correct the hook."),
+    ("poststart", "its postStart hook fails", "Correct the hook. To see its output, run its command with kubectl exec in a pod without the hook."),
     ("couldn't find key|references non-existent", "a key of a ConfigMap or Secret is missing", "Add the key, or correct its name."),
     ("configmap \"", "a ConfigMap is missing", "Create the ConfigMap in the pod's namespace, or correct its name."),
     ("secret \"", "a Secret is missing", "Create the Secret in the pod's namespace, or correct its name."),
@@ -199,7 +199,12 @@ fn crash(
             .iter()
             .filter(|event| event.age <= ended.unwrap_or(0) + 4 * PATIENCE)
     };
-    let killing = format!("Container {name} failed ");
+    let subject = if container.is_sidecar() {
+        "Init container"
+    } else {
+        "Container"
+    };
+    let killing = format!("{subject} {name} failed ");
     let probe = recent().find_map(|event| event.message.strip_prefix(&killing)?.split(' ').next());
     // A single restart is no crash loop, and neither are those that follow reboots of the node.
     let ran = context
