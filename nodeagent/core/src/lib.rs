@@ -44,21 +44,20 @@ pub use host_firewall::{
 };
 pub use image_access::{CredentialId, ImageAccess, NamedImage, PullId};
 pub use image_cleanup::{DiskUse, ImageGcPolicy, ImageHistory, StoredImage};
-pub use kernel_events::{Watched, changed_tables, may_affect_routes, table_request};
+pub use kernel_events::{Watched, changed_rules, may_affect_routes};
 pub use keyring::{
     CredentialsError, DockerFormat, Keyring, RegistryAuth, image_matches, registry_of, repository_of,
 };
 pub use kuberules::folder_volumes;
 pub use kuberules::names::is_extended_resource;
 pub use nodeagent_network_core::{
-    BridgePort, Carrier, Family, Grant, Held, HostPort, KEY_ANNOTATION, Link, Links, LocalPod,
-    MAX_PEER_WATCHES, NeighbourChanges, OVERLAY, OVERLAY_ID, OVERLAY_PORT, Owner, POD_BRIDGE, POLICY_TABLE,
-    Peer, PeerInterest, PeerWatch, PodRoute, PodRoutes, PolicyError, PolicyInput, PolicyPlan, PolicyScope,
-    PortMappings, PublicKey, ROUTE_PROTOCOL, Reservations, RouteChanges, RouteOrigin, SocketTable, TUNNEL,
-    TUNNEL_TABLE, TunnelState, Uplink, WIREGUARD_PORT, bridge_repairs, bridge_rules_removal, device_changes,
-    encrypt, exemption_rules, harmful_routes_removal, held, host_ports, listeners, neighbour_changes,
-    peer_interest, plan_pod_routes, plan_policies, policy_rules_probe, reserved_ports, route_changes,
-    unreachable_ranges,
+    BridgePort, Carrier, Family, Grant, Held, HostPort, KEY_ANNOTATION, Links, LocalPod, MAX_PEER_WATCHES,
+    OVERLAY, OVERLAY_ID, OVERLAY_PORT, Owner, POD_BRIDGE, POLICY_TABLE, Peer, PeerInterest, PeerWatch,
+    PodRoute, PodRoutes, PolicyError, PolicyInput, PolicyPlan, PolicyScope, PortMappings, PublicKey,
+    ROUTE_PROTOCOL, Reservations, RouteChanges, RouteOrigin, SocketTable, TUNNEL, TUNNEL_TABLE, TunnelState,
+    Uplink, WIREGUARD_PORT, bridge_repairs, bridge_rules_removal, device_changes, encrypt, exemption_rules,
+    harmful_routes_removal, held, host_ports, listeners, neighbour_changes, peer_interest, plan_pod_routes,
+    plan_policies, policy_rules_probe, reserved_ports, route_changes, unreachable_ranges,
 };
 pub use nodeagent_pod_core::{
     Action, Budget, CONFIG_SOURCE, CapabilitySet, CgroupDriver, ClassShares, ConfigError, ContainerConfig,
@@ -78,7 +77,7 @@ pub use nodeagent_pod_core::{
 pub use nodeagent_services_core::{
     ClientMap, DnsCache, DnsOutcome, DnsZone, HealthCheck, MAX_UDP_MESSAGE, PROXY_TABLE, ProxySettings,
     Ruleset, RulesetChange, ServiceLimitError, StaleFlow, UdpEndpoints, control_plane_bypass, finish_chase,
-    netlink_outcome, question_name, respond, server_failure,
+    question_name, respond, server_failure,
 };
 pub use port_check::{NOT_LISTENING, PortCheck, ServiceTargets, listens_at, proxied_endpoints};
 pub use registries::{Registries, RegistriesError, RegistriesFile, toml_string};

@@ -1,11 +1,12 @@
 //! Checks the machine's address and name servers, and looks for networks that overlap with the cluster's CIDRs.
 
+use super::Subject;
 use super::finding::{Check, Finding};
-use super::{Subject, programs};
 use ipnet::IpNet;
-use serde::Deserialize;
+use netlink::{Kernel, Link, MAIN_TABLE, Route};
 use std::net::IpAddr;
 use std::path::Path;
+use std::time::Duration;
 use trireme_config::flags::{ClusterNetwork, LARGE_POD_CIDR};
 use trireme_host::ip::is_local;
 
@@ -13,46 +14,17 @@ const ADDRESS: Check = Check("address");
 pub const RANGES: Check = Check("ranges");
 const OTHER_RANGES: &str =
     "create the cluster with other ranges: `trireme init --pod-cidr RANGE --service-cidr RANGE`";
+const NETLINK_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// An entry of `ip -json address`.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-pub struct Link {
-    pub ifname: String,
-    pub mtu: u32,
-    addr_info: Vec<LinkAddress>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct LinkAddress {
-    local: Option<IpAddr>,
-    /// Whether the address expires, as a DHCP lease does.
-    dynamic: bool,
-}
-
-/// An entry of `ip -json route`.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Route {
-    dst: String,
-    dev: String,
-}
-
-impl Route {
-    /// The destination, unless this is a default route or a VPN's catch-all route, which acts like one.
-    fn destination(&self) -> Option<IpNet> {
-        let host = || self.dst.parse::<IpAddr>().ok().map(IpNet::from);
-        self.dst
-            .parse()
-            .ok()
-            .or_else(host)
-            .filter(|to| to.prefix_len() >= 8)
-    }
+/// The destination, unless this is a default route or a VPN's catch-all route, which acts like one.
+fn destination(route: &Route) -> Option<IpNet> {
+    Some(route.destination).filter(|to| to.prefix_len() >= 8)
 }
 
 fn routes() -> Option<Vec<Route>> {
-    serde_json::from_str(&programs::output("ip", &["-json", "route"])?).ok()
+    let mut routes = Kernel::call_blocking(NETLINK_TIMEOUT, |kernel| kernel.routes(None)).ok()?;
+    routes.retain(|route| route.table == MAIN_TABLE);
+    Some(routes)
 }
 
 fn overlap(a: &IpNet, b: &IpNet) -> bool {
@@ -104,7 +76,7 @@ fn is_large_range_free(
     network: &ClusterNetwork,
     routes: &[Route],
 ) -> bool {
-    let routed = routes.iter().filter_map(Route::destination);
+    let routed = routes.iter().filter_map(destination);
     let mut used = routed
         .chain(hosts.into_iter().map(IpNet::from))
         .chain([network.service_cidr.v4.into()]);
@@ -129,10 +101,10 @@ pub fn examine(subject: &Subject) -> Vec<Finding> {
 
 /// Returns the network interface that has this address.
 pub fn link_of(address: IpAddr) -> Option<Link> {
-    let links: Vec<Link> = serde_json::from_str(&programs::output("ip", &["-json", "address"])?).ok()?;
+    let links = Kernel::call_blocking(NETLINK_TIMEOUT, Kernel::links).ok()?;
     links
         .into_iter()
-        .find(|link| link.addr_info.iter().any(|info| info.local == Some(address)))
+        .find(|link| link.addresses.iter().any(|info| info.net.addr() == address))
 }
 
 pub fn address(subject: &Subject) -> Finding {
@@ -142,10 +114,10 @@ pub fn address(subject: &Subject) -> Finding {
             "choose it with --address",
         );
     };
-    let infos = link_of(address).unwrap_or_default().addr_info;
+    let infos = link_of(address).unwrap_or_default().addresses;
     let expires = infos
         .iter()
-        .any(|info| info.local == Some(address) && info.dynamic);
+        .any(|info| info.net.addr() == address && info.lifetime.is_some());
     of_address(subject, address, is_local(address).then_some(expires))
 }
 
@@ -187,10 +159,10 @@ fn ranges(subject: &Subject, network: &ClusterNetwork, routes: Option<&[Route]>)
         }
     }
     let Some(routes) = routes else {
-        return RANGES.unknown("`ip route` doesn't list the routes");
+        return RANGES.unknown("the kernel doesn't list the routes");
     };
     for route in routes {
-        let Some(to) = route.destination() else {
+        let Some(to) = destination(route) else {
             continue;
         };
         // The cluster's own routes are harmless on a machine that is already set up or runs a network plugin.
@@ -202,7 +174,7 @@ fn ranges(subject: &Subject, network: &ClusterNetwork, routes: Option<&[Route]>)
         {
             let message = format!(
                 "that of {what}, {range}, overlaps with {to} on {}, so pods can't reach all of it",
-                route.dev
+                route.device.as_deref().unwrap_or("this machine")
             );
             return RANGES.warning(message, OTHER_RANGES);
         }
@@ -248,17 +220,14 @@ mod tests {
                 service_cidr: services.parse().expect("a range"),
                 ..ClusterNetwork::default()
             };
-            let route = Route {
-                dst: dst.to_owned(),
-                dev: "eth0".to_owned(),
-            };
+            let route = Route::new(dst.parse().expect("a range"), 0);
             super::is_large_range_free([address.parse().expect("an address")], &network, &[route])
         };
         assert!(is_free("10.77.0.11", "10.200.0.0/24", "10.96.0.0/12"));
         assert!(is_free("192.168.1.2", "0.0.0.0/1", "10.96.0.0/16"));
-        assert!(!is_free("10.162.0.2", "default", "10.96.0.0/16"));
+        assert!(!is_free("10.162.0.2", "0.0.0.0/0", "10.96.0.0/16"));
         assert!(!is_free("10.0.0.2", "10.0.0.0/8", "10.96.0.0/16"));
-        assert!(!is_free("192.168.1.2", "default", "10.191.0.0/16"));
+        assert!(!is_free("192.168.1.2", "0.0.0.0/0", "10.191.0.0/16"));
     }
 
     #[test]
@@ -279,10 +248,7 @@ mod tests {
     fn ranges_are_compared_with_each_other_the_address_and_the_routes() {
         let network = ClusterNetwork::default();
         let routed = |subject: &Subject, dst: &str| {
-            let route = Route {
-                dst: dst.to_owned(),
-                dev: "eth1".to_owned(),
-            };
+            let route = Route::new(dst.parse().expect("a range"), 0);
             ranges(subject, &network, Some(&[route]))
         };
         let new = machine("192.168.1.2");
@@ -295,13 +261,13 @@ mod tests {
             ..network.clone()
         };
         for (finding, verdict) in [
-            (routed(&new, "default"), Ok),
+            (routed(&new, "0.0.0.0/0"), Ok),
             (routed(&new, "0.0.0.0/1"), Ok),
             (routed(&new, "10.244.3.0/24"), Warning),
-            (routed(&new, "10.96.0.7"), Warning),
+            (routed(&new, "10.96.0.7/32"), Warning),
             (routed(&set_up, "10.244.3.0/24"), Ok),
             (routed(&set_up, "10.0.0.0/8"), Warning),
-            (routed(&machine("10.96.4.4"), "default"), Error),
+            (routed(&machine("10.96.4.4"), "0.0.0.0/0"), Error),
             (ranges(&new, &same, None), Error),
             (ranges(&new, &network, None), Unknown),
         ] {

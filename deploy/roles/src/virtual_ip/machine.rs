@@ -2,6 +2,8 @@
 
 use super::{Address, arp};
 use anyhow::{Context as _, bail, ensure};
+use ipnet::IpNet;
+use netlink::{Change, Verb, call};
 use pnet_datalink::{Channel, Config, DataLinkReceiver, DataLinkSender, MacAddr, NetworkInterface};
 use rustix::net::{self, AddressFamily, SocketFlags, SocketType};
 use std::io;
@@ -9,10 +11,11 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::IntoRawFd as _;
 use std::time::{Duration, Instant};
 use tokio::task::spawn_blocking;
-use trireme_host::command;
 
 /// The kernel removes the address after this time without a renewal.
 const LIFETIME_SECONDS: u32 = 3;
+/// How long a change of the address may take. By then, the address has expired anyway.
+const TIMEOUT: Duration = Duration::from_secs(10);
 const PROBES: usize = 3;
 /// How long a probe waits for a reply.
 const PROBE_WAIT: Duration = Duration::from_millis(200);
@@ -28,40 +31,51 @@ impl Address for Machine {
     }
 
     async fn hold(&self) -> io::Result<()> {
-        // The /32 prefix keeps the kernel from choosing the virtual IP as the source address for outgoing connections.
-        let words = format!(
-            "address replace {}/32 dev {} valid_lft {LIFETIME_SECONDS} preferred_lft {LIFETIME_SECONDS}",
-            self.address,
-            self.link()?.0.name
-        );
-        ip(words).await
+        let machine = *self;
+        let address = netlink::Address {
+            lifetime: Some(LIFETIME_SECONDS),
+            ..netlink::Address::from(self.net())
+        };
+        call(TIMEOUT, move |kernel| {
+            kernel.apply(&[Change::Address(Verb::Replace, machine.link()?.0.name, address)])
+        })
+        .await
     }
 
     async fn announce(&self) -> io::Result<()> {
-        let (link, mac) = self.link()?;
-        let frame = arp::announcement(mac, self.address);
-        spawn_blocking(move || send(open(&link)?.0.as_mut(), &frame)).await?
+        let machine = *self;
+        let announced = spawn_blocking(move || {
+            let (link, mac) = machine.link()?;
+            send(open(&link)?.0.as_mut(), &arp::announcement(mac, machine.address))
+        });
+        tokio::time::timeout(TIMEOUT, announced).await??
     }
 
     async fn release(&self) {
-        let is_it = |subnet: &(IpAddr, u8)| *subnet == (self.address.into(), 32);
-        for link in pnet_datalink::interfaces() {
-            if subnets(&link).any(|subnet| is_it(&subnet))
-                && let Err(error) = ip(format!("address del {}/32 dev {}", self.address, link.name)).await
-            {
-                tracing::warn!(%error, "failed to remove the virtual IP");
-            }
+        let net = self.net();
+        let removed = call(TIMEOUT, move |kernel| {
+            let links = kernel.links()?.into_iter();
+            let holders = links.filter(|link| link.subnets().any(|subnet| subnet == net));
+            let removals = holders.map(|link| Change::Address(Verb::Delete, link.name, net.into()));
+            kernel.apply(&Vec::from_iter(removals))
+        });
+        if let Err(error) = removed.await {
+            tracing::warn!(%error, "failed to remove the virtual IP");
         }
     }
 }
 
 impl Machine {
+    /// The /32 prefix keeps the kernel from choosing the virtual IP as the source address for outgoing connections.
+    fn net(self) -> IpNet {
+        IpAddr::V4(self.address).into()
+    }
+
     /// Finds the interface whose subnet contains the address.
     fn link(self) -> io::Result<(NetworkInterface, arp::Mac)> {
         let address = IpAddr::V4(self.address);
         let has_it = |subnet: (IpAddr, u8)| {
-            ipnet::IpNet::new(subnet.0, subnet.1)
-                .is_ok_and(|net| net.prefix_len() < 32 && net.contains(&address))
+            IpNet::new(subnet.0, subnet.1).is_ok_and(|net| net.prefix_len() < 32 && net.contains(&address))
         };
         let links = pnet_datalink::interfaces().into_iter();
         let mut links =
@@ -86,7 +100,7 @@ impl Machine {
 pub fn check(address: Ipv4Addr) -> anyhow::Result<()> {
     let check = || {
         let (link, mac) = Machine { address }.link()?;
-        let nets = subnets(&link).filter_map(|(own, length)| ipnet::IpNet::new(own, length).ok());
+        let nets = subnets(&link).filter_map(|(own, length)| IpNet::new(own, length).ok());
         let mut edges = nets.flat_map(|net| [net.network(), net.broadcast()]);
         ensure!(
             !edges.any(|edge| edge == address),
@@ -135,9 +149,4 @@ fn send(sender: &mut dyn DataLinkSender, frame: &[u8]) -> io::Result<()> {
     sender
         .send_to(frame, None)
         .unwrap_or_else(|| Err(io::ErrorKind::WriteZero.into()))
-}
-
-async fn ip(words: String) -> io::Result<()> {
-    let run = move || command::run("ip", &Vec::from_iter(words.split(' ')));
-    spawn_blocking(run).await?.map(drop).map_err(io::Error::other)
 }

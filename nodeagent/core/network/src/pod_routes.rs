@@ -11,9 +11,9 @@ mod links;
 mod table;
 mod wireguard;
 
-pub use devices::{NeighbourChanges, bridge_repairs, device_changes, neighbour_changes};
+pub use devices::{bridge_repairs, device_changes, neighbour_changes};
 pub use leftovers::{harmful_routes_removal, held};
-pub use links::{Link, Links, Uplink};
+pub use links::{Links, Uplink};
 pub use table::{ROUTE_PROTOCOL, RouteChanges, TUNNEL_TABLE, route_changes, unreachable_ranges};
 pub use wireguard::{Peer, TunnelState, encrypt};
 
@@ -199,6 +199,7 @@ mod tests {
     use super::{Carrier, Held, Links, Reservations, RouteOrigin, TunnelState, Uplink, held, plan};
     use k8s_openapi::api::core::v1::Node;
     use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+    use netlink::{Change, Route, RouteKind};
     use serde_json::json;
     use std::sync::Arc;
 
@@ -206,6 +207,24 @@ mod tests {
         let node = json!({"metadata": {"name": name}, "spec": {"podCIDR": range},
             "status": {"addresses": [{"type": "InternalIP", "address": address}]}});
         Arc::new(serde_json::from_value(node).expect("a node"))
+    }
+
+    /// One of our routes, as the kernel lists it. A route on `lo` is an `unreachable` one.
+    pub(super) fn route(range: &str, gateway: &str, device: &str) -> Route {
+        Route {
+            kind: if device == "lo" {
+                RouteKind::UNREACHABLE
+            } else {
+                RouteKind::UNICAST
+            },
+            gateway: gateway.parse().ok(),
+            device: Some(device.to_owned()),
+            ..Route::new(range.parse().expect("a range"), 177)
+        }
+    }
+
+    pub(super) fn texts(changes: &[Change]) -> Vec<String> {
+        changes.iter().map(Change::to_string).collect()
     }
 
     /// Makes each Node older than the next.
@@ -369,8 +388,8 @@ mod tests {
             ("10.160.2.0/24", "10.160.3.0/24", "10.160.2.7"),
         ] {
             let nodes = by_age([node("old", range, address), node("owner", owned, "10.0.0.2")]);
-            let (mut origin, route) = (origin(None), format!("{owned} via 10.0.0.2 dev eth0"));
-            origin.held = held(&route, &TunnelState::default(), &Links::default());
+            let (mut origin, route) = (origin(None), route(owned, "10.0.0.2", "eth0"));
+            origin.held = held(&[route], &TunnelState::default(), &Links::default());
             assert_eq!(
                 Vec::from_iter(plan(&nodes, &origin).unreachable.into_keys()),
                 ["old"]

@@ -8,7 +8,7 @@ pub use dns::{
 };
 pub use proxy::{
     ClientMap, HEADLESS, HealthCheck, MASQUERADE_MARK, PROXY_LABELS, ProxySettings, Ruleset, RulesetChange,
-    ServiceLimitError, StaleFlow, TABLE as PROXY_TABLE, UdpEndpoints, control_plane_bypass, netlink_outcome,
+    ServiceLimitError, StaleFlow, TABLE as PROXY_TABLE, UdpEndpoints, control_plane_bypass,
 };
 
 // The tests reuse its compiled decoders.

@@ -1,13 +1,14 @@
 //! Writes rules to the kernel's nftables, and notices when they are lost.
 
 mod interference;
-mod netlink;
 mod nft;
+mod socket;
 
 pub use interference::Interference;
 pub use nft::Nft;
 
 use async_trait::async_trait;
+use netlink::Flow;
 use nodeagent_core::{BridgePort, ClientMap, Family, RulesetChange, StaleFlow, Watched};
 use std::io;
 use std::net::IpAddr;
@@ -39,8 +40,8 @@ pub trait RulesetSink: Send + Sync + 'static {
     }
 
     /// Lists the conntrack entries of UDP flows.
-    async fn udp_flows(&self, _family: Family) -> io::Result<String> {
-        Ok(String::new())
+    async fn udp_flows(&self, _family: Family) -> io::Result<Vec<Flow>> {
+        Ok(Vec::new())
     }
 
     /// Deletes the conntrack entries of UDP flows to an endpoint that is gone.

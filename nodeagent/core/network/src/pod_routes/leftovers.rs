@@ -1,15 +1,17 @@
 //! Reads what earlier passes and earlier processes have left in the kernel.
 
-use super::links::{Link, Links};
+use super::devices::subnet_route;
+use super::links::Links;
 use super::table::{Route, Table, Target};
 use super::{OVERLAY, POD_BRIDGE, RouteOrigin, TUNNEL, TunnelState};
 use crate::owners::Held;
 use ipnet::IpNet;
+use netlink::{Change, Link, Verb};
 
 /// Returns the present owners of pod CIDRs and keys. `routes` is as for [`super::route_changes`].
-pub fn held(routes: &str, tunnel: &TunnelState, links: &Links) -> Held {
+pub fn held(routes: &[netlink::Route], tunnel: &TunnelState, links: &Links) -> Held {
     let mut held = Held::default();
-    for route in routes.lines().filter_map(Route::parse) {
+    for route in routes.iter().filter_map(Route::of_kernel) {
         if let Target::Gateway(address) | Target::Overlay(address) = route.target {
             held.routes.insert((route.range, address));
         }
@@ -28,23 +30,23 @@ pub fn held(routes: &str, tunnel: &TunnelState, links: &Links) -> Held {
         .into_iter()
         .filter_map(|name| links.get(name));
     held.local
-        .extend(devices.flat_map(Link::addresses).map(|address| address.addr()));
+        .extend(devices.flat_map(Link::subnets).map(|address| address.addr()));
     held
 }
 
-/// Returns the `ip` commands that remove those of our routes and addresses that take reserved traffic. This needs no
+/// Returns the changes that remove those of our routes and addresses that take reserved traffic. This needs no
 /// Nodes, because such a route may be why no API server responds.
-pub fn harmful_routes_removal(origin: &RouteOrigin, routes: &str, links: &Links) -> Vec<String> {
+pub fn harmful_routes_removal(origin: &RouteOrigin, routes: &[netlink::Route], links: &Links) -> Vec<Change> {
     let is_harmful = |range: &IpNet| {
         origin
             .reserved
             .range_owner(*range, &origin.uplink.subnets)
             .is_some()
     };
-    let (mut commands, mut freed) = (Vec::new(), Vec::new());
-    for route in routes.lines().filter_map(Route::parse) {
+    let (mut changes, mut freed) = (Vec::new(), Vec::new());
+    for route in routes.iter().filter_map(Route::of_kernel) {
         if route.table == Table::Main && route.target != Target::Unreachable && is_harmful(&route.range) {
-            commands.push(route.command("del"));
+            changes.push(route.change(Verb::Delete));
             freed.push(route.range);
         }
     }
@@ -54,10 +56,10 @@ pub fn harmful_routes_removal(origin: &RouteOrigin, routes: &str, links: &Links)
         for address in links
             .get(name)
             .into_iter()
-            .flat_map(Link::addresses)
+            .flat_map(Link::subnets)
             .filter(is_harmful)
         {
-            commands.push(format!("address del {address} dev {name}"));
+            changes.push(Change::Address(Verb::Delete, name.to_owned(), address.into()));
             freed.push(address.trunc());
         }
     }
@@ -65,42 +67,47 @@ pub fn harmful_routes_removal(origin: &RouteOrigin, routes: &str, links: &Links)
     for link in links.outer() {
         for subnet in link
             .subnets()
-            .filter(|subnet| freed.contains(&subnet.trunc().into()))
+            .filter(|subnet| subnet.addr().is_ipv4() && freed.contains(&subnet.trunc()))
         {
-            let (range, name, source) = (subnet.trunc(), &link.name, subnet.addr());
-            commands.push(format!(
-                "route add {range} dev {name} proto kernel scope link src {source}"
-            ));
+            changes.push(Change::Route(Verb::Add, subnet_route(&link.name, subnet)));
         }
     }
-    commands
+    changes
 }
 
 #[cfg(test)]
 mod tests {
     use super::super::links::tests::{link, links};
-    use super::super::tests::origin;
+    use super::super::tests::{origin, route, texts};
     use super::harmful_routes_removal;
 
     #[test]
     fn only_routes_and_addresses_that_take_reserved_traffic_are_removed() {
-        let routes = "default via 10.0.0.9 dev eth0\n10.0.0.0/24 via 10.0.0.9 dev eth0\nunreachable 10.244.0.0/16\n\
-            10.244.2.0/24 via 10.0.0.2 dev eth0\n10.160.2.0/24 via 10.0.0.3 dev eth0\n\
-            10.0.0.2 dev trireme-wg table 177 scope link\n";
+        let routes = [
+            route("0.0.0.0/0", "10.0.0.9", "eth0"),
+            route("10.0.0.0/24", "10.0.0.9", "eth0"),
+            route("10.244.0.0/16", "", "lo"),
+            route("10.244.2.0/24", "10.0.0.2", "eth0"),
+            route("10.160.2.0/24", "10.0.0.3", "eth0"),
+            netlink::Route {
+                table: 177,
+                ..route("10.0.0.2/32", "", "trireme-wg")
+            },
+        ];
         let links = links([
             link("eth0", 1500, &["10.0.0.1/24"]),
             link("cni0", 1500, &["10.0.0.129/25"]),
             link("trireme-pods", 1450, &["10.244.1.0/32"]),
         ]);
         assert_eq!(
-            harmful_routes_removal(&origin(Some("a")), routes, &links),
+            texts(&harmful_routes_removal(&origin(Some("a")), &routes, &links)),
             [
                 "route del 0.0.0.0/0 via 10.0.0.9 proto 177",
                 "route del 10.0.0.0/24 via 10.0.0.9 proto 177",
                 "address del 10.0.0.129/25 dev cni0",
-                "route add 10.0.0.0/24 dev eth0 proto kernel scope link src 10.0.0.1",
+                "route add 10.0.0.0/24 dev eth0 src 10.0.0.1 proto 2",
             ]
         );
-        assert!(harmful_routes_removal(&origin(None), "", &links).is_empty());
+        assert!(harmful_routes_removal(&origin(None), &[], &links).is_empty());
     }
 }

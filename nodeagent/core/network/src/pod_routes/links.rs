@@ -1,40 +1,16 @@
-//! The machine's network devices, as `ip -json address show` lists them.
+//! The machine's network devices.
 
 use super::{OVERLAY, POD_BRIDGE, TUNNEL};
-use ipnet::{IpNet, Ipv4Net};
-use serde::Deserialize;
-use std::net::{IpAddr, Ipv4Addr};
+use ipnet::IpNet;
+use netlink::Link;
+use std::net::Ipv4Addr;
 
 const ETHERNET_MTU: u32 = 1500;
 /// Devices that never lead directly to other nodes.
 const INNER: [&str; 4] = ["lo", POD_BRIDGE, OVERLAY, TUNNEL];
 
-#[derive(Debug, Clone, Default, Deserialize)]
-#[serde(transparent)]
-pub struct Links(Vec<Link>);
-
-#[derive(Debug, Clone, Default, Deserialize)]
-#[serde(default)]
-pub struct Link {
-    #[serde(rename = "ifname")]
-    pub name: String,
-    pub mtu: u32,
-    #[serde(rename = "address")]
-    pub hardware_address: String,
-    /// The bridge that this device is attached to.
-    pub master: Option<String>,
-    flags: Vec<String>,
-    addr_info: Vec<Address>,
-}
-
-#[derive(Debug, Clone, Default, Deserialize)]
-#[serde(default)]
-struct Address {
-    local: Option<IpAddr>,
-    prefixlen: u8,
-    scope: String,
-    label: String,
-}
+#[derive(Debug, Clone, Default)]
+pub struct Links(pub Vec<Link>);
 
 /// How a machine is connected to the others.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -62,7 +38,8 @@ impl Links {
     }
 
     pub fn has_ports(&self, bridge: &str) -> bool {
-        self.0.iter().any(|link| link.master.as_deref() == Some(bridge))
+        self.get(bridge)
+            .is_some_and(|bridge| self.0.iter().any(|link| link.master == Some(bridge.index)))
     }
 
     /// Returns the devices that may lead to other machines.
@@ -78,73 +55,42 @@ impl Links {
             .find(|link| link.subnets().any(|subnet| subnet.addr() == address));
         let in_use = self
             .outer()
-            .filter(|link| link.is_up() && link.subnets().next().is_some());
+            .filter(|link| link.is_up && link.subnets().any(|subnet| subnet.addr().is_ipv4()));
         let mtu = own.or_else(|| in_use.min_by_key(|link| link.mtu));
         Uplink {
             device: own.map(|link| link.name.clone()),
             mtu: mtu.map_or(ETHERNET_MTU, |link| link.mtu),
-            subnets: self.outer().flat_map(Link::addresses).collect(),
+            subnets: self.outer().flat_map(Link::subnets).collect(),
         }
-    }
-}
-
-impl Link {
-    pub fn is_up(&self) -> bool {
-        self.flags.iter().any(|flag| flag == "UP")
-    }
-
-    /// Returns the device's addresses with their prefix lengths, except IPv6 link-local ones.
-    pub fn addresses(&self) -> impl Iterator<Item = IpNet> {
-        let is_automatic =
-            |address: &Address| address.scope == "link" && address.local.is_some_and(|local| local.is_ipv6());
-        let set = self
-            .addr_info
-            .iter()
-            .filter(move |address| !is_automatic(address));
-        set.filter_map(Address::net)
-    }
-
-    /// Returns the device's addresses that have this label.
-    pub fn labelled(&self, label: &str) -> Vec<IpNet> {
-        let marked = self.addr_info.iter().filter(|address| address.label == label);
-        marked.filter_map(Address::net).collect()
-    }
-
-    pub(super) fn subnets(&self) -> impl Iterator<Item = Ipv4Net> {
-        self.addresses().filter_map(|address| match address {
-            IpNet::V4(subnet) => Some(subnet),
-            IpNet::V6(_) => None,
-        })
-    }
-}
-
-impl Address {
-    fn net(&self) -> Option<IpNet> {
-        IpNet::new(self.local?, self.prefixlen).ok()
     }
 }
 
 #[cfg(test)]
 pub(super) mod tests {
     use super::Links;
-    use serde_json::{Value, json};
+    use ipnet::IpNet;
+    use netlink::{Address, Link, Scope};
 
-    pub fn link(name: &str, mtu: u32, addresses: &[&str]) -> Value {
-        let address = |text: &&str| {
-            let (local, length) = text.split_once('/').expect("a subnet");
-            let scope = if local.starts_with("fe80") {
-                "link"
+    pub fn link(name: &str, mtu: u32, addresses: &[&str]) -> Link {
+        let address = |text: &&str| Address {
+            scope: if text.starts_with("fe80") {
+                Scope::LINK
             } else {
-                "global"
-            };
-            json!({"local": local, "prefixlen": length.parse::<u8>().expect("a length"), "scope": scope})
+                Scope::GLOBAL
+            },
+            ..Address::from(text.parse::<IpNet>().expect("a subnet"))
         };
-        let addresses: Vec<Value> = addresses.iter().map(address).collect();
-        json!({"ifname": name, "mtu": mtu, "flags": ["BROADCAST", "UP"], "addr_info": addresses})
+        Link {
+            name: name.to_owned(),
+            mtu,
+            is_up: true,
+            addresses: addresses.iter().map(address).collect(),
+            ..Link::default()
+        }
     }
 
-    pub fn links(all: impl IntoIterator<Item = Value>) -> Links {
-        serde_json::from_value(Value::from_iter(all)).expect("links")
+    pub fn links(all: impl IntoIterator<Item = Link>) -> Links {
+        Links(Vec::from_iter(all))
     }
 
     #[test]

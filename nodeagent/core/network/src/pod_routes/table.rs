@@ -1,10 +1,11 @@
-//! The difference between the kernel's routes and the plan, as input for `ip -batch`.
+//! The difference between the kernel's routes and the plan.
 //!
 //! A packet to a pod address without a route is rejected on this machine. It never leaves by the default route.
 
 use super::devices::gateway_v6;
 use super::{Carrier, OVERLAY, PodRoutes, RouteOrigin, TUNNEL};
-use ipnet::{IpNet, Ipv4Net, Ipv6Net};
+use ipnet::{IpNet, Ipv4Net};
+use netlink::{Change, MAIN_TABLE, RouteKind, Rule, Verb};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -13,10 +14,10 @@ use std::net::{IpAddr, Ipv4Addr};
 pub const ROUTE_PROTOCOL: u8 = 177;
 /// The routing table for traffic from pods to other machines through WireGuard. It is also the priority of the
 /// table's rule.
-pub const TUNNEL_TABLE: u8 = 177;
+pub const TUNNEL_TABLE: u32 = 177;
 
-/// Commands for `ip`. Each is paired with the name of the node whose route it changes, if any.
-pub type RouteChanges = Vec<(String, Option<String>)>;
+/// Each change is paired with the name of the node whose route it changes, if any.
+pub type RouteChanges = Vec<(Change, Option<String>)>;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Table {
@@ -40,10 +41,14 @@ pub(super) struct Route {
     source: Option<Ipv4Addr>,
 }
 
-/// Compares the kernel's routes and rules with the plan. `routes` is the output of
-/// `ip route show table all proto 177` for both families, and `rules` that of `ip rule show table 177`.
-pub fn route_changes(origin: &RouteOrigin, plan: &PodRoutes, routes: &str, rules: &str) -> RouteChanges {
-    let present: BTreeSet<Route> = routes.lines().filter_map(Route::parse).collect();
+/// Compares the kernel's routes and rules with the plan. `routes` are those with [`ROUTE_PROTOCOL`].
+pub fn route_changes(
+    origin: &RouteOrigin,
+    plan: &PodRoutes,
+    routes: &[netlink::Route],
+    rules: &[Rule],
+) -> RouteChanges {
+    let present: BTreeSet<Route> = routes.iter().filter_map(Route::of_kernel).collect();
     let wanted = wanted(origin, plan);
     let keys: BTreeSet<_> = wanted.keys().map(Route::key).collect();
     let stale = present.iter().filter(|route| !keys.contains(&route.key()));
@@ -53,16 +58,16 @@ pub fn route_changes(origin: &RouteOrigin, plan: &PodRoutes, routes: &str, rules
     let ours: BTreeSet<_> = present.iter().map(Route::key).collect();
     let verb = |route: &Route| {
         if ours.contains(&route.key()) {
-            "replace"
+            Verb::Replace
         } else {
-            "prepend"
+            Verb::Prepend
         }
     };
-    changes.extend(missing.map(|(route, node)| (route.command(verb(route)), node.map(str::to_owned))));
-    changes.extend(stale.map(|route| (route.command("del"), None)));
+    changes.extend(missing.map(|(route, node)| (route.change(verb(route)), node.map(str::to_owned))));
+    changes.extend(stale.map(|route| (route.change(Verb::Delete), None)));
 
-    let sources = rules.lines().filter_map(|line| range(after(line, "from")?));
-    let present: BTreeSet<IpNet> = sources.collect();
+    let ours = rules.iter().filter(|rule| rule.table == TUNNEL_TABLE);
+    let present: BTreeSet<IpNet> = ours.map(|rule| rule.source).collect();
     let encrypts = |range: &&IpNet| plan.peers.is_some() && range.addr().is_ipv4();
     let wanted: BTreeSet<IpNet> = origin
         .reserved
@@ -71,19 +76,23 @@ pub fn route_changes(origin: &RouteOrigin, plan: &PodRoutes, routes: &str, rules
         .filter(encrypts)
         .map(IpNet::trunc)
         .collect();
-    let rule = |verb: &str, range: &IpNet| {
-        let command = format!("rule {verb} from {range} table {TUNNEL_TABLE} priority {TUNNEL_TABLE}");
-        (command, None)
+    let rule = |verb: Verb, range: &IpNet| {
+        let rule = Rule {
+            source: *range,
+            table: TUNNEL_TABLE,
+            priority: TUNNEL_TABLE,
+        };
+        (Change::Rule(verb, rule), None)
     };
-    changes.extend(wanted.difference(&present).map(|range| rule("add", range)));
-    changes.extend(present.difference(&wanted).map(|range| rule("del", range)));
+    changes.extend(wanted.difference(&present).map(|range| rule(Verb::Add, range)));
+    changes.extend(present.difference(&wanted).map(|range| rule(Verb::Delete, range)));
     changes
 }
 
 /// Returns the destinations of our `unreachable` routes, which are the cluster's pod CIDRs. `routes` is as for
 /// [`route_changes`].
-pub fn unreachable_ranges(routes: &str) -> Vec<IpNet> {
-    let unreachable = routes.lines().filter_map(Route::parse);
+pub fn unreachable_ranges(routes: &[netlink::Route]) -> Vec<IpNet> {
+    let unreachable = routes.iter().filter_map(Route::of_kernel);
     let unreachable = unreachable.filter(|route| route.target == Target::Unreachable);
     unreachable.map(|route| route.range).collect()
 }
@@ -138,63 +147,59 @@ impl Route {
         (self.table, self.range)
     }
 
-    pub(super) fn command(&self, verb: &str) -> String {
-        let range = self.range;
-        let mut command = match self.target {
-            Target::Unreachable => format!("route {verb} unreachable {range}"),
-            Target::Gateway(gateway) => format!("route {verb} {range} via {gateway}"),
-            Target::Overlay(IpAddr::V4(gateway)) => {
-                format!("route {verb} {range} via {gateway} dev {OVERLAY} onlink")
-            }
-            Target::Overlay(gateway) => format!("route {verb} {range} via {gateway} dev {OVERLAY}"),
-            Target::Tunnel => format!("route {verb} {range} dev {TUNNEL}"),
+    pub(super) fn change(&self, verb: Verb) -> Change {
+        let (kind, gateway, device) = match self.target {
+            Target::Unreachable => (RouteKind::UNREACHABLE, None, None),
+            Target::Gateway(gateway) => (RouteKind::UNICAST, Some(gateway), None),
+            Target::Overlay(gateway) => (RouteKind::UNICAST, Some(gateway), Some(OVERLAY)),
+            Target::Tunnel => (RouteKind::UNICAST, None, Some(TUNNEL)),
         };
-        command.extend(self.source.map(|source| format!(" src {source}")));
-        if self.table == Table::Tunnel {
-            command.push_str(&format!(" table {TUNNEL_TABLE}"));
-        }
-        format!("{command} proto {ROUTE_PROTOCOL}")
+        let route = netlink::Route {
+            kind,
+            table: match self.table {
+                Table::Main => MAIN_TABLE,
+                Table::Tunnel => TUNNEL_TABLE,
+            },
+            gateway,
+            device: device.map(str::to_owned),
+            is_on_link: matches!(self.target, Target::Overlay(IpAddr::V4(_))),
+            source: self.source.map(IpAddr::V4),
+            ..netlink::Route::new(self.range, ROUTE_PROTOCOL)
+        };
+        Change::Route(verb, route)
     }
 
-    pub(super) fn parse(line: &str) -> Option<Self> {
-        let unreachable = line.strip_prefix("unreachable ");
-        let gateway = after(line, "via").and_then(|gateway| gateway.parse().ok());
-        let target = match (gateway, after(line, "dev")) {
-            _ if unreachable.is_some() => Target::Unreachable,
-            (Some(gateway), Some(OVERLAY)) => Target::Overlay(gateway),
-            (Some(gateway), _) => Target::Gateway(gateway),
-            (None, Some(TUNNEL)) => Target::Tunnel,
-            (None, _) => return None,
+    /// Returns `None` for a route of a form that no release makes.
+    pub(super) fn of_kernel(route: &netlink::Route) -> Option<Self> {
+        let target = match (route.kind, route.gateway, route.device.as_deref()) {
+            (RouteKind::UNREACHABLE, ..) => Target::Unreachable,
+            (RouteKind::UNICAST, Some(gateway), Some(OVERLAY)) => Target::Overlay(gateway),
+            (RouteKind::UNICAST, Some(gateway), _) => Target::Gateway(gateway),
+            (RouteKind::UNICAST, None, Some(TUNNEL)) => Target::Tunnel,
+            _ => return None,
         };
         Some(Self {
-            table: after(line, "table").map_or(Table::Main, |_| Table::Tunnel),
-            range: match unreachable.unwrap_or(line).split_whitespace().next()? {
-                // Only IPv6 routes have a preference.
-                "default" if after(line, "pref").is_some() => Ipv6Net::default().into(),
-                "default" => Ipv4Net::default().into(),
-                destination => range(destination)?,
+            table: match route.table {
+                MAIN_TABLE => Table::Main,
+                TUNNEL_TABLE => Table::Tunnel,
+                _ => return None,
             },
+            range: route.destination,
             target,
-            source: after(line, "src").and_then(|source| source.parse().ok()),
+            source: match route.source {
+                Some(IpAddr::V4(source)) => Some(source),
+                _ => None,
+            },
         })
     }
 }
 
-/// Parses a destination. `ip` prints a single address without a prefix length.
-fn range(text: &str) -> Option<IpNet> {
-    let single = || text.parse::<IpAddr>().ok().map(IpNet::from);
-    text.parse().ok().or_else(single)
-}
-
-pub(super) fn after<'a>(line: &'a str, word: &str) -> Option<&'a str> {
-    line.split_whitespace().skip_while(|found| *found != word).nth(1)
-}
-
 #[cfg(test)]
 mod tests {
-    use super::super::tests::{node, origin};
+    use super::super::tests::{node, origin, route};
     use super::super::{PodRoutes, plan};
     use super::{route_changes, unreachable_ranges};
+    use netlink::Rule;
 
     fn three_nodes() -> PodRoutes {
         let nodes = [
@@ -205,24 +210,45 @@ mod tests {
         plan(&nodes, &origin(Some("a")))
     }
 
-    fn commands(plan: &PodRoutes, routes: &str, rules: &str) -> Vec<String> {
+    fn commands(plan: &PodRoutes, routes: &[netlink::Route], rules: &[Rule]) -> Vec<String> {
         let changes = route_changes(&origin(Some("a")), plan, routes, rules);
-        changes.into_iter().map(|(command, _)| command).collect()
+        changes
+            .into_iter()
+            .map(|(change, _)| change.to_string())
+            .collect()
     }
 
     #[test]
     fn only_what_differs_from_the_kernel_is_changed() {
-        let shown = "unreachable 10.244.0.0/16 \n10.244.2.0/24 via 10.0.0.2 dev eth0 \n\
-            10.244.3.0/24 via 10.9.0.3 dev trireme-pods onlink \n";
-        assert!(commands(&three_nodes(), shown, "").is_empty());
-        assert_eq!(commands(&three_nodes(), "", "").len(), 3);
-        assert_eq!(unreachable_ranges(shown), origin(None).reserved.pods);
-
-        let changed = shown.replace("10.0.0.2", "10.0.0.7")
-            + "10.0.0.2 dev trireme-wg table 177 scope link \n\
-               fd00:244:0:2::/64 via fe80::a00:2 dev trireme-pods metric 1024 pref medium\n";
+        let mut shown = vec![
+            route("10.244.0.0/16", "", "lo"),
+            route("10.244.2.0/24", "10.0.0.2", "eth0"),
+            route("10.244.3.0/24", "10.9.0.3", "trireme-pods"),
+        ];
+        assert!(commands(&three_nodes(), &shown, &[]).is_empty());
         assert_eq!(
-            commands(&three_nodes(), &changed, "177:\tfrom 10.244.0.0/16 lookup 177\n"),
+            commands(&three_nodes(), &[], &[]),
+            [
+                "route prepend unreachable 10.244.0.0/16 proto 177",
+                "route prepend 10.244.2.0/24 via 10.0.0.2 proto 177",
+                "route prepend 10.244.3.0/24 via 10.9.0.3 dev trireme-pods onlink proto 177"
+            ]
+        );
+        assert_eq!(unreachable_ranges(&shown), origin(None).reserved.pods);
+
+        shown[1].gateway = "10.0.0.7".parse().ok();
+        shown.push(netlink::Route {
+            table: 177,
+            ..route("10.0.0.2/32", "", "trireme-wg")
+        });
+        shown.push(route("fd00:244:0:2::/64", "fe80::a00:2", "trireme-pods"));
+        let rules = [("10.244.0.0/16", 177), ("10.8.0.0/16", 52)].map(|(source, table)| Rule {
+            source: source.parse().expect("a range"),
+            table,
+            priority: 177,
+        });
+        assert_eq!(
+            commands(&three_nodes(), &shown, &rules),
             [
                 "route replace 10.244.2.0/24 via 10.0.0.2 proto 177",
                 "route del fd00:244:0:2::/64 via fe80::a00:2 dev trireme-pods proto 177",
@@ -235,6 +261,6 @@ mod tests {
     #[test]
     fn a_node_that_has_the_whole_range_keeps_the_route_to_its_pods() {
         let alone = plan(&[node("a", "10.244.0.0/16", "10.0.0.1")], &origin(Some("a")));
-        assert!(commands(&alone, "", "").is_empty());
+        assert!(commands(&alone, &[], &[]).is_empty());
     }
 }

@@ -4,9 +4,9 @@
 //! once. Follows `pkg/proxy/conntrack/cleanup.go` of Kubernetes 1.36, but entries are also deleted when the Service has
 //! no endpoints or is gone, so that clients get an error instead of silence.
 
+use netlink::{Flow, Protocol};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::str::FromStr;
 
 /// The conntrack entries from any client to one frontend that are translated to `backend`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -14,6 +14,20 @@ pub struct StaleFlow {
     pub destination: IpAddr,
     pub port: u16,
     pub backend: IpAddr,
+}
+
+impl StaleFlow {
+    fn of(flow: &Flow) -> Self {
+        Self {
+            destination: flow.destination.ip(),
+            port: flow.destination.port(),
+            backend: flow.reply_source.ip(),
+        }
+    }
+
+    pub fn includes(&self, flow: &Flow) -> bool {
+        flow.protocol == Protocol::UDP && Self::of(flow) == *self
+    }
 }
 
 /// The destination to which clients send. Without an address, it is a port on all addresses of the node.
@@ -49,9 +63,10 @@ impl UdpEndpoints {
         all
     }
 
-    /// Whether the conntrack entry of a flow from `frontend` to `backend` should be deleted.
-    fn is_stale(&self, frontend: (IpAddr, u16), backend: (IpAddr, u16)) -> bool {
-        let (address, port) = frontend;
+    /// Whether the conntrack entry should be deleted.
+    fn is_stale(&self, flow: &Flow) -> bool {
+        let (frontend, backend) = (flow.destination, flow.reply_source);
+        let (address, port) = (frontend.ip(), frontend.port());
         let behind = self.0.get(&(Some(address), port));
         let Some(endpoints) = behind.or_else(|| self.0.get(&(None, port))) else {
             return false;
@@ -60,34 +75,24 @@ impl UdpEndpoints {
             // Keep a flow that has no DNAT, because it goes to a server on the node itself.
             return frontend != backend;
         }
-        !endpoints.contains(&backend)
+        !endpoints.contains(&(backend.ip(), backend.port()))
     }
 
-    /// Returns the UDP flows to endpoints that are gone. `listing` is the output of `conntrack -L -p udp`.
-    pub fn stale_flows(&self, listing: &str) -> BTreeSet<StaleFlow> {
-        let flows = listing.lines().filter_map(|line| {
-            // Each field appears twice: first for the original direction, then for the reply.
-            let destination = (nth(line, "dst=", 0)?, nth(line, "dport=", 0)?);
-            let backend = (nth(line, "src=", 1)?, nth(line, "sport=", 1)?);
-            self.is_stale(destination, backend).then_some(StaleFlow {
-                destination: destination.0,
-                port: destination.1,
-                backend: backend.0,
-            })
-        });
-        flows.collect()
+    /// Returns those of the UDP flows in `listing` that go to endpoints that are gone.
+    pub fn stale_flows(&self, listing: &[Flow]) -> BTreeSet<StaleFlow> {
+        listing
+            .iter()
+            .filter(|flow| self.is_stale(flow))
+            .map(StaleFlow::of)
+            .collect()
     }
-}
-
-fn nth<T: FromStr>(line: &str, name: &str, index: usize) -> Option<T> {
-    let mut values = line.split_whitespace().filter_map(|word| word.strip_prefix(name));
-    values.nth(index)?.parse().ok()
 }
 
 #[cfg(test)]
 mod tests {
     use crate::proxy::{ProxySettings, Ruleset, StaleFlow};
     use k8s_openapi::api::discovery::v1::EndpointSlice;
+    use netlink::{Flow, Protocol};
     use serde_json::json;
     use std::sync::Arc;
 
@@ -98,13 +103,21 @@ mod tests {
         Arc::new(serde_json::from_value(slice).expect("a slice"))
     }
 
-    const LISTING: &str = "\
-udp      17 29 src=10.244.1.2 dst=10.96.0.5 sport=12345 dport=514 [UNREPLIED] src=10.244.1.8 dst=10.244.1.2 sport=514 dport=12345 mark=0 use=1
-udp      17 29 src=10.244.1.3 dst=10.96.0.5 sport=999 dport=514 src=10.244.1.9 dst=10.244.1.3 sport=514 dport=999 [ASSURED] mark=0 use=1
-udp      17 29 src=10.0.0.7 dst=10.0.0.1 sport=5 dport=30514 src=10.244.1.8 dst=10.0.0.1 sport=514 dport=5 mark=0 use=1
-udp      17 29 src=10.0.0.7 dst=1.1.1.1 sport=5 dport=53 src=1.1.1.1 dst=10.0.0.7 sport=53 dport=5 mark=0 use=1
-udp      17 29 src=10.0.0.7 dst=10.0.0.1 sport=5 dport=30514 src=10.0.0.1 dst=10.0.0.7 sport=30514 dport=5 mark=0 use=1
-";
+    fn listing() -> [Flow; 5] {
+        let flows = [
+            ("10.96.0.5:514", "10.244.1.8:514"),
+            ("10.96.0.5:514", "10.244.1.9:514"),
+            ("10.0.0.1:30514", "10.244.1.8:514"),
+            ("1.1.1.1:53", "1.1.1.1:53"),
+            ("10.0.0.1:30514", "10.0.0.1:30514"),
+        ];
+        flows.map(|(frontend, backend)| Flow {
+            protocol: Protocol::UDP,
+            source: "10.0.0.7:5".parse().expect("a client"),
+            destination: frontend.parse().expect("a frontend"),
+            reply_source: backend.parse().expect("a backend"),
+        })
+    }
 
     /// A Service with one endpoint, as the kernel has it.
     fn syslog(endpoint: &Arc<EndpointSlice>) -> Ruleset {
@@ -119,9 +132,23 @@ udp      17 29 src=10.0.0.7 dst=10.0.0.1 sport=5 dport=30514 src=10.0.0.1 dst=10
 
     fn stale(rules: &mut Ruleset) -> Vec<String> {
         assert!(rules.change().is_some_and(|change| change.changes_udp_endpoints));
-        let stale = rules.udp_endpoints().stale_flows(LISTING);
+        let stale = rules.udp_endpoints().stale_flows(&listing());
         let text = |flow: &StaleFlow| format!("{}:{} {}", flow.destination, flow.port, flow.backend);
         stale.iter().map(text).collect()
+    }
+
+    #[test]
+    fn a_stale_flow_includes_no_other_frontend_backend_or_protocol() {
+        let flows = listing();
+        let stale = StaleFlow::of(&flows[0]);
+        assert_eq!(
+            flows.map(|flow| stale.includes(&flow)),
+            [true, false, false, false, false]
+        );
+        assert!(!stale.includes(&Flow {
+            protocol: Protocol::TCP,
+            ..flows[0]
+        }));
     }
 
     #[test]

@@ -4,13 +4,15 @@ use super::backends::{Backend, Backends};
 use super::flows::UdpEndpoints;
 use super::part::{
     ALLOWED, DROPPED, DROPPED_PORTS, HAIRPIN, INSIDE_NODE_PORTS, INSIDE_SERVICES, LIMITED, NODE_PORTS, Part,
-    REJECTED, REJECTED_PORTS, SERVICES,
+    REJECTED, REJECTED_PORTS, SERVICES, Value,
 };
 use super::settings::ProxySettings;
 use super::structure::{Balancing, Masquerade, Match, Structure};
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
+use netlink::Protocol;
+use netlink::nftables::{Data, Field, Tuple};
 use nodeagent_network_core::{
     Basis, Claims, Family, Frontend, Ranges, Refusals, port_number, protocol_keyword, range_of,
 };
@@ -43,8 +45,7 @@ pub(super) fn part<'a>(
     let Some(spec) = served_spec(service, settings.family) else {
         return part;
     };
-    let ports = spec.ports.iter().flatten();
-    for port in ports.filter(|port| port_number(port.port).is_some()) {
+    for port in spec.ports.iter().flatten() {
         let backends = Backends::read(slices.clone(), port, settings);
         add_port(&mut part, settings, service, spec, port, &backends, refused);
     }
@@ -110,6 +111,14 @@ fn protocol(port: &ServicePort) -> &'static str {
     protocol_keyword(port.protocol.as_deref())
 }
 
+fn protocol_field(port: &ServicePort) -> Field {
+    Field::Protocol(match port.protocol.as_deref() {
+        Some("UDP") => Protocol::UDP,
+        Some("SCTP") => Protocol::SCTP,
+        _ => Protocol::TCP,
+    })
+}
+
 /// Whether the Service is served by this proxy and not by another one.
 pub(super) fn is_proxied(service: &Service) -> bool {
     let labels = service.metadata.labels.as_ref();
@@ -134,7 +143,10 @@ fn add_port(
     backends: &Backends,
     refused: &Refusals,
 ) {
-    let protocol = protocol(port);
+    let Some(number) = port_number(port.port) else {
+        return;
+    };
+    let (protocol, transport) = (protocol(port), protocol_field(port));
     let stays = spec.session_affinity.as_deref() == Some("ClientIP");
     let remembered = || {
         let config = spec
@@ -149,11 +161,11 @@ fn add_port(
     let choice = if stays { remembered() } else { Balancing::Random };
     // Hairpin traffic, where a client is sent to itself, can only involve endpoints on this node.
     for address in backends.may_be_here() {
-        part.insert(HAIRPIN, format!("{address} . {address}"), String::new());
+        part.insert(HAIRPIN, Tuple::new(&[Field::Address(*address); 2]), Value::Member);
     }
     let internal_local = spec.internal_traffic_policy.as_deref() == Some("Local");
     let external_local = spec.external_traffic_policy.as_deref() == Some("Local");
-    let frontend = |address: IpAddr| format!("{address} . {protocol} . {}", port.port);
+    let frontend = |address: IpAddr| Tuple::new(&[Field::Address(address), transport, Field::Port(number)]);
     let is_own = |address: &IpAddr| settings.served_locally.contains(address) && backends.is_empty();
     let usable = |address: &IpAddr| {
         settings.family.has(*address)
@@ -227,13 +239,14 @@ fn add_port(
             &chosen,
         );
     }
-    if let Some(node_port) = port.node_port.filter(|_| is_granted(refused, port, None)) {
+    let node_port = port.node_port.and_then(port_number);
+    if let Some(node_port) = node_port.filter(|_| is_granted(refused, port, None)) {
         let fallback_set = if backends.is_empty() {
             REJECTED_PORTS
         } else {
             DROPPED_PORTS
         };
-        let key = format!("{protocol} . {node_port}");
+        let key = Tuple::new(&[transport, Field::Port(node_port)]);
         if short_cut {
             add_endpoints(part, INSIDE_NODE_PORTS, &key, inside(Match::NodePort), &all);
         }
@@ -252,39 +265,50 @@ fn add_frontend(
     part: &mut Part,
     dispatch: &str,
     fallback_set: &str,
-    frontend: &str,
+    frontend: &Tuple,
     structure: Structure,
     chosen: &[Backend],
 ) {
     if chosen.is_empty() {
-        part.insert(fallback_set, frontend.to_owned(), String::new());
+        part.insert(fallback_set, frontend.clone(), Value::Member);
         return;
     }
     add_endpoints(part, dispatch, frontend, structure, chosen);
 }
 
-fn add_endpoints(part: &mut Part, dispatch: &str, frontend: &str, structure: Structure, chosen: &[Backend]) {
+fn add_endpoints(
+    part: &mut Part,
+    dispatch: &str,
+    frontend: &Tuple,
+    structure: Structure,
+    chosen: &[Backend],
+) {
     part.structures.insert(structure);
     part.insert(
         dispatch,
-        frontend.to_owned(),
-        format!("goto {}", structure.chain()),
+        frontend.clone(),
+        Value::Data(Data::Goto(structure.chain())),
     );
     let map = structure.endpoint_map();
-    let destination = without_protocol(frontend, structure.protocol);
+    let destination = without_protocol(frontend);
     let mut ids = BTreeSet::new();
-    for (index, backend) in chosen.iter().enumerate() {
-        let endpoint = format!("{} . {}", backend.address, backend.port);
+    let value = |fields: &[Field]| Value::Data(Data::Tuple(Tuple::new(fields)));
+    for (index, backend) in (0..).zip(chosen) {
+        let endpoint = value(&[Field::Address(backend.address), Field::Port(backend.port)]);
         let Some(choices) = structure.choice_map() else {
-            part.insert(&map, format!("{destination} . {index}"), endpoint);
+            part.insert(&map, destination.followed_by(Field::Index(index)), endpoint);
             continue;
         };
         let id = (0..IDS)
             .map(|n| endpoint_id(*backend, n))
             .find(|id| ids.insert(*id));
-        let id = format!("{:#x}", id.unwrap_or_default());
-        part.insert(&choices, format!("{destination} . {index}"), id.clone());
-        part.insert(&map, format!("{destination} . {id}"), endpoint);
+        let id = Field::Priority(id.unwrap_or_default());
+        part.insert(
+            &choices,
+            destination.followed_by(Field::Index(index)),
+            value(&[id]),
+        );
+        part.insert(&map, destination.followed_by(id), endpoint);
     }
 }
 
@@ -305,17 +329,17 @@ fn limit_sources(
     settings: &ProxySettings,
     spec: &ServiceSpec,
     protocol: &str,
-    frontend: &str,
+    frontend: &Tuple,
 ) {
     let ranges = spec.load_balancer_source_ranges.as_deref().unwrap_or_default();
     if ranges.is_empty() {
         return;
     }
-    part.insert(LIMITED, frontend.to_owned(), String::new());
+    part.insert(LIMITED, frontend.clone(), Value::Member);
     let Some((_, allowed)) = ALLOWED.iter().find(|(name, _)| *name == protocol) else {
         return;
     };
-    let destination = without_protocol(frontend, protocol);
+    let destination = without_protocol(frontend);
     // Skip invalid source ranges, so that they allow no client.
     let ranges = ranges
         .iter()
@@ -324,12 +348,18 @@ fn limit_sources(
         .filter(|range| settings.family.has(range.addr()))
         .map(range_of)
         .collect();
-    part.insert(allowed, destination, ranges.addresses(settings.family).join(" "));
+    part.insert(
+        allowed,
+        destination,
+        Value::Ranges(ranges.addresses(settings.family)),
+    );
 }
 
 /// Removes the protocol from a frontend's key, for maps and sets that are specific to one protocol.
-fn without_protocol(frontend: &str, protocol: &str) -> String {
-    frontend.replacen(&format!("{protocol} . "), "", 1)
+fn without_protocol(frontend: &Tuple) -> Tuple {
+    let mut fields = frontend.fields().to_vec();
+    fields.retain(|field| !matches!(field, Field::Protocol(_)));
+    Tuple::new(&fields)
 }
 
 fn cluster_addresses(spec: &ServiceSpec) -> BTreeSet<IpAddr> {

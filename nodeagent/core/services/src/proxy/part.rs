@@ -1,7 +1,7 @@
 //! The part of the ruleset for one Service: elements of maps and sets, and the shared chains that they refer to.
 
 use super::structure::Structure;
-use std::borrow::Cow;
+use netlink::nftables::{Data, Tuple};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) const SERVICES: &str = "services";
@@ -25,29 +25,43 @@ pub(super) const REJECTED_PORTS: &str = "rejected_ports";
 pub(super) const DROPPED: &str = "dropped";
 pub(super) const DROPPED_PORTS: &str = "dropped_ports";
 
-/// Expands one key and value into the kernel's elements. A frontend's source ranges are stored as one value and split
-/// only here. So if two Services share a frontend, their ranges are never mixed, which could cause overlaps that the
-/// kernel rejects.
-pub(super) fn kernel_elements<'a>(
-    map: &str,
-    key: &'a str,
-    value: &'a str,
-) -> impl Iterator<Item = (Cow<'a, str>, &'a str)> + use<'a> {
-    let has_ranges = ALLOWED.iter().any(|(_, set)| map == *set);
-    let ranges = if has_ranges { value } else { "" }.split_whitespace();
-    let ranges = ranges.map(move |range| (Cow::Owned(format!("{key} . {range}")), ""));
-    ranges.chain((!has_ranges).then_some((Cow::Borrowed(key), value)))
+/// What a map or set has for a key.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Value {
+    /// The key is an element of a set.
+    Member,
+    Data(Data),
+    /// A frontend's source ranges, each of which forms an element together with the key. They are one value, so if two
+    /// Services share a frontend, their ranges are never mixed. That could cause overlaps, which the kernel rejects.
+    Ranges(Vec<String>),
+}
+
+impl Value {
+    pub(super) fn data(&self) -> Option<&Data> {
+        match self {
+            Self::Data(data) => Some(data),
+            Self::Member | Self::Ranges(_) => None,
+        }
+    }
+
+    /// Returns the keys of the kernel's elements, in the syntax of `nft`.
+    pub(super) fn kernel_keys(&self, key: &Tuple) -> Vec<String> {
+        match self {
+            Self::Ranges(ranges) => ranges.iter().map(|range| format!("{key} . {range}")).collect(),
+            Self::Member | Self::Data(_) => vec![key.to_string()],
+        }
+    }
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Part {
     pub(super) structures: BTreeSet<Structure>,
-    /// The elements' values, by the name of the map or set and then by key. Elements of sets have an empty value.
-    pub(super) elements: BTreeMap<String, BTreeMap<String, String>>,
+    /// The elements' values, by the name of the map or set and then by key.
+    pub(super) elements: BTreeMap<String, BTreeMap<Tuple, Value>>,
 }
 
 impl Part {
-    pub(super) fn insert(&mut self, map: &str, key: String, value: String) {
+    pub(super) fn insert(&mut self, map: &str, key: Tuple, value: Value) {
         if let Some(elements) = self.elements.get_mut(map) {
             elements.insert(key, value);
         } else {

@@ -10,13 +10,13 @@ use super::frame::{TABLE, frame};
 use super::frontends::{claims, part, proxied_service, udp_endpoints};
 use super::health::{HealthCheck, health_check, health_port};
 use super::limits::{ServiceLimitError, ServiceSizes};
-use super::messages::Messages;
-use super::part::{Part, kernel_elements};
+use super::part::{Part, Value};
 use super::settings::ProxySettings;
 use super::structure::Structure;
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
-use nodeagent_network_core::{Frontend, FrontendOwners, Refusals, Reservations};
+use netlink::nftables::{Batch, Tuple};
+use nodeagent_network_core::{Family, Frontend, FrontendOwners, Refusals, Reservations};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::sync::Arc;
@@ -47,10 +47,10 @@ struct TrackedService {
 
 /// The Services that need one map element, each with the value that it needs. There can be several, because Services
 /// can share pods, and within a namespace also external addresses. The Service whose name sorts last wins.
-type Claims = Vec<(ServiceKey, String)>;
+type Claims = Vec<(ServiceKey, Value)>;
 
 /// The changed elements by map or set, each with its previous value.
-type Touched = BTreeMap<String, BTreeMap<String, Option<String>>>;
+type Touched = BTreeMap<String, BTreeMap<Tuple, Option<Value>>>;
 
 /// The rules that should be in the kernel.
 #[derive(Debug, Clone, Default)]
@@ -72,14 +72,15 @@ pub struct Ruleset {
     rejected: BTreeMap<ServiceKey, ServiceLimitError>,
     /// The UDP frontends whose endpoints changed in the last update, including frontends that no longer exist.
     left: UdpEndpoints,
-    elements: BTreeMap<String, BTreeMap<String, Claims>>,
+    elements: BTreeMap<String, BTreeMap<Tuple, Claims>>,
 }
 
 /// A transaction that brings the kernel up to date.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RulesetChange {
     pub text: String,
-    /// The same transaction as netlink messages. `None` if only `nft` can apply it.
+    /// The same transaction as netlink messages, which cost milliseconds less than a run of `nft`. `None` if it is
+    /// large, or changes chains or ranges.
     pub messages: Option<Vec<u8>>,
     /// Whether conntrack entries may have become stale; see [`Ruleset::udp_endpoints`].
     pub changes_udp_endpoints: bool,
@@ -154,7 +155,10 @@ impl Ruleset {
         let known = self.structures.clone();
         let (touched, changes_udp_endpoints) = self.merge();
         let (ip, mut out) = (self.settings.family.header(), String::new());
-        let mut messages = Some(Messages::new(self.settings.family));
+        let mut messages = Some(match self.settings.family {
+            Family::V4 => Batch::ipv4(TABLE),
+            Family::V6 => Batch::ipv6(TABLE),
+        });
         for structure in self.structures.keys().filter(|new| !known.contains_key(new)) {
             messages = None;
             out.push_str(&structure.definition(TABLE, self.settings.family));
@@ -162,25 +166,30 @@ impl Ruleset {
         let mut added = String::new();
         for (map, elements) in &touched {
             let now = self.elements.get(map);
-            let now = |key: &String| now.and_then(|now| now.get(key)).map(value);
-            let differs = |(key, old): &(&String, &Option<String>)| now(key) != old.as_deref();
+            let now = |key: &Tuple| now.and_then(|now| now.get(key)).map(value);
+            let differs = |(key, old): &(&Tuple, &Option<Value>)| now(key) != old.as_ref();
             let differing = elements.iter().filter(differs);
             // Deletions in all maps come first, because a changed element is deleted and then added again.
             let gone = differing
                 .clone()
                 .filter_map(|(key, old)| Some((key, old.as_ref()?)));
-            let gone = Vec::from_iter(gone.flat_map(|(key, old)| kernel_elements(map, key, old)));
-            let gone: Vec<&str> = gone.iter().map(|(key, _)| key.as_ref()).collect();
-            for batch in gone.chunks(BATCH) {
+            let keys = Vec::from_iter(gone.clone().flat_map(|(key, old)| old.kernel_keys(key)));
+            for batch in keys.chunks(BATCH) {
                 let _ = writeln!(
                     out,
                     "delete element {ip} {TABLE} {map} {{ {} }}",
                     batch.join(", ")
                 );
             }
-            messages = messages.and_then(|messages| messages.delete(map, &gone));
             let new = differing.filter_map(|(key, _)| Some((key, now(key)?)));
-            messages = messages.and_then(|messages| messages.add(map, new.clone()));
+            let mut both = gone.clone().chain(new.clone());
+            if both.any(|(_, value)| matches!(value, Value::Ranges(_))) {
+                messages = None;
+            }
+            if let Some(batch) = &mut messages {
+                batch.delete(map, gone.map(|(key, _)| key));
+                batch.add(map, new.clone().map(|(key, value)| (key, value.data())));
+            }
             self.add(&mut added, map, new);
         }
         out.push_str(&added);
@@ -191,7 +200,7 @@ impl Ruleset {
         let is_change = !out.is_empty() || changes_udp_endpoints;
         is_change.then(|| RulesetChange {
             text: out,
-            messages: messages.map(Messages::finish),
+            messages: messages.and_then(Batch::encode),
             changes_udp_endpoints,
         })
     }
@@ -250,9 +259,14 @@ impl Ruleset {
 
     /// Keys and values of one map or set.
     #[cfg(test)]
-    pub(super) fn elements_of(&self, map: &str) -> impl Iterator<Item = (&str, &str)> {
+    pub(super) fn elements_of(&self, map: &str) -> impl Iterator<Item = (String, String)> {
         let elements = self.elements.get(map).into_iter().flatten();
-        elements.map(|(key, claims)| (key.as_str(), value(claims)))
+        elements.map(|(key, claims)| {
+            (
+                key.to_string(),
+                value(claims).data().map(ToString::to_string).unwrap_or_default(),
+            )
+        })
     }
 
     fn tracked(&mut self, key: &str) -> &mut TrackedService {
@@ -383,6 +397,8 @@ impl Ruleset {
                 for (key, value) in elements {
                     self.touch(&mut touched, &map, &key, |claims| {
                         let position = claims.partition_point(|(claimant, _)| *claimant < service);
+                        // Nearly all elements have one claim.
+                        claims.reserve_exact(usize::from(claims.is_empty()));
                         claims.insert(position, (Arc::clone(&service), value));
                     });
                 }
@@ -392,7 +408,7 @@ impl Ruleset {
     }
 
     /// Applies `change` to the list of Services that need one element. Records the element's old value in `touched`.
-    fn touch(&mut self, touched: &mut Touched, map: &str, key: &str, change: impl FnOnce(&mut Claims)) {
+    fn touch(&mut self, touched: &mut Touched, map: &str, key: &Tuple, change: impl FnOnce(&mut Claims)) {
         if !touched.contains_key(map) {
             touched.insert(map.to_owned(), BTreeMap::new());
             self.elements.entry(map.to_owned()).or_default();
@@ -400,10 +416,10 @@ impl Ruleset {
         let (Some(touched), Some(elements)) = (touched.get_mut(map), self.elements.get_mut(map)) else {
             return;
         };
-        let claims = elements.entry(key.to_owned()).or_default();
+        let claims = elements.entry(key.clone()).or_default();
         if !touched.contains_key(key) {
             let old = claims.last().map(|(_, value)| value.clone());
-            touched.insert(key.to_owned(), old);
+            touched.insert(key.clone(), old);
         }
         change(claims);
         if claims.is_empty() {
@@ -411,9 +427,10 @@ impl Ruleset {
         }
     }
 
-    fn add<'a>(&self, out: &mut String, map: &str, elements: impl Iterator<Item = (&'a String, &'a str)>) {
+    fn add<'a>(&self, out: &mut String, map: &str, elements: impl Iterator<Item = (&'a Tuple, &'a Value)>) {
         let ip = self.settings.family.header();
-        let elements = elements.flat_map(|(key, value)| kernel_elements(map, key, value));
+        let elements =
+            elements.flat_map(|(key, value)| value.kernel_keys(key).into_iter().map(move |key| (key, value)));
         for (index, (key, value)) in elements.enumerate() {
             if index % BATCH == 0 {
                 let end = if index == 0 { "" } else { " }\n" };
@@ -421,8 +438,8 @@ impl Ruleset {
             } else {
                 let _ = write!(out, ", {key}");
             }
-            if !value.is_empty() {
-                let _ = write!(out, " : {value}");
+            if let Some(data) = value.data() {
+                let _ = write!(out, " : {data}");
             }
         }
         if !out.is_empty() && !out.ends_with('\n') {
@@ -444,7 +461,7 @@ impl Inputs {
     }
 }
 
-/// Returns the value that an element gets in the kernel. Elements of sets have an empty value.
-fn value(claims: &Claims) -> &str {
-    claims.last().map_or("", |(_, value)| value)
+/// Returns the value that an element gets in the kernel.
+fn value(claims: &Claims) -> &Value {
+    claims.last().map_or(&Value::Member, |(_, value)| value)
 }

@@ -53,7 +53,7 @@ fn ruleset_of(settings: ProxySettings, service: &Arc<Service>, slices: &[Arc<End
     ruleset
 }
 
-fn element<'a>(ruleset: &'a Ruleset, map: &str, key: &str) -> Option<&'a str> {
+fn element(ruleset: &Ruleset, map: &str, key: &str) -> Option<String> {
     let mut elements = ruleset.elements_of(map);
     elements.find(|(known, _)| *known == key).map(|(_, value)| value)
 }
@@ -83,29 +83,38 @@ fn a_service_is_elements_for_its_address_and_its_node_port() {
         &slice(&[("10.244.1.2", "n1", true), ("10.244.2.2", "n2", true)]),
     );
     assert_eq!(
-        element(&rules, "services", "10.96.0.5 . tcp . 80"),
+        element(&rules, "services", "10.96.0.5 . tcp . 80").as_deref(),
         Some("goto tcp_addr2")
     );
     assert_eq!(
-        element(&rules, "nodeports", "tcp . 30080"),
+        element(&rules, "nodeports", "tcp . 30080").as_deref(),
         Some("goto tcp_port2_m")
     );
     assert_eq!(
-        element(&rules, "tcp_ep2", "10.96.0.5 . 80 . 1"),
+        element(&rules, "tcp_ep2", "10.96.0.5 . 80 . 1").as_deref(),
         Some("10.244.2.2 . 8080")
     );
     assert_eq!(
-        element(&rules, "tcp_npep2", "30080 . 0"),
+        element(&rules, "tcp_npep2", "30080 . 0").as_deref(),
         Some("10.244.1.2 . 8080")
     );
-    assert_eq!(element(&rules, "hairpin", "10.244.1.2 . 10.244.1.2"), Some(""));
+    assert_eq!(
+        element(&rules, "hairpin", "10.244.1.2 . 10.244.1.2").as_deref(),
+        Some("")
+    );
 }
 
 #[test]
 fn a_service_without_ready_endpoints_is_rejected() {
     let rules = ruleset(&service(plain()), &slice(&[("10.244.1.2", "n1", false)]));
-    assert_eq!(element(&rules, "rejected", "10.96.0.5 . tcp . 80"), Some(""));
-    assert_eq!(element(&rules, "rejected_ports", "tcp . 30080"), Some(""));
+    assert_eq!(
+        element(&rules, "rejected", "10.96.0.5 . tcp . 80").as_deref(),
+        Some("")
+    );
+    assert_eq!(
+        element(&rules, "rejected_ports", "tcp . 30080").as_deref(),
+        Some("")
+    );
     assert_eq!(element(&rules, "services", "10.96.0.5 . tcp . 80"), None);
 }
 
@@ -118,18 +127,21 @@ fn the_local_policy_keeps_the_source_and_never_leaves_the_node() {
         &slice(&[("10.244.1.2", "n1", true), ("10.244.2.2", "n2", true)]),
     );
     assert_eq!(
-        element(&local, "nodeports", "tcp . 30080"),
+        element(&local, "nodeports", "tcp . 30080").as_deref(),
         Some("goto tcp_port1")
     );
     let elsewhere = ruleset(&service(spec), &slice(&[("10.244.2.2", "n2", true)]));
-    assert_eq!(element(&elsewhere, "dropped_ports", "tcp . 30080"), Some(""));
+    assert_eq!(
+        element(&elsewhere, "dropped_ports", "tcp . 30080").as_deref(),
+        Some("")
+    );
     // Pods and the node itself still reach the remote endpoints.
     assert_eq!(
-        element(&elsewhere, "inside_nodeports", "tcp . 30080"),
+        element(&elsewhere, "inside_nodeports", "tcp . 30080").as_deref(),
         Some("goto tcp_port1_n")
     );
     assert_eq!(
-        element(&elsewhere, "services", "10.96.0.5 . tcp . 80"),
+        element(&elsewhere, "services", "10.96.0.5 . tcp . 80").as_deref(),
         Some("goto tcp_addr1")
     );
 }
@@ -249,15 +261,15 @@ fn with_the_local_policy_a_node_serves_on_while_its_last_pod_ends() {
     (conditions.serving, conditions.terminating) = (Some(true), Some(true));
     let rules = ruleset(&service(spec), &Arc::new(slice));
     assert_eq!(
-        element(&rules, "nodeports", "tcp . 30080"),
+        element(&rules, "nodeports", "tcp . 30080").as_deref(),
         Some("goto tcp_port1")
     );
     assert_eq!(
-        element(&rules, "tcp_npep1", "30080 . 0"),
+        element(&rules, "tcp_npep1", "30080 . 0").as_deref(),
         Some("10.244.1.2 . 8080")
     );
     assert_eq!(
-        element(&rules, "tcp_ep1", "10.96.0.5 . 80 . 0"),
+        element(&rules, "tcp_ep1", "10.96.0.5 . 80 . 0").as_deref(),
         Some("10.244.2.2 . 8080")
     );
 }
@@ -275,7 +287,7 @@ fn a_service_at_the_nodes_own_address_takes_over_while_it_has_endpoints() {
     };
     let frontend = "10.96.0.5 . tcp . 80";
     assert_eq!(
-        element(&planned(true), "services", frontend),
+        element(&planned(true), "services", frontend).as_deref(),
         Some("goto tcp_addr1")
     );
     let without = planned(false);
@@ -295,7 +307,7 @@ fn endpoints_that_are_meant_for_this_node_or_zone_are_preferred_while_there_are_
         let all = ["tcp_ep1", "tcp_ep2"]
             .into_iter()
             .flat_map(|map| rules.elements_of(map));
-        let endpoints = all.map(|(_, endpoint)| endpoint.to_owned());
+        let endpoints = all.map(|(_, endpoint)| endpoint);
         endpoints.collect::<Vec<_>>()
     };
     let zones = |one: &str, two: &str| [one, two].map(|zone| json!({"forZones": [{"name": zone}]}));
@@ -325,9 +337,9 @@ fn each_family_has_its_own_addresses_and_endpoints() {
     };
     let (four, six) = (planned(Family::V4), planned(Family::V6));
     let endpoint = element(&four, "tcp_ep1", "10.96.0.5 . 80 . 0");
-    assert_eq!(endpoint, Some("10.244.1.2 . 8080"));
+    assert_eq!(endpoint.as_deref(), Some("10.244.1.2 . 8080"));
     let endpoint = element(&six, "tcp_ep1", "fd00:96::5 . 80 . 0");
-    assert_eq!(endpoint, Some("fd00:244:1::2 . 8080"));
+    assert_eq!(endpoint.as_deref(), Some("fd00:244:1::2 . 8080"));
     assert_eq!(
         [four, six].map(|rules| rules.elements_of("tcp_ep1").count()),
         [1, 1]
@@ -346,7 +358,7 @@ fn only_the_ranges_of_a_load_balancer_may_use_its_address() {
     let status = json!({"loadBalancer": {"ingress": [{"ip": "203.0.113.9"}]}});
     service.status = serde_json::from_value(status).expect("a status");
     let rules = ruleset(&Arc::new(service), &slice(&[("10.244.1.2", "n1", true)]));
-    let limited: Vec<&str> = rules.elements_of("limited").map(|(key, _)| key).collect();
+    let limited: Vec<String> = rules.elements_of("limited").map(|(key, _)| key).collect();
     assert_eq!(limited, ["203.0.113.9 . tcp . 80"]);
     let allowed = "allowed_tcp { 203.0.113.9 . 80 . 10.0.0.0-10.255.255.255, 203.0.113.9 . 80 . 192.168.1.0-192.168.1.255 }";
     assert!(rules.clone().full().contains(allowed));
@@ -364,7 +376,7 @@ fn a_client_with_affinity_keeps_its_endpoint_while_others_come_and_go() {
     ];
     let many = ruleset(&service(spec), &slice(&more));
     for (remembered, endpoint) in few.elements_of("tcp_epid") {
-        assert_eq!(element(&many, "tcp_epid", remembered), Some(endpoint));
+        assert_eq!(element(&many, "tcp_epid", &remembered), Some(endpoint));
     }
     assert_eq!(many.elements_of("tcp_epid").count(), 3);
 }
@@ -376,12 +388,12 @@ fn a_client_with_affinity_is_remembered_by_its_endpoint() {
     spec["sessionAffinityConfig"] = json!({"clientIP": {"timeoutSeconds": 60}});
     let mut rules = ruleset(&service(spec), &slice(&[("10.244.1.2", "n1", true)]));
     assert_eq!(
-        element(&rules, "services", "10.96.0.5 . tcp . 80"),
+        element(&rules, "services", "10.96.0.5 . tcp . 80").as_deref(),
         Some("goto tcp_addr1_a60")
     );
     let id = element(&rules, "tcp_choose1", "10.96.0.5 . 80 . 0").expect("an ID");
     assert_eq!(
-        element(&rules, "tcp_epid", &format!("10.96.0.5 . 80 . {id}")),
+        element(&rules, "tcp_epid", &format!("10.96.0.5 . 80 . {id}")).as_deref(),
         Some("10.244.1.2 . 8080")
     );
     assert!(rules.full().contains("timeout 60s"));
@@ -480,7 +492,10 @@ fn a_service_takes_no_address_and_port_from_another_namespace() {
         assert_eq!(Vec::from_iter(rules.conflicts()), [("a/web", conflict)]);
         rules.set_service("ns/web", None);
         rules.change().expect("a change");
-        assert_eq!(element(&rules, "rejected", "192.0.2.1 . tcp . 443"), Some(""));
+        assert_eq!(
+            element(&rules, "rejected", "192.0.2.1 . tcp . 443").as_deref(),
+            Some("")
+        );
     }
 }
 

@@ -6,6 +6,7 @@ pub mod cni_cache;
 pub mod cni_directories;
 pub mod firewall;
 mod grants;
+mod kernel;
 pub mod notifications;
 pub mod port_mappings;
 mod removal;

@@ -24,21 +24,6 @@ impl Outcome {
         let text = self.errors.lines().next().unwrap_or("failed without a message");
         Err(io::Error::other(format!("{}: {text}", self.program)))
     }
-
-    /// Returns the failed commands of a batch: their line numbers, counted from 1, and their error messages.
-    pub fn rejections(&self) -> Vec<(usize, String)> {
-        let (mut found, mut reason) = (Vec::new(), String::new());
-        for line in self.errors.lines() {
-            match line.strip_prefix("Command failed -:") {
-                Some(number) => {
-                    let text = std::mem::take(&mut reason);
-                    found.push((number.trim().parse().unwrap_or(0), text));
-                }
-                None => line.clone_into(&mut reason),
-            }
-        }
-        found
-    }
 }
 
 /// Runs `command` with `input` as its standard input. Dropping the future kills it. A program that isn't installed
@@ -68,25 +53,4 @@ pub async fn run(command: &mut Command, input: &[u8]) -> io::Result<Outcome> {
         output: String::from_utf8_lossy(&output.stdout).into_owned(),
         errors: String::from_utf8_lossy(&output.stderr).into_owned(),
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::Outcome;
-
-    #[test]
-    fn each_rejection_has_its_reason() {
-        let outcome = Outcome {
-            program: String::new(),
-            success: false,
- code: Some(1),
-            output: String::new(),
-            errors: "Error: Nexthop has invalid gateway.\nCommand failed -:2\nRTNETLINK answers: File exists\nCommand failed -:5\n".to_owned(),
-        };
-        let expected = [
-            (2, "Error: Nexthop has invalid gateway.".to_owned()),
-            (5, "RTNETLINK answers: File exists".to_owned()),
-        ];
-        assert_eq!(outcome.rejections(), expected);
-    }
 }

@@ -2,7 +2,8 @@
 //!
 //! Each notification names the netlink port of the socket that caused it. For `nft`, that is its process ID.
 
-use nodeagent_core::{Watched, changed_tables};
+use netlink::events;
+use nodeagent_core::{Watched, changed_rules};
 use nodeagent_server_host::host::network::notifications::{Received, Subscription};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
@@ -104,7 +105,8 @@ impl Shared {
             match subscription.receive().await {
                 Ok(Received::Datagram(datagram)) => {
                     let mut state = self.state.lock();
-                    let foreign = changed_tables(&datagram).filter(|(_, port)| !state.is_own(*port));
+                    let changes = events(&datagram).filter_map(changed_rules);
+                    let foreign = changes.filter(|(_, port)| !state.is_own(*port));
                     let foreign: Vec<Watched> = foreign.map(|(watched, _)| watched).collect();
                     self.note(&mut state, foreign, Interference::Certain);
                 }

@@ -3,8 +3,9 @@
 
 use super::RulesetSink;
 use super::interference::{Interference, Observer};
-use super::netlink::Netlink;
+use super::socket::Netlink;
 use async_trait::async_trait;
+use netlink::{Flow, Protocol, call};
 use nodeagent_core::{BridgePort, ClientMap, Family, RulesetChange, StaleFlow, Watched};
 use nodeagent_server_host::host::network::{cni_cache, sysctls, tools};
 use std::io;
@@ -98,38 +99,21 @@ impl RulesetSink for Nft {
     }
 
     async fn end_flows_of(&self, address: IpAddr) -> io::Result<()> {
-        let end = |side: &'static str| async move {
-            let list = format!("conntrack -L {side} {address}");
-            if tools::read(&list).await?.is_empty() {
-                return Ok(());
-            }
-            let outcome = tools::run(&format!("conntrack -D {side} {address}"), "").await?;
-            // `conntrack` also fails if the flows have ended meanwhile.
-            if !outcome.success && tools::read(&list).await?.is_empty() {
-                return Ok(());
-            }
-            outcome.checked().map(drop)
-        };
-        let (opened, accepted) = tokio::join!(end("--orig-src"), end("--reply-src"));
-        opened.and(accepted)
+        let is_its = move |flow: &Flow| flow.source.ip() == address || flow.reply_source.ip() == address;
+        call(tools::TIMEOUT, move |kernel| kernel.delete_flows(&is_its)).await
     }
 
     async fn clients(&self, map: &ClientMap) -> io::Result<String> {
         tools::read(&format!("nft {}", map.query())).await
     }
 
-    async fn udp_flows(&self, family: Family) -> io::Result<String> {
-        let family = match family {
-            Family::V4 => "ipv4",
-            Family::V6 => "ipv6",
-        };
-        tools::read(&format!("conntrack -L -f {family} -p udp")).await
+    async fn udp_flows(&self, family: Family) -> io::Result<Vec<Flow>> {
+        let is_wanted = move |flow: &Flow| flow.protocol == Protocol::UDP && family.has(flow.source.ip());
+        call(tools::TIMEOUT, move |kernel| kernel.flows(&is_wanted)).await
     }
 
-    async fn end_stale_flow(&self, flow: StaleFlow) -> io::Result<()> {
-        let (destination, port, backend) = (flow.destination, flow.port, flow.backend);
-        let family = if destination.is_ipv4() { "ipv4" } else { "ipv6" };
-        let delete = format!("conntrack -D -f {family} -p udp -d {destination} --dport {port} -r {backend}");
-        tools::read(&delete).await.map(drop)
+    async fn end_stale_flow(&self, stale: StaleFlow) -> io::Result<()> {
+        let is_stale = move |flow: &Flow| stale.includes(flow);
+        call(tools::TIMEOUT, move |kernel| kernel.delete_flows(&is_stale)).await
     }
 }

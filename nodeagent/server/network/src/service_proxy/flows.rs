@@ -1,4 +1,4 @@
-//! Ends the UDP flows to removed endpoints. Each call of `conntrack` reads the kernel's whole table, which can take
+//! Ends the UDP flows to removed endpoints. Each deletion reads the kernel's whole table, which can take
 //! seconds in total. So this runs beside the updates of the rules, and never delays them.
 
 use crate::nftables::RulesetSink;
@@ -45,13 +45,12 @@ impl FlowCleaner {
             };
             let listing = sink.udp_flows(self.family).await.unwrap_or_else(|error| {
                 tracing::warn!(%error, "failed to list the conntrack entries of UDP flows");
-                String::new()
+                Vec::new()
             });
             if let Some(newer) = self.pending.lock().await.clone() {
                 endpoints = endpoints.followed_by(newer);
             }
             for flow in endpoints.stale_flows(&listing) {
-                // The deletion can fail harmlessly if the flow has just expired.
                 if let Err(error) = sink.end_stale_flow(flow).await {
                     tracing::debug!(%error, "failed to delete a stale conntrack entry");
                 }

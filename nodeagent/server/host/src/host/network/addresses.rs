@@ -1,7 +1,8 @@
 //! Assigns the cluster DNS addresses to the machine's loopback device.
 
-use super::tools::{batch, links};
+use super::kernel::{apply, links};
 use ipnet::IpNet;
+use netlink::{Address, Change, Scope, Verb};
 use std::io;
 use std::net::{IpAddr, UdpSocket};
 use tokio::sync::Mutex;
@@ -16,26 +17,37 @@ pub async fn claim(wanted: &[IpAddr]) -> io::Result<bool> {
     let _guard = ONE_AT_A_TIME.lock().await;
     let links = links().await?;
     let loopback = links.get("lo").cloned().unwrap_or_default();
-    let (present, labelled) = (Vec::from_iter(loopback.addresses()), loopback.labelled(LABEL));
+    let present = Vec::from_iter(loopback.subnets());
+    let labelled = loopback
+        .addresses
+        .iter()
+        .filter(|address| address.label.as_deref() == Some(LABEL));
+    let labelled = Vec::from_iter(labelled.map(|address| address.net));
+    let change = |verb, address: Address| Change::Address(verb, "lo".to_owned(), address);
     let wanted: Vec<IpNet> = wanted.iter().copied().map(IpNet::from).collect();
     let stale = labelled.iter().filter(|address| !wanted.contains(address));
-    let mut commands: Vec<String> = stale
-        .map(|address| format!("address del {address} dev lo"))
+    let mut changes: Vec<Change> = stale
+        .map(|address| change(Verb::Delete, Address::from(*address)))
         .collect();
     for address in &wanted {
         match (address, present.contains(address)) {
-            (IpNet::V6(_), false) => commands.push(format!("address add {address} dev lo")),
+            (IpNet::V6(_), false) => changes.push(change(Verb::Add, Address::from(*address))),
             // An existing address can't be labelled, so it is removed and added again.
             (IpNet::V4(_), is_present) if !labelled.contains(address) => {
-                commands.extend(is_present.then(|| format!("address del {address} dev lo")));
+                changes.extend(is_present.then(|| change(Verb::Delete, Address::from(*address))));
                 // Use host scope. Otherwise the kernel would pick this address as the source of packets on devices that
                 // have no address, such as Calico's.
-                commands.push(format!("address add {address} dev lo scope host label {LABEL}"));
+                let address = Address {
+                    scope: Scope::HOST,
+                    label: Some(LABEL.to_owned()),
+                    ..Address::from(*address)
+                };
+                changes.push(change(Verb::Add, address));
             }
             _ => {}
         }
     }
-    batch("ip", &commands).await?;
+    apply(changes).await?;
     Ok(wanted.iter().any(|address| !present.contains(address)))
 }
 

@@ -3,7 +3,7 @@
 //! Installers such as Istio's add their plugins to this file. The agent maintains only its own entries.
 
 use super::cni_cache::ports_of_network;
-use super::tools::{batch, links};
+use super::kernel::{apply, links};
 use crate::config::NodeAgentConfig;
 use crate::host::NodeHost;
 use crate::programs::is_executable;
@@ -146,7 +146,7 @@ impl PodNetworkFiles {
         }
         let repairs = bridge_repairs(ranges, &ports, &links().await?);
         // The repair can fail if a pod is removed meanwhile, because the pod's bridge port disappears too.
-        if let Err(error) = batch("ip", &repairs).await {
+        if let Err(error) = apply(repairs).await {
             tracing::warn!(%error, "failed to repair the bridge {POD_BRIDGE}");
         }
         Ok(())

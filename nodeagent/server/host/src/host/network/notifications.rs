@@ -4,7 +4,6 @@ use rustix::io::Errno;
 use rustix::net::netlink::SocketAddrNetlink;
 use rustix::net::{AddressFamily, Protocol, RecvFlags, SocketFlags, SocketType, sockopt};
 use std::io;
-use std::os::fd::OwnedFd;
 use tokio::net::UdpSocket;
 
 /// The size of the socket's receive buffer, which holds notifications while the reader is behind.
@@ -25,19 +24,13 @@ pub enum Received {
     Overflow,
 }
 
-/// Opens a netlink socket, and returns it with the port that the kernel assigned.
-pub fn netlink_socket(protocol: Option<Protocol>, flags: SocketFlags) -> Result<(OwnedFd, u32), Errno> {
-    let flags = flags | SocketFlags::CLOEXEC;
-    let socket = rustix::net::socket_with(AddressFamily::NETLINK, SocketType::RAW, flags, protocol)?;
-    rustix::net::bind(&socket, &SocketAddrNetlink::new(0, 0))?;
-    let port = SocketAddrNetlink::try_from(rustix::net::getsockname(&socket)?)?.pid();
-    Ok((socket, port))
-}
-
 impl Subscription {
     /// Subscribes to netlink multicast `groups`, which are numbered from 1 to 32.
     pub fn new(protocol: Option<Protocol>, groups: &[u32]) -> io::Result<Self> {
-        let (socket, port) = netlink_socket(protocol, SocketFlags::NONBLOCK)?;
+        let flags = SocketFlags::NONBLOCK | SocketFlags::CLOEXEC;
+        let socket = rustix::net::socket_with(AddressFamily::NETLINK, SocketType::RAW, flags, protocol)?;
+        rustix::net::bind(&socket, &SocketAddrNetlink::new(0, 0))?;
+        let port = SocketAddrNetlink::try_from(rustix::net::getsockname(&socket)?)?.pid();
         // Forcing the buffer size fails in a user namespace. In that case, request a size within the system's limit.
         sockopt::set_socket_recv_buffer_size_force(&socket, QUEUE_BYTES)
             .or_else(|_| sockopt::set_socket_recv_buffer_size(&socket, QUEUE_BYTES))?;

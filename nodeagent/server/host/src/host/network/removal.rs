@@ -1,8 +1,10 @@
 //! Removes the pod network from a machine.
 
-use super::tools::{batch, links, nat_rules, run};
+use super::kernel::{apply, apply_each, links, own_routes};
+use super::tools::{nat_rules, run};
 use super::{FENCE_TABLE, addresses, cni, cni_cache, firewall, routes};
 use futures::future::BoxFuture;
+use netlink::Change;
 use nodeagent_core::{
     AllowedTraffic, Held, OVERLAY, POD_BRIDGE, POLICY_TABLE, PROXY_TABLE, PodRoutes, Reservations,
     RouteOrigin, TUNNEL, Uplink, host_ports_removal, unreachable_ranges,
@@ -23,9 +25,8 @@ pub fn remove_network<'a>(node_name: Option<&'a str>, run_dir: &'a Path) -> BoxF
             // delay.
             let mut devices = cni_cache::ports_of_network(&network).await?;
             devices.extend(cni_cache::shapers_of_network(&network).await?);
-            for device in devices {
-                run(&format!("ip link del {device}"), "").await?;
-            }
+            let removals = Vec::from_iter(devices.into_iter().map(Change::DeleteLink));
+            let _may_be_gone = apply_each(removals).await?;
             cni_cache::forget_network(&network, run_dir).await?;
         }
         match remove_rules().await {
@@ -46,11 +47,8 @@ pub fn remove_network<'a>(node_name: Option<&'a str>, run_dir: &'a Path) -> BoxF
         // Other container engines use the same bridge name. So keep a bridge that still has ports, or that no agent made.
         let unused = [OVERLAY, TUNNEL].into_iter().chain(node_name.map(|_| POD_BRIDGE));
         let unused = unused.filter(|name| links.get(name).is_some() && !links.has_ports(name));
-        batch(
-            "ip",
-            &Vec::from_iter(unused.map(|name| format!("link del {name}"))),
-        )
-        .await
+        let removals = Vec::from_iter(unused.map(|name| Change::DeleteLink(name.to_owned())));
+        apply(removals).await
     })
 }
 
@@ -71,7 +69,7 @@ async fn remove_host_ports(network: &str) -> io::Result<()> {
 
 async fn remove_rules() -> io::Result<()> {
     let allowed_traffic = AllowedTraffic {
-        pods: unreachable_ranges(&routes::listing().await?),
+        pods: unreachable_ranges(&own_routes().await?),
         dns: Vec::new(),
     };
     firewall::close(&allowed_traffic).await?;

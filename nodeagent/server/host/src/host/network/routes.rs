@@ -1,15 +1,16 @@
 //! Programs the kernel's routes to the pods of other nodes. A route that the kernel rejects doesn't block the others.
 
 use super::grants::Grants;
+use super::kernel::{apply, apply_each, links, own_routes};
 use super::notifications::{Received, Subscription};
-use super::tools::{batch, links, read, run};
+use super::tools::TIMEOUT;
 use super::{RouteTable, RoutesSet, sysctls, wireguard};
 use async_trait::async_trait;
 use ipnet::IpNet;
+use netlink::{Change, Kernel, Route, RouteKind, Verb, call, events};
 use nodeagent_core::{
-    Held, OVERLAY, PodRoutes, ROUTE_PROTOCOL, RouteChanges, RouteOrigin, TUNNEL, TUNNEL_TABLE, TunnelState,
-    Uplink, device_changes, harmful_routes_removal, held, may_affect_routes, neighbour_changes,
-    route_changes,
+    Held, OVERLAY, PodRoutes, ROUTE_PROTOCOL, RouteChanges, RouteOrigin, TUNNEL, TunnelState, Uplink,
+    device_changes, harmful_routes_removal, held, may_affect_routes, neighbour_changes, route_changes,
 };
 use rustix::thread::{CapabilitySet, capabilities};
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,23 +38,22 @@ impl KernelRoutes {
 
     /// Adds `unreachable` routes for the cluster's pod CIDRs, and leaves all other routes alone.
     pub async fn reject_unknown(cluster: &[IpNet]) {
-        Self::rejections("add", cluster).await;
+        Self::rejections(Verb::Add, cluster).await;
     }
 
     pub async fn allow_unknown(cluster: &[IpNet]) {
-        Self::rejections("del", cluster).await;
+        Self::rejections(Verb::Delete, cluster).await;
     }
 
-    async fn rejections(verb: &str, cluster: &[IpNet]) {
-        let command = |range: &IpNet| {
-            format!(
-                "route {verb} unreachable {} proto {ROUTE_PROTOCOL}",
-                range.trunc()
-            )
+    async fn rejections(verb: Verb, cluster: &[IpNet]) {
+        let route = |range: &IpNet| Route {
+            kind: RouteKind::UNREACHABLE,
+            ..Route::new(range.trunc(), ROUTE_PROTOCOL)
         };
-        // The command fails harmlessly if the change was already made.
-        if let Err(error) = batch("ip", &Vec::from_iter(cluster.iter().map(command))).await {
-            tracing::debug!(%error, "failed to {verb} the route that rejects unknown pod addresses");
+        let changes = Vec::from_iter(cluster.iter().map(|range| Change::Route(verb, route(range))));
+        // This fails harmlessly if the change was already made.
+        if let Err(error) = apply(changes).await {
+            tracing::debug!(%error, "failed to change the route that rejects unknown pod addresses");
         }
     }
 
@@ -80,7 +80,7 @@ impl RouteTable for KernelRoutes {
             Some(_) => wireguard::state().await.unwrap_or_default(),
             None => TunnelState::default(),
         };
-        let mut held = held(&listing().await?, &tunnel, &links);
+        let mut held = held(&own_routes().await?, &tunnel, &links);
         if let Some(grants) = &self.grants {
             grants.add_to(&mut held);
         }
@@ -88,14 +88,14 @@ impl RouteTable for KernelRoutes {
     }
 
     async fn remove_harmful(&self, origin: &RouteOrigin) -> io::Result<()> {
-        let commands = harmful_routes_removal(origin, &listing().await?, &links().await?);
-        if !commands.is_empty() {
+        let changes = harmful_routes_removal(origin, &own_routes().await?, &links().await?);
+        if !changes.is_empty() {
             tracing::warn!(
-                ?commands,
+                changes = ?Vec::from_iter(changes.iter().map(Change::to_string)),
                 "removing routes to pods that take the cluster's own traffic"
             );
         }
-        batch("ip", &commands).await
+        apply(changes).await
     }
 
     async fn set(&self, origin: &RouteOrigin, plan: &PodRoutes) -> io::Result<RoutesSet> {
@@ -106,7 +106,7 @@ impl RouteTable for KernelRoutes {
         if let Some(peers) = &plan.peers {
             let tunnel = async {
                 wireguard::create().await?;
-                batch("ip", &device_changes(origin, plan, &links().await?)).await?;
+                apply(device_changes(origin, plan, &links().await?)).await?;
                 wireguard::configure(peers, &mut set).await
             };
             if let Err(error) = tunnel.await {
@@ -142,7 +142,7 @@ impl RouteTable for KernelRoutes {
         if let Some(notifications) = self.notifications() {
             loop {
                 match notifications.receive().await {
-                    Ok(Received::Datagram(datagram)) if !may_affect_routes(&datagram) => {}
+                    Ok(Received::Datagram(datagram)) if !events(&datagram).any(may_affect_routes) => {}
                     _ => return,
                 }
             }
@@ -153,26 +153,15 @@ impl RouteTable for KernelRoutes {
 
 async fn set_overlay(origin: &RouteOrigin, plan: &PodRoutes) -> io::Result<()> {
     let links = links().await?;
-    if batch("ip", &device_changes(origin, plan, &links)).await.is_err() {
+    if apply(device_changes(origin, plan, &links)).await.is_err() {
         // An API server on this machine may have made the same changes concurrently, so compare again.
-        batch("ip", &device_changes(origin, plan, &super::tools::links().await?)).await?;
+        apply(device_changes(origin, plan, &super::kernel::links().await?)).await?;
     }
     if !plan.uses_overlay() && links.get(OVERLAY).is_none() {
         return Ok(());
     }
-    let gateways = read(&format!("ip neighbour show dev {OVERLAY} nud permanent")).await?;
-    let machines = read(&format!("bridge fdb show dev {OVERLAY}")).await?;
-    let changes = neighbour_changes(plan, &gateways, &machines);
-    let gateways = batch("ip", &changes.gateways).await;
-    batch("bridge", &changes.machines).await.and(gateways)
-}
-
-/// Lists our IPv4 and IPv6 routes.
-pub(super) async fn listing() -> io::Result<String> {
-    let four = read(&format!("ip -4 route show table all proto {ROUTE_PROTOCOL}")).await?;
-    // Failure is ignored, because the kernel may not support IPv6.
-    let six = run(&format!("ip -6 route show table all proto {ROUTE_PROTOCOL}"), "").await?;
-    Ok(four + &six.output)
+    let present = call(TIMEOUT, |kernel| kernel.neighbours(OVERLAY)).await?;
+    apply(neighbour_changes(plan, &present)).await
 }
 
 /// Updates the kernel's routes. Returns the nodes whose routes were rejected, with the kernel's message.
@@ -185,41 +174,36 @@ pub(super) async fn set_routes(
     if changes.is_empty() {
         return Ok(rejected);
     }
-    let input: String = changes
-        .iter()
-        .map(|(command, _)| format!("{command}\n"))
-        .collect();
-    let outcome = run("ip -force -batch -", &input).await?;
-    if outcome.success {
+    let requests = Vec::from_iter(changes.iter().map(|(change, _)| change.clone()));
+    let results = apply_each(requests).await?;
+    if results.iter().all(Result::is_ok) {
         return Ok(rejected);
     }
     let is_permitted = capabilities(None)?.effective.contains(CapabilitySet::NET_ADMIN);
     // A change also fails if the other process on this machine has just made it. So ask the kernel what is left.
     let left = pending_changes(origin, plan).await?;
-    let left: BTreeSet<String> = left.into_iter().map(|(command, _)| command).collect();
-    let messages = outcome.rejections();
-    for (line, (command, node)) in (1..)
-        .zip(&changes)
-        .filter(|(_, (command, _))| left.contains(command))
-    {
-        let message = messages.iter().find(|(at, _)| *at == line);
-        let text = message
-            .map_or("the kernel hasn't made the change", |(_, text)| text)
-            .to_owned();
+    let left: BTreeSet<Change> = left.into_iter().map(|(change, _)| change).collect();
+    for ((change, node), result) in changes.iter().zip(results) {
+        if !left.contains(change) {
+            continue;
+        }
+        let text = match result {
+            Ok(()) => "the kernel hasn't made the change".to_owned(),
+            Err(error) => error.to_string(),
+        };
         // A missing policy routing rule is an error, because pod traffic to other machines would then be unencrypted.
-        if command.starts_with("rule add") || !is_permitted {
-            return Err(io::Error::other(format!("ip {command}: {text}")));
+        if matches!(change, Change::Rule(Verb::Add, _)) || !is_permitted {
+            return Err(io::Error::other(format!("{change}: {text}")));
         }
         match node {
             Some(node) => rejected.extend([(node.clone(), text)]),
-            None => tracing::debug!(command, error = text, "failed to change a route"),
+            None => tracing::debug!(%change, error = text, "failed to change a route"),
         }
     }
     Ok(rejected)
 }
 
 async fn pending_changes(origin: &RouteOrigin, plan: &PodRoutes) -> io::Result<RouteChanges> {
-    // Failure is ignored, because the kernel may not support policy routing.
-    let rules = run(&format!("ip -4 rule show table {TUNNEL_TABLE}"), "").await?;
-    Ok(route_changes(origin, plan, &listing().await?, &rules.output))
+    let rules = call(TIMEOUT, Kernel::rules).await?;
+    Ok(route_changes(origin, plan, &own_routes().await?, &rules))
 }

@@ -1,14 +1,13 @@
-//! Runs network tools such as `ip`, `nft` and `iptables`.
+//! Runs network tools such as `nft` and `iptables`.
 
 use crate::host::command::{self, Outcome};
-use nodeagent_core::Links;
 use std::io;
 use std::time::Duration;
 use tokio::process::Command;
 use tokio::time::timeout;
 
-/// A tool that runs longer than this is considered hung, and is killed. Even the largest supported rulesets load in a
-/// fraction of this time.
+/// A tool or a netlink request that takes longer than this is considered hung. Even the largest supported rulesets load
+/// in a fraction of this time.
 pub const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Runs a command whose words are separated by spaces. A program that isn't installed gives `NotFound`.
@@ -28,21 +27,6 @@ pub async fn run_command(command: &mut Command, input: &str) -> io::Result<Outco
 /// The output of a command that must succeed.
 pub async fn read(command: &str) -> io::Result<String> {
     run(command, "").await?.checked()
-}
-
-/// Runs a batch of `ip` or `bridge` commands. A failing command doesn't stop the others.
-pub(super) async fn batch(program: &str, commands: &[String]) -> io::Result<()> {
-    if !commands.is_empty() {
-        let input = commands.join("\n") + "\n";
-        run(&format!("{program} -force -batch -"), &input)
-            .await?
-            .checked()?;
-    }
-    Ok(())
-}
-
-pub(super) async fn links() -> io::Result<Links> {
-    Ok(serde_json::from_str(&read("ip -json address show").await?)?)
 }
 
 /// Lists the rules of the `nat` table with `iptables` or `ip6tables`.

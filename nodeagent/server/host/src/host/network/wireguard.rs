@@ -1,7 +1,9 @@
 //! The WireGuard device. Its private key exists only in the device, so each boot generates a new one.
 
 use super::RoutesSet;
-use super::tools::{links, read, run};
+use super::kernel::{apply, links};
+use super::tools::{TIMEOUT, read, run};
+use netlink::{Change, LinkKind};
 use nodeagent_core::{Peer, PublicKey, TUNNEL, TunnelState};
 use std::collections::BTreeMap;
 use std::io;
@@ -15,20 +17,20 @@ pub(super) async fn create() -> io::Result<()> {
     if exists().await? {
         return Ok(());
     }
-    let Err(error) = read(&format!("ip link add {TUNNEL} type wireguard")).await else {
+    let Err(error) = apply(vec![Change::AddLink(TUNNEL.to_owned(), LinkKind::WireGuard)]).await else {
         return Ok(());
     };
     if !exists().await? {
         // Don't capture the output of `wireguard-go`, because it daemonizes and would keep the pipes open.
         let mut command = tokio::process::Command::new("wireguard-go");
         let null = std::process::Stdio::null;
-        let _not_installed = command
+        command
             .arg(TUNNEL)
             .stdin(null())
             .stdout(null())
             .stderr(null())
-            .status()
-            .await;
+            .kill_on_drop(true);
+        let _not_installed = tokio::time::timeout(TIMEOUT, command.status()).await;
     }
     if exists().await? {
         return Ok(());

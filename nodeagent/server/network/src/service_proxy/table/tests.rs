@@ -1,6 +1,7 @@
 use super::Table;
 use crate::nftables::RulesetSink;
 use futures::FutureExt as _;
+use netlink::{Flow, Protocol};
 use nodeagent_core::{ClientMap, Family, ProxySettings, StaleFlow};
 use parking_lot::Mutex;
 use serde_json::json;
@@ -9,12 +10,6 @@ use std::pin::pin;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 
-/// Flows to the Service at 10.96.0.5, one for each of three pods.
-const FLOWS: &str = "\
-udp 17 29 src=10.244.1.2 dst=10.96.0.5 sport=1 dport=514 src=10.244.1.7 dst=10.244.1.2 sport=514 dport=1
-udp 17 29 src=10.244.1.2 dst=10.96.0.5 sport=2 dport=514 src=10.244.1.8 dst=10.244.1.2 sport=514 dport=2
-udp 17 29 src=10.244.1.2 dst=10.96.0.5 sport=3 dport=514 src=10.244.1.9 dst=10.244.1.2 sport=514 dport=3
-";
 const CLIENT: &str = "10.244.1.2 . 10.96.0.5 . 514";
 
 struct Kernel {
@@ -52,9 +47,16 @@ impl RulesetSink for Kernel {
         ))
     }
 
-    async fn udp_flows(&self, _: Family) -> io::Result<String> {
+    /// Lists flows to the Service at 10.96.0.5, one for each of three pods.
+    async fn udp_flows(&self, _: Family) -> io::Result<Vec<Flow>> {
         self.listings.acquire().await.expect("open").forget();
-        Ok(FLOWS.to_owned())
+        let flow = |pod: u8| Flow {
+            protocol: Protocol::UDP,
+            source: ([10, 244, 1, 2], u16::from(pod)).into(),
+            destination: ([10, 96, 0, 5], 514).into(),
+            reply_source: ([10, 244, 1, pod], 514).into(),
+        };
+        Ok([7, 8, 9].map(flow).to_vec())
     }
 
     async fn end_stale_flow(&self, flow: StaleFlow) -> io::Result<()> {
