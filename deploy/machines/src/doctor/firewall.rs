@@ -9,7 +9,7 @@ use serde_json::Value;
 const FIREWALL: Check = Check("firewall");
 
 enum Firewall {
-    /// ufw is active. Holds the output of `ufw status verbose`.
+    /// ufw is active. Holds the output of `iptables -S`.
     Ufw(String),
     /// firewalld is active. Holds the output of `firewall-cmd --list-all`.
     Firewalld(String),
@@ -26,11 +26,10 @@ fn find() -> Firewall {
     if !rustix::process::geteuid().is_root() {
         return Firewall::Unknown;
     }
-    // Force the C locale, because ufw localizes its output.
-    let ufw = programs::find("ufw")
-        .and_then(|_| programs::output("env", &["LC_ALL=C", "ufw", "status", "verbose"]));
-    if let Some(status) = ufw.filter(|status| status.starts_with("Status: active")) {
-        return Firewall::Ufw(status);
+    let rules = programs::output("iptables", &["-w", "-S"]).unwrap_or_default();
+    // `ufw status` looks for the same chain.
+    if rules.lines().any(|rule| rule == "-N ufw-user-input") {
+        return Firewall::Ufw(rules);
     }
     if let Some(zone) = programs::output("firewall-cmd", &["--list-all"]) {
         return Firewall::Firewalld(zone);
@@ -41,8 +40,7 @@ fn find() -> Firewall {
         return Firewall::Unknown;
     };
     // Check iptables too, because nftables doesn't list the rules of its legacy backend.
-    let input = programs::output("iptables", &["-w", "-S", "INPUT"]).unwrap_or_default();
-    if chains.is_empty() && input.starts_with("-P INPUT DROP") {
+    if chains.is_empty() && drops_input(&rules) {
         chains.push("INPUT".to_owned());
     }
     Firewall::Chains(chains)
@@ -89,8 +87,8 @@ fn evaluate(firewall: &Firewall, ports: &[Port]) -> Finding {
                 ),
             );
         }
-        Firewall::Ufw(status) => {
-            let closed = closed(&|port| ufw_allows(status, port));
+        Firewall::Ufw(rules) => {
+            let closed = closed(&|port| ufw_allows(rules, port));
             let commands: Vec<_> = closed
                 .iter()
                 .map(|port| format!("sudo ufw allow {port}"))
@@ -116,17 +114,21 @@ fn evaluate(firewall: &Firewall, ports: &[Port]) -> Finding {
     )
 }
 
-fn ufw_allows(status: &str, port: Port) -> bool {
-    let mut rules = status
-        .lines()
-        .filter(|line| line.contains("ALLOW IN") && !line.contains("(v6)"));
-    // A ufw rule whose destination is `Anywhere` opens all ports, at least for some source addresses.
+fn drops_input(rules: &str) -> bool {
+    rules.lines().any(|rule| rule == "-P INPUT DROP")
+}
+
+fn ufw_allows(rules: &str, port: Port) -> bool {
+    // A rule without ports opens all of them, at least for some source addresses.
     let opens = |rule: &str| {
-        rule.split_whitespace()
-            .next()
-            .is_some_and(|to| to == "Anywhere" || covers(to, port))
+        let value = |flag: &str| rule.split(' ').skip_while(|word| *word != flag).nth(1);
+        let ports = value("--dport").or_else(|| value("--dports"));
+        value("-A") == Some("ufw-user-input")
+            && value("-j") == Some("ACCEPT")
+            && value("-p").is_none_or(|protocol| protocol == port.1)
+            && ports.is_none_or(|ports| covers(ports, port))
     };
-    status.contains("allow (incoming)") || rules.any(opens)
+    !drops_input(rules) || rules.lines().any(opens)
 }
 
 fn firewalld_allows(zone: &str, port: Port) -> bool {
@@ -156,14 +158,22 @@ mod tests {
 
     #[test]
     fn the_repair_opens_exactly_the_closed_ports() {
-        let ufw = "Status: active\nDefault: deny (incoming), allow (outgoing), deny (routed)\n\n\
-                   To  Action  From\n--  ------  ----\n6443  ALLOW IN  Anywhere\n2379:2380/tcp  ALLOW IN  10.0.0.0/24\n\
-                   8472/tcp  ALLOW IN  Anywhere\n10250/tcp (v6)  ALLOW IN  Anywhere (v6)\n";
+        let ufw = "-P INPUT DROP\n-N ufw-user-input\n-A ufw-before-input -i lo -j ACCEPT\n\
+            -A ufw-user-input -p tcp -m tcp --dport 6443 -j ACCEPT\n\
+            -A ufw-user-input -s 10.0.0.0/24 -p tcp -m multiport --dports 2379:2380 -j ACCEPT\n\
+            -A ufw-user-input -p tcp -m tcp --dport 8472 -j ACCEPT\n\
+            -A ufw-user-input -p tcp -m tcp --dport 10250 -j DROP\n";
         let repair = |firewall| evaluate(&firewall, &PORTS).repair;
         let expected = "sudo ufw allow 10250/tcp && sudo ufw allow 8472/udp";
         assert_eq!(repair(Firewall::Ufw(ufw.to_owned())).as_deref(), Some(expected));
         assert_eq!(
-            repair(Firewall::Ufw(format!("{ufw}Anywhere  ALLOW IN  10.0.0.0/24\n"))),
+            repair(Firewall::Ufw(format!(
+                "{ufw}-A ufw-user-input -s 10.0.0.0/24 -j ACCEPT\n"
+            ))),
+            None
+        );
+        assert_eq!(
+            repair(Firewall::Ufw(ufw.replace("INPUT DROP", "INPUT ACCEPT"))),
             None
         );
         let zone = "public (active)\n  target: default\n  ports: 2379-2380/tcp 6443/tcp 8472/udp\n  source-ports: 10250/tcp\n";
