@@ -54,6 +54,6 @@ for program in containerd runc nft iptables ip sysctl kubectl; do
 done
 if [ -n "$missing" ]; then
     echo "Nodes also need:$missing. On Debian:"
-    echo "  apt-get install --no-install-recommends containerd runc nftables iptables conntrack iproute2 procps containernetworking-plugins kubernetes-client"
+    echo "  apt-get install --no-install-recommends containerd runc nftables iptables iproute2 procps containernetworking-plugins kubernetes-client"
 fi
 echo "\`trireme up\` starts a cluster on this machine, \`trireme init\` one for several machines"

@@ -17,9 +17,8 @@ const DESCRIPTION: &str = "highly available Kubernetes in one program
  `trireme up` starts a cluster on this machine, `trireme init` and
  `trireme join` make one of several machines.";
 /// The packages that nodes need. Machines that only run a store member don't need them.
-const RECOMMENDS: &str =
-    "containerd, runc, containernetworking-plugins, iptables, conntrack, kubernetes-client";
-const DEPENDS: &str = "iproute2, nftables, procps, util-linux";
+const RECOMMENDS: &str = "containerd, runc, containernetworking-plugins, iptables, kubernetes-client";
+const DEPENDS: &str = "iproute2, mount, nftables, procps, util-linux";
 /// The maintainer scripts of the Debian package. They are in the directory `PACKAGING`.
 const SCRIPTS: [&str; 3] = ["postinst", "prerm", "postrm"];
 const PACKAGING: &str = "deploy/packaging";

@@ -22,7 +22,7 @@ const NEEDED: &[Package] = &[
     ("nftables", "routes Services"),
     ("iptables", "hostPort, through the CNI plugin portmap"),
     ("iproute2", "network namespaces"),
-    ("conntrack", "forgets connections to removed endpoints"),
+    ("conntrack", "tests compare tracked connections with it"),
     ("procps", "kernel settings"),
 ];
 /// The additional packages that the tests need.

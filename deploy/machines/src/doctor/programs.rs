@@ -206,8 +206,8 @@ mod tests {
     }
 
     #[test]
-    fn a_node_without_conntrack_starts_with_a_warning() {
-        let missing = Vec::from_iter(PROGRAMS.iter().filter(|program| program.name == "conntrack"));
+    fn a_node_without_the_bandwidth_plugin_starts_with_a_warning() {
+        let missing = Vec::from_iter(PROGRAMS.iter().filter(|program| program.name == "bandwidth"));
         assert_eq!(judge(&missing).verdict, Verdict::Warning);
     }
 }

@@ -5,11 +5,11 @@
 pub mod command;
 pub(crate) mod launcher;
 
-use Need::{Always, Encryption, LocalCluster, OwnRuntime, Plugin, SystemdCgroups, Volumes};
+use Need::{Always, Encryption, LocalCluster, Optional, OwnRuntime, Plugin, SystemdCgroups, Volumes};
 use launcher::launcher_in;
-use std::fmt;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
+use std::{fmt, io};
 
 /// Where Debian, Fedora and upstream's archive install the CNI plugins. `PATH` is searched afterwards.
 const PLUGIN_DIRECTORIES: [&str; 3] = ["/usr/lib/cni", "/usr/libexec/cni", "/opt/cni/bin"];
@@ -27,17 +27,20 @@ pub const PROGRAMS: &[Program] = &[
     program(Plugin, "bandwidth", PLUGINS).or_else("the bandwidth annotations of pods are ignored"),
     program(Always, "nft", "nftables"),
     program(Always, "iptables", "iptables"),
-    program(Always, "ip", "iproute2"),
-    program(Always, "bridge", "iproute2").or_else("pods on other subnets are unreachable"),
-    program(Always, "conntrack", "conntrack")
-        .or_else("UDP flows stay with removed endpoints, and old connections to a pod's address bypass NetworkPolicies"),
     program(Encryption, "wg", "wireguard-tools"),
     program(SystemdCgroups, "busctl", "systemd"),
+    program(LocalCluster, "ip", "iproute2"),
+    program(LocalCluster, "mount", "mount"),
     program(LocalCluster, "nsenter", "util-linux"),
     program(LocalCluster, "unshare", "util-linux"),
     program(LocalCluster, "setsid", "util-linux"),
     program(LocalCluster, "sysctl", "procps"),
     program(LocalCluster, "kubectl", "kubernetes-client"),
+    program(Optional, "modprobe", "kmod"),
+    program(Optional, "wireguard-go", "wireguard-go"),
+    program(Optional, "podman", "podman"),
+    program(Optional, "tc", "iproute2"),
+    program(Optional, "taskset", "util-linux"),
     program(Volumes, "mount", "mount"),
     program(Volumes, "mount.nfs", "nfs-common"),
     program(Volumes, "blkid", "util-linux"),
@@ -70,6 +73,8 @@ pub enum Need {
     Encryption,
     SystemdCgroups,
     LocalCluster,
+    /// Only some kernels, runtimes or commands need it. No machine is checked for it.
+    Optional,
     /// Only some volumes need it. No node is checked for it, and the pod's event names it if it is missing.
     Volumes,
 }
@@ -116,6 +121,17 @@ impl fmt::Display for Program {
 pub fn missing(needs: &[Need]) -> Vec<&'static Program> {
     let is_missing = |program: &&Program| needs.contains(&program.need) && program.find().is_none();
     PROGRAMS.iter().filter(is_missing).collect()
+}
+
+/// Explains why a program didn't start. If it is missing, the error names its package.
+pub fn start_error(name: &str, error: &io::Error) -> io::Error {
+    let text = match PROGRAMS.iter().find(|program| program.name == name) {
+        Some(Program { package, .. }) if error.kind() == io::ErrorKind::NotFound => {
+            format!("the program {name} is missing; install the package {package}")
+        }
+        _ => format!("failed to start {name}: {error}"),
+    };
+    io::Error::new(error.kind(), text)
 }
 
 /// Finds a program in `PATH` and, for users other than root, in the `sbin` directories.
@@ -175,7 +191,17 @@ impl fmt::Display for Version {
 
 #[cfg(test)]
 mod tests {
-    use super::{Need, PROGRAMS};
+    use super::{Need, PROGRAMS, start_error};
+    use std::io::ErrorKind::{NotFound, PermissionDenied};
+
+    #[test]
+    fn only_the_error_for_a_missing_program_names_its_package() {
+        for kind in [NotFound, PermissionDenied] {
+            let error = start_error("wg", &kind.into());
+            assert_eq!(error.kind(), kind);
+            assert_eq!(error.to_string().contains("wireguard-tools"), kind == NotFound);
+        }
+    }
 
     #[test]
     fn the_requirements_and_the_debian_package_name_the_packages_in_the_table() {
@@ -185,7 +211,7 @@ mod tests {
             assert!(page.contains(&format!("`{}`", program.package)), "{program}");
             let is_optional = matches!(
                 program.need,
-                Need::Encryption | Need::SystemdCgroups | Need::Volumes
+                Need::Encryption | Need::SystemdCgroups | Need::Optional | Need::Volumes
             );
             let mut listed = package.split(['"', ',']).map(str::trim);
             assert!(

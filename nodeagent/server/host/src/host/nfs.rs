@@ -1,5 +1,6 @@
 //! Mounts NFS shares through `mount.nfs` and the kernel's NFS client.
 
+use crate::programs::{find, start_error};
 use nodeagent_core::NfsShare;
 use std::io;
 use std::path::Path;
@@ -29,10 +30,12 @@ pub(super) async fn mount(share: &NfsShare, path: &Path) -> io::Result<()> {
         return Ok(());
     }
     let stderr = String::from_utf8_lossy(&output.stderr);
-    let text = if stderr.contains("helper program") {
-        "mount.nfs is missing on this node: install nfs-common (Debian) or nfs-utils".to_owned()
-    } else {
-        stderr.split_whitespace().collect::<Vec<_>>().join(" ")
-    };
+    let mut text = stderr.split_whitespace().collect::<Vec<_>>().join(" ");
+    if find("mount.nfs").is_none() {
+        text = format!(
+            "{} ({text})",
+            start_error("mount.nfs", &io::ErrorKind::NotFound.into())
+        );
+    }
     Err(io::Error::other(text))
 }

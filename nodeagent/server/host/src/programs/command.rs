@@ -36,7 +36,7 @@ pub async fn run(command: &mut Command, input: &[u8]) -> io::Result<Outcome> {
         .stderr(Stdio::piped())
         .kill_on_drop(true)
         .spawn()
-        .map_err(|error| io::Error::new(error.kind(), format!("failed to start {program}: {error}")))?;
+        .map_err(|error| super::start_error(&program, &error))?;
     let stdin = child.stdin.take();
     let write = async {
         if let Some(mut stdin) = stdin {

@@ -8,6 +8,7 @@ use async_trait::async_trait;
 use netlink::{Flow, Protocol, call};
 use nodeagent_core::{BridgePort, ClientMap, Family, RulesetChange, StaleFlow, Watched};
 use nodeagent_server_host::host::network::{cni_cache, sysctls, tools};
+use nodeagent_server_host::programs::start_error;
 use std::io;
 use std::net::IpAddr;
 use std::process::Stdio;
@@ -44,7 +45,7 @@ impl RulesetSink for Nft {
             .stderr(Stdio::piped())
             .kill_on_drop(true)
             .spawn()
-            .map_err(|error| io::Error::new(error.kind(), format!("failed to start nft: {error}")))?;
+            .map_err(|error| start_error("nft", &error))?;
         self.observer.note_own_process(child.id());
         let mut input = child.stdin.take().expect("it is piped");
         let write = async move { input.write_all(transaction.as_bytes()).await };

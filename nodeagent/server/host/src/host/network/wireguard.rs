@@ -58,11 +58,6 @@ pub(super) async fn configure(peers: &BTreeMap<PublicKey, Peer>, set: &mut Route
 }
 
 pub(super) async fn state() -> io::Result<TunnelState> {
-    match read(&format!("wg show {TUNNEL} dump")).await {
-        Ok(dump) => Ok(TunnelState::parse(&dump)),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Err(io::Error::other(
-            "the program wg is missing; install the package wireguard-tools",
-        )),
-        Err(error) => Err(error),
-    }
+    let dump = read(&format!("wg show {TUNNEL} dump")).await?;
+    Ok(TunnelState::parse(&dump))
 }
