@@ -22,7 +22,8 @@ use tokio::time::sleep;
 const MAX_LEFTOVERS: usize = 8;
 /// For how many status intervals trials pause once one has cleared the node of a pod's failure.
 const REST: u32 = 12;
-/// The error of the plugin `host-local` when pods have all addresses.
+/// The error of the plugin `host-local` when pods have all addresses. Neither CNI nor the CRI has a code for it, and a
+/// count of the addresses would race with pods that start and stop.
 const NO_ADDRESS: &str = "no IP addresses available";
 
 #[derive(Debug, thiserror::Error)]
