@@ -10,6 +10,7 @@ pub use nft::Nft;
 use async_trait::async_trait;
 use netlink::Flow;
 use nodeagent_core::{BridgePort, ClientMap, Family, RulesetChange, StaleFlow, Watched};
+use std::collections::BTreeSet;
 use std::io;
 use std::net::IpAddr;
 use std::time::Duration;
@@ -44,8 +45,8 @@ pub trait RulesetSink: Send + Sync + 'static {
         Ok(Vec::new())
     }
 
-    /// Deletes the conntrack entries of UDP flows to an endpoint that is gone.
-    async fn end_stale_flow(&self, _flow: StaleFlow) -> io::Result<()> {
+    /// Deletes the conntrack entries of UDP flows to endpoints that are gone.
+    async fn end_stale_flows(&self, _stale: BTreeSet<StaleFlow>) -> io::Result<()> {
         Ok(())
     }
 

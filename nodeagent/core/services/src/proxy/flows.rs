@@ -17,16 +17,13 @@ pub struct StaleFlow {
 }
 
 impl StaleFlow {
-    fn of(flow: &Flow) -> Self {
-        Self {
+    /// Returns the group that a UDP flow belongs to.
+    pub fn of(flow: &Flow) -> Option<Self> {
+        (flow.protocol == Protocol::UDP).then_some(Self {
             destination: flow.destination.ip(),
             port: flow.destination.port(),
             backend: flow.reply_source.ip(),
-        }
-    }
-
-    pub fn includes(&self, flow: &Flow) -> bool {
-        flow.protocol == Protocol::UDP && Self::of(flow) == *self
+        })
     }
 }
 
@@ -83,7 +80,7 @@ impl UdpEndpoints {
         listing
             .iter()
             .filter(|flow| self.is_stale(flow))
-            .map(StaleFlow::of)
+            .filter_map(StaleFlow::of)
             .collect()
     }
 }
@@ -138,17 +135,12 @@ mod tests {
     }
 
     #[test]
-    fn a_stale_flow_includes_no_other_frontend_backend_or_protocol() {
-        let flows = listing();
-        let stale = StaleFlow::of(&flows[0]);
-        assert_eq!(
-            flows.map(|flow| stale.includes(&flow)),
-            [true, false, false, false, false]
-        );
-        assert!(!stale.includes(&Flow {
+    fn a_tcp_connection_is_never_a_stale_flow() {
+        let connection = Flow {
             protocol: Protocol::TCP,
-            ..flows[0]
-        }));
+            ..listing()[0]
+        };
+        assert_eq!(StaleFlow::of(&connection), None);
     }
 
     #[test]

@@ -9,6 +9,7 @@ use netlink::{Flow, Protocol, call};
 use nodeagent_core::{BridgePort, ClientMap, Family, RulesetChange, StaleFlow, Watched};
 use nodeagent_server_host::host::network::{cni_cache, sysctls, tools};
 use nodeagent_server_host::programs::start_error;
+use std::collections::BTreeSet;
 use std::io;
 use std::net::IpAddr;
 use std::process::Stdio;
@@ -113,8 +114,8 @@ impl RulesetSink for Nft {
         call(tools::TIMEOUT, move |kernel| kernel.flows(&is_wanted)).await
     }
 
-    async fn end_stale_flow(&self, stale: StaleFlow) -> io::Result<()> {
-        let is_stale = move |flow: &Flow| stale.includes(flow);
+    async fn end_stale_flows(&self, stale: BTreeSet<StaleFlow>) -> io::Result<()> {
+        let is_stale = move |flow: &Flow| StaleFlow::of(flow).is_some_and(|flow| stale.contains(&flow));
         call(tools::TIMEOUT, move |kernel| kernel.delete_flows(&is_stale)).await
     }
 }

@@ -1,5 +1,5 @@
-//! Ends the UDP flows to removed endpoints. Each deletion reads the kernel's whole table, which can take
-//! seconds in total. So this runs beside the updates of the rules, and never delays them.
+//! Ends the UDP flows to removed endpoints. Each round reads the kernel's whole table, which can take
+//! seconds. So this runs beside the updates of the rules, and never delays them.
 
 use crate::nftables::RulesetSink;
 use nodeagent_core::{Family, UdpEndpoints};
@@ -50,10 +50,11 @@ impl FlowCleaner {
             if let Some(newer) = self.pending.lock().await.clone() {
                 endpoints = endpoints.followed_by(newer);
             }
-            for flow in endpoints.stale_flows(&listing) {
-                if let Err(error) = sink.end_stale_flow(flow).await {
-                    tracing::debug!(%error, "failed to delete a stale conntrack entry");
-                }
+            let stale = endpoints.stale_flows(&listing);
+            if !stale.is_empty()
+                && let Err(error) = sink.end_stale_flows(stale).await
+            {
+                tracing::warn!(%error, "failed to delete stale conntrack entries");
             }
         }
     }

@@ -5,6 +5,7 @@ use netlink::{Flow, Protocol};
 use nodeagent_core::{ClientMap, Family, ProxySettings, StaleFlow};
 use parking_lot::Mutex;
 use serde_json::json;
+use std::collections::BTreeSet;
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
@@ -59,8 +60,10 @@ impl RulesetSink for Kernel {
         Ok([7, 8, 9].map(flow).to_vec())
     }
 
-    async fn end_stale_flow(&self, flow: StaleFlow) -> io::Result<()> {
-        self.ended.lock().push(flow.backend.to_string());
+    async fn end_stale_flows(&self, stale: BTreeSet<StaleFlow>) -> io::Result<()> {
+        self.ended
+            .lock()
+            .extend(stale.iter().map(|flow| flow.backend.to_string()));
         Ok(())
     }
 }
