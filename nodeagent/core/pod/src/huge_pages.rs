@@ -18,6 +18,7 @@ impl HugePages {
         if let (Some(Ok(size)), Ok(count)) = (size.map(str::parse::<i64>), count.trim().parse::<i64>()) {
             let size = size.saturating_mul(1024);
             self.0.push((size, size.saturating_mul(count)));
+            self.0.sort_unstable();
         }
     }
 

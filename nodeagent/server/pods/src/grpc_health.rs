@@ -14,10 +14,12 @@ const MAX_RESPONSE_BYTES: usize = 10 << 10;
 pub(crate) enum HealthError {
     #[error("failed to connect for a gRPC health check: {0}")]
     Connect(tonic::transport::Error),
-    #[error("service unhealthy: {}", .0.message())]
+    #[error("error: this server does not implement the grpc health protocol (grpc.health.v1.Health): {}", .0.message())]
+    Unimplemented(tonic::Status),
+    #[error("error: health rpc probe failed: rpc error: code = {:?} desc = {}", .0.code(), .0.message())]
     Call(tonic::Status),
-    #[error("service unhealthy (responded with status {0})")]
-    NotServing(i32),
+    #[error("service unhealthy (responded with {0:?})")]
+    NotServing(&'static str),
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -62,9 +64,14 @@ pub(crate) async fn check(stream: BoxedIo, service: &str) -> Result<(), HealthEr
     let response = client
         .unary(request, path, codec)
         .await
-        .map_err(HealthError::Call)?;
+        .map_err(|status| match status.code() {
+            tonic::Code::Unimplemented => HealthError::Unimplemented(status),
+            _ => HealthError::Call(status),
+        })?;
     match response.into_inner().status {
         1 => Ok(()),
-        status => Err(HealthError::NotServing(status)),
+        2 => Err(HealthError::NotServing("NOT_SERVING")),
+        3 => Err(HealthError::NotServing("SERVICE_UNKNOWN")),
+        _ => Err(HealthError::NotServing("UNKNOWN")),
     }
 }

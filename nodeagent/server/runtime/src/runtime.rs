@@ -22,6 +22,7 @@ use nodeagent_server_host::host::DiskUsage;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
+use tonic::Code;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RuntimeError {
@@ -29,6 +30,9 @@ pub enum RuntimeError {
     NotFound(String),
     #[error("{0}")]
     Failed(String),
+    /// A failure with a status code other than `Unknown`.
+    #[error("{1}")]
+    Rejected(Code, String),
     /// The runtime cannot be reached; nothing is known about the outcome.
     #[error("container runtime is down: {0}")]
     Unavailable(String),
@@ -40,12 +44,13 @@ impl RuntimeError {
     /// Formats the error as grpc-go does. Some of the kubelet's messages have this form.
     pub fn with_code(&self) -> String {
         let (code, text) = match self {
-            Self::NotFound(text) => ("NotFound", text.as_str()),
-            Self::Failed(text) => ("Unknown", text.as_str()),
-            Self::Unavailable(text) => ("Unavailable", text.as_str()),
-            Self::TimedOut => ("DeadlineExceeded", "context deadline exceeded"),
+            Self::NotFound(text) => (Code::NotFound, text.as_str()),
+            Self::Failed(text) => (Code::Unknown, text.as_str()),
+            Self::Unavailable(text) => (Code::Unavailable, text.as_str()),
+            Self::Rejected(code, text) => (*code, text.as_str()),
+            Self::TimedOut => (Code::DeadlineExceeded, "context deadline exceeded"),
         };
-        format!("rpc error: code = {code} desc = {text}")
+        format!("rpc error: code = {code:?} desc = {text}")
     }
 }
 

@@ -85,8 +85,12 @@ fn last_ended<'a>(status: &'a PodStatus, container: &str) -> Option<&'a str> {
 fn waiting_reason(status: &PodStatus, container: &str) -> String {
     let found = statuses(status).find(|s| s.name == container);
     let waiting = found.and_then(|s| s.state.as_ref()?.waiting.as_ref());
-    let reason = waiting.and_then(|w| w.reason.clone());
-    reason.unwrap_or_else(|| "ContainerCreating".to_owned())
+    let text = match waiting.and_then(|w| w.reason.as_deref()) {
+        Some("ErrImagePull") => "image can't be pulled",
+        Some("ImagePullBackOff") => "trying and failing to pull image",
+        reason => reason.unwrap_or("ContainerCreating"),
+    };
+    text.to_owned()
 }
 
 fn statuses(status: &PodStatus) -> impl Iterator<Item = &ContainerStatus> {

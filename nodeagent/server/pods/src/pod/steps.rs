@@ -23,7 +23,7 @@ use nodeagent_core::{
 };
 use nodeagent_server_runtime::containerd::Preload;
 use nodeagent_server_runtime::context::Context;
-use nodeagent_server_runtime::runtime::{self, HandlerFeatures};
+use nodeagent_server_runtime::runtime::{self, HandlerFeatures, RuntimeError};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
@@ -204,9 +204,15 @@ pub(super) async fn stop_sandbox(
         return ActionResult::SandboxStopped { id };
     };
     context.trials.doubt();
-    let text = format!("error killing pod: {}", without_ids(&error.with_code()));
-    context.warn(model, None, "FailedKillPod", &text);
+    report_kill(context, model, "KillPodSandbox", &model.uid, &error);
     free(id, Err(error), shared, "stop a sandbox").await
+}
+
+fn report_kill(context: &Context, model: &PodModel, action: &str, target: &str, error: &RuntimeError) {
+    let error = without_ids(&error.with_code());
+    let text =
+        format!("error killing pod: failed to {action:?} for {target:?} with {action}Error: {error:?}");
+    context.warn(model, None, "FailedKillPod", &text);
 }
 
 pub fn sandbox_of(context: &Context, model: &PodModel, attempt: u32) -> SandboxConfig {
@@ -395,6 +401,9 @@ pub(super) async fn stop_container(
         Ok(()) => true,
         Err(error) => {
             tracing::warn!( container = %name, %error, "failed to stop a container");
+            if *cause == StopCause::PodStops {
+                report_kill(context, model, "KillContainer", name, &error);
+            }
             false
         }
     }

@@ -211,7 +211,8 @@ impl From<tonic::Status> for RuntimeError {
             tonic::Code::Unavailable => Self::Unavailable(message),
             tonic::Code::DeadlineExceeded => Self::TimedOut,
             _ if crate::grpc_client::is_connection_broken(&status) => Self::Unavailable(message),
-            _ => Self::Failed(message),
+            tonic::Code::Unknown => Self::Failed(message),
+            code => Self::Rejected(code, message),
         }
     }
 }
