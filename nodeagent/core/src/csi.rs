@@ -39,7 +39,7 @@ pub struct CsiRecord {
     pub driver: String,
     #[serde(rename = "volumeHandle")]
     pub handle: String,
-    /// The name of the VolumeAttachment. Empty if the volume needs no attaching.
+    /// The name of the VolumeAttachment. Earlier releases left it out if the volume needs none.
     #[serde(rename = "attachmentID", default, skip_serializing_if = "String::is_empty")]
     pub attachment: String,
     /// `Persistent` or `Ephemeral`.
@@ -61,6 +61,13 @@ pub struct CsiRecord {
         skip_serializing_if = "Option::is_none"
     )]
     unpublished: Option<String>,
+    /// Set if the volume needs no VolumeAttachment.
+    #[serde(
+        rename = "trireme.io/unattached",
+        default,
+        skip_serializing_if = "Option::is_none"
+    )]
+    unattached: Option<String>,
 }
 
 const PERSISTENT: &str = "Persistent";
@@ -116,11 +123,8 @@ impl CsiVolume {
         CsiRecord {
             driver: self.driver.clone(),
             handle: self.handle.clone(),
-            attachment: if is_attached {
-                self.attachment(node)
-            } else {
-                String::new()
-            },
+            attachment: self.attachment(node),
+            unattached: (!is_attached).then(|| "true".to_owned()),
             mode: self.lifecycle_mode().to_owned(),
             name: self.name.clone(),
             node: node.to_owned(),
@@ -184,6 +188,10 @@ impl CsiRecord {
             unpublished: Some("true".to_owned()),
             ..self.clone()
         }
+    }
+
+    pub fn needs_attachment(&self) -> bool {
+        !self.attachment.is_empty() && self.unattached.is_none()
     }
 
     pub fn may_be_published(&self) -> bool {
@@ -260,11 +268,12 @@ mod tests {
         assert_eq!(
             serde_json::to_value(&record).expect("JSON"),
             json!({"driverName": "example.com", "volumeHandle": "v1", "volumeLifecycleMode": "Persistent",
-                "specVolID": "pv", "nodeName": "n1"})
+                "specVolID": "pv", "nodeName": "n1", "attachmentID": volume.attachment("n1"), "trireme.io/unattached": "true"})
         );
         let old = json!({"driverName": "example.com", "volumeHandle": "v1"});
         let old: CsiRecord = serde_json::from_value(old).expect("a record");
         assert!(old.is_staged() && old.may_be_published());
+        assert!(!old.needs_attachment() && !record.needs_attachment());
     }
 
     #[test]

@@ -119,6 +119,9 @@ pub enum VolumeError {
     NotFound { kind: &'static str, name: String },
     #[error("{}references non-existent {kind} key: {key}", if *.kind == "config" { "configmap " } else { "" })]
     KeyMissing { kind: &'static str, key: String },
+    /// The errors of a projected volume's sources.
+    #[error("[{}]", listed(.0))]
+    Several(Vec<Self>),
     #[error("invalid path \"{0}\"")]
     Path(String),
     /// The feature, and what to do instead.
@@ -136,6 +139,39 @@ pub enum VolumeError {
     Downward(String),
     #[error(transparent)]
     TooLarge(#[from] TooLarge),
+}
+
+fn listed(errors: &[VolumeError]) -> String {
+    Vec::from_iter(errors.iter().map(ToString::to_string)).join(", ")
+}
+
+/// The sources and keys that a projected volume lacks, so that one event names them all.
+#[derive(Default)]
+struct Missing(Vec<VolumeError>);
+
+impl Missing {
+    /// An event has no room for more.
+    const MAX: usize = 32;
+
+    fn note(&mut self, result: Result<(), VolumeError>) -> Result<(), VolumeError> {
+        match result {
+            Err(error @ (VolumeError::NotFound { .. } | VolumeError::KeyMissing { .. })) => {
+                if self.0.len() < Self::MAX && !self.0.contains(&error) {
+                    self.0.push(error);
+                }
+                Ok(())
+            }
+            other => other,
+        }
+    }
+
+    fn check(mut self) -> Result<(), VolumeError> {
+        match self.0.len() {
+            0 => Ok(()),
+            1 => Err(self.0.remove(0)),
+            _ => Err(VolumeError::Several(self.0)),
+        }
+    }
 }
 
 struct Files {
@@ -237,14 +273,29 @@ pub fn volume_plan(
         }
     } else if let Some(source) = &volume.projected {
         let mode = source.default_mode.unwrap_or(DEFAULT_MODE);
+        let mut missing = Missing::default();
         for part in source.sources.iter().flatten() {
             if let Some(c) = &part.config_map {
                 let optional = c.optional == Some(true);
-                config_map(&mut files, sources, &c.name, c.items.as_deref(), mode, optional)?;
+                missing.note(config_map(
+                    &mut files,
+                    sources,
+                    &c.name,
+                    c.items.as_deref(),
+                    mode,
+                    optional,
+                ))?;
             }
             if let Some(s) = &part.secret {
                 let optional = s.optional == Some(true);
-                secret(&mut files, sources, &s.name, s.items.as_deref(), mode, optional)?;
+                missing.note(secret(
+                    &mut files,
+                    sources,
+                    &s.name,
+                    s.items.as_deref(),
+                    mode,
+                    optional,
+                ))?;
             }
             for item in part.downward_api.iter().flat_map(|d| d.items.iter().flatten()) {
                 downward(&mut files, model, item, sources, mode)?;
@@ -267,6 +318,7 @@ pub fn volume_plan(
                 return Err(VolumeError::Unsupported("podCertificate", "use a Secret"));
             }
         }
+        missing.check()?;
     } else {
         return Err(unsupported::of_pod(volume));
     }
@@ -443,6 +495,21 @@ mod tests {
             Ok(VolumePlan::Files { tokens, .. }) => (tokens[0].mode, tokens[0].owner),
             other => panic!("{other:?}"),
         }
+    }
+
+    #[test]
+    fn a_projection_names_each_missing_source_once() {
+        let sources = ["configMap", "secret", "secret"].map(|kind| json!({kind: {"name": "o"}}));
+        let volume = serde_json::from_value(json!({"projected": {"sources": sources}})).unwrap();
+        let plan = volume_plan(
+            &PodModel::new(Arc::default()),
+            &volume,
+            &EnvironmentSources::default(),
+        );
+        assert_eq!(
+            plan.unwrap_err().to_string(),
+            r#"[configmap "o" not found, secret "o" not found]"#
+        );
     }
 
     #[test]

@@ -192,6 +192,9 @@ pub trait NodeHost: Send + Sync + 'static {
     async fn write_file(&self, path: &Path, data: &[u8], mode: u32) -> io::Result<()>;
     /// Replaces a file atomically and durably. Only the agent can read it.
     async fn replace_file(&self, path: &Path, data: &[u8]) -> io::Result<()>;
+    async fn set_mode(&self, _path: &Path, _mode: u32) -> io::Result<()> {
+        Ok(())
+    }
     /// Writes and syncs a nameless file in `directory`.
     async fn try_write(&self, directory: &Path) -> io::Result<()>;
     async fn read_file(&self, path: &Path) -> io::Result<Vec<u8>>;

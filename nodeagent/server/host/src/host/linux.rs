@@ -190,6 +190,18 @@ impl NodeHost for LinuxHost {
         .await
     }
 
+    async fn set_mode(&self, path: &Path, mode: u32) -> io::Result<()> {
+        let path = path.to_owned();
+        blocking(move || {
+            // Even the same mode would be written to the disk.
+            if path.metadata()?.mode() & 0o7777 == mode {
+                return Ok(());
+            }
+            fs::set_permissions(path, fs::Permissions::from_mode(mode))
+        })
+        .await
+    }
+
     async fn try_write(&self, directory: &Path) -> io::Result<()> {
         let directory = directory.to_owned();
         blocking(move || {
@@ -436,6 +448,10 @@ impl NodeHost for LinuxHost {
             "DirectoryOrCreate" if !path.try_exists()? => {
                 fs::create_dir_all(path)?;
                 fs::set_permissions(path, fs::Permissions::from_mode(0o755))?;
+            }
+            "FileOrCreate" if path.parent().is_some_and(|parent| !parent.exists()) => {
+                let text = format!("open {}: no such file or directory", path.display());
+                return Err(io::Error::new(io::ErrorKind::NotFound, text));
             }
             "FileOrCreate" if !path.try_exists()? => {
                 // Never truncate: somebody may have created the file since the check.

@@ -51,7 +51,7 @@ pub(super) async fn set_up(
         csi_records::save(context, &dir, &record.unpublished()).await?;
     }
     drop(guard);
-    let publish_context = if record.attachment.is_empty() {
+    let publish_context = if !record.needs_attachment() {
         HashMap::new()
     } else {
         // Report the volume as in use first, so that it can't be detached after we have seen it attached.

@@ -158,7 +158,10 @@ pub(super) async fn exists(context: &Context, dir: &Path) -> io::Result<bool> {
 
 pub(super) async fn save(context: &Context, dir: &Path, record: &CsiRecord) -> Result<(), CheckpointError> {
     context.csi_drivers.released.lock().remove(&record.unique_name());
-    context.host.sync_state(&file(dir), record).await
+    context.host.sync_state(&file(dir), record).await?;
+    let path = dir.join(RECORD);
+    let opened = context.host.set_mode(&path, 0o644).await;
+    opened.map_err(|error| CheckpointError::Write { path, error })
 }
 
 /// Removes the mount point, record and directory of a volume that its driver has given up.
@@ -183,7 +186,7 @@ pub async fn in_use(context: &Context) -> Vec<String> {
             match load(context, &dir).await {
                 Ok(record) => names.extend(
                     record
-                        .filter(|r| !r.attachment.is_empty())
+                        .filter(CsiRecord::needs_attachment)
                         .map(|r| r.unique_name()),
                 ),
                 Err(error) => problem = Some(error.into()),

@@ -81,7 +81,7 @@ pub(super) async fn release(context: &Context, record: &CsiRecord) -> Result<(),
     for parent in [devices.join("publish"), devices] {
         context.host.remove_if_empty(&parent.join(&record.name)).await?;
     }
-    if !record.attachment.is_empty() {
+    if record.needs_attachment() {
         drivers.released.lock().insert(record.unique_name());
         context.status_due.notify_one();
     }
