@@ -5,7 +5,7 @@ use nodeagent_core::FileEntry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
-use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _, chown, symlink};
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _, chown, lchown, symlink};
 use std::path::Path;
 
 const DATA: &str = "..data";
@@ -139,7 +139,10 @@ fn link_names(directory: &Path, files: &BTreeMap<String, FileEntry>) -> io::Resu
     for name in wanted {
         let link = directory.join(name);
         if fs::symlink_metadata(&link).is_err() {
-            symlink(Path::new(DATA).join(name), link)?;
+            symlink(Path::new(DATA).join(name), &link)?;
+            if let Some(owner) = files.get(name).and_then(|file| file.owner) {
+                lchown(&link, Some(owner), None)?;
+            }
         }
     }
     Ok(())

@@ -16,6 +16,7 @@ use nodeagent_server_runtime::context::Context;
 use nodeagent_server_runtime::csi::Driver;
 use nodeagent_server_runtime::plugins::update_limits;
 use proto::csi::{CapacityRange, NodeExpandVolumeRequest, NodePublishVolumeRequest, NodeStageVolumeRequest};
+use serde_json::json;
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -339,12 +340,19 @@ async fn account_tokens(
     for wanted in driver_spec.token_requests.iter().flatten() {
         let audience = Some(wanted.audience.as_str()).filter(|audience| !audience.is_empty());
         let token = tokens::fetch(context, model, audience, wanted.expiration_seconds).await?;
-        found.insert(&wanted.audience, token);
+        // The fields have the order of Go's struct.
+        let text = format!(
+            r#"{}:{{"token":{},"expirationTimestamp":{}}}"#,
+            json!(wanted.audience),
+            json!(token.token),
+            json!(token.expiration_timestamp)
+        );
+        found.insert(&wanted.audience, text);
     }
     if found.is_empty() {
         return Ok(None);
     }
-    let text = serde_json::to_string(&found)?;
+    let text = format!("{{{}}}", Vec::from_iter(found.into_values()).join(","));
     Ok(Some(text))
 }
 

@@ -18,8 +18,6 @@ pub(in crate::pod) enum MountError {
     #[error(transparent)]
     Io(#[from] std::io::Error),
     #[error(transparent)]
-    Json(#[from] serde_json::Error),
-    #[error(transparent)]
     Record(#[from] CheckpointError),
     #[error(transparent)]
     Driver(#[from] DriverError),
