@@ -48,7 +48,8 @@ pub use probe::{
 };
 pub use runtime_spec::{
     CapabilitySet, ContainerConfig, Device, LinuxResources, Mount, MountPropagation, NamespaceMode,
-    Namespaces, PortMapping, SandboxConfig, SecurityContext, SecurityProfile, UserRange, annotation, label,
+    Namespaces, PortMapping, SandboxConfig, SeLinuxLabel, SecurityContext, SecurityProfile, UserRange,
+    annotation, label,
 };
 pub use status::{StatusInputs, is_own_condition};
 

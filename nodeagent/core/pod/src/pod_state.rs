@@ -298,7 +298,7 @@ impl PodState {
         if observed.containers.iter().any(ObservedContainer::is_running) {
             self.pod_resources
                 .get_or_insert_with(|| pod_resources(&model.allocated));
-        } else {
+        } else if self.resize_report.started.is_none() || self.terminating_since.is_some() {
             // No container runs. The pod's cgroup gets the current resources when a sandbox or container next starts.
             self.pod_resources = None;
         }

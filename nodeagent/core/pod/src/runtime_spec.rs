@@ -93,6 +93,15 @@ impl UserRange {
     }
 }
 
+/// The runtime chooses the parts that are empty.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SeLinuxLabel {
+    pub user: String,
+    pub role: String,
+    pub type_: String,
+    pub level: String,
+}
+
 /// A seccomp or AppArmor profile.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum SecurityProfile {
@@ -137,6 +146,7 @@ pub struct SandboxConfig {
     /// Whether the groups that the image defines for its user are ignored (`supplementalGroupsPolicy: Strict`).
     pub strict_groups: bool,
     pub seccomp: SecurityProfile,
+    pub se_linux: Option<SeLinuxLabel>,
     pub runtime_handler: String,
     /// The sum of the containers' resources, by which runtimes size a virtual machine.
     pub resources: LinuxResources,
@@ -195,6 +205,7 @@ pub struct SecurityContext {
     pub no_new_privileges: bool,
     pub capabilities: CapabilitySet,
     pub seccomp: SecurityProfile,
+    pub se_linux: Option<SeLinuxLabel>,
     /// The AppArmor profile. `None` leaves the choice to the runtime.
     pub app_armor: Option<SecurityProfile>,
     /// The paths to hide from the container. The list is empty for `procMount: Unmasked`.

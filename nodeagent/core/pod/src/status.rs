@@ -36,8 +36,7 @@ pub(crate) fn pod_status(
     now: Timestamp,
 ) -> PodStatus {
     let api = model.pod.status.clone().unwrap_or_default();
-    if state.removed || (model.api_phase_is_terminal() && observed.containers.is_empty()) {
-        // The pod was removed, or has finished and has no containers left. So keep its last reported status.
+    if state.removed || is_final(model, observed, &api) {
         return PodStatus {
             observed_generation: model.pod.metadata.generation,
             ..api
@@ -82,18 +81,22 @@ pub(crate) fn pod_status(
     } else {
         &[]
     };
+    // A pod that is deleted before it has started keeps saying what it has waited for.
+    let was_pending = model.is_deleted()
+        && cause.is_none()
+        && phase::phase(model, state, &init, &regular, false) == "Pending";
     let mut conditions = conditions::conditions(
         &conditions::Inputs {
             model,
             init: &init,
             regular: &regular,
-            phase,
+            phase: if was_pending { "Pending" } else { phase },
             resizing: resizing(model, observed, state).filter(|_| state.resize_pending.is_none()),
             restarting,
             resize_pending: state.resize_pending.as_ref().filter(|_| !has_ended),
             resize_generation: state.resize_report.started,
             disruption: state.cause.as_ref().and_then(|cause| cause.disruption()),
-            sandbox_ready: observed.ready_sandbox().is_some() && !ips.is_empty(),
+            sandbox_ready: observed.ready_sandbox().is_some() && !ips.is_empty() && (still || !has_ended),
         },
         api.conditions.as_deref().unwrap_or_default(),
         now,
@@ -135,6 +138,18 @@ pub(crate) fn pod_status(
         allocated_resources: wanted.requests.clone().filter(|_| was_admitted),
         ..api
     }
+}
+
+/// Whether the stored status has the pod's end, and the containers that could add to it are gone or being removed.
+fn is_final(model: &PodModel, observed: &PodObservation, api: &PodStatus) -> bool {
+    let mut reported = api
+        .init_container_statuses
+        .iter()
+        .chain(&api.container_statuses)
+        .flatten();
+    let is_complete =
+        reported.all(|status| status.state.as_ref().is_none_or(|state| state.running.is_none()));
+    model.api_phase_is_terminal() && (observed.containers.is_empty() || model.is_deleted() && is_complete)
 }
 
 /// Returns `status.resources`. A running pod reports only the limits that its cgroup has.

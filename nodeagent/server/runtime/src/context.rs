@@ -25,6 +25,7 @@ use kube::{Client, Resource as _};
 use kubeclient::{EventKind, EventRecorder, Store};
 use nodeagent_core::{
     ContainerKind, DnsSettings, NodeInfo, NodeResources, PodModel, Registries, Reservations, StatusInputs,
+    binary_quantity,
 };
 use nodeagent_server_host::config::NodeAgentConfig;
 use nodeagent_server_host::host::{HostFacts, NodeHost};
@@ -145,10 +146,13 @@ impl Context {
         let memory_bytes = left.memory_bytes.saturating_sub(huge_pages.total_bytes()).max(0);
         let mut all = BTreeMap::from([
             ("cpu".to_owned(), cpu_quantity(left.cpu_milli)),
-            ("memory".to_owned(), Quantity(format!("{}Ki", memory_bytes >> 10))),
+            (
+                "memory".to_owned(),
+                Quantity(binary_quantity(memory_bytes & !1023)),
+            ),
             (
                 "ephemeral-storage".to_owned(),
-                Quantity(left.storage_bytes.to_string()),
+                Quantity(binary_quantity(left.storage_bytes)),
             ),
             ("pods".to_owned(), Quantity(self.config.max_pods.to_string())),
         ]);

@@ -557,9 +557,7 @@ async fn host_users_false_has_the_outcome_that_fits_the_installed_runtime() {
         eventually("a rejection", || {
             let events = world.api.list("events");
             let mut texts = events.iter().filter_map(|event| event["message"].as_str());
-            texts.any(|text| {
-                text.contains("user namespaces (hostUsers: false) are not supported by containerd")
-            })
+            texts.any(|text| text.contains("runtime does not support user namespaces"))
         })
         .await;
     }

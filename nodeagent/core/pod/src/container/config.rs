@@ -6,7 +6,7 @@ use super::ConfigError;
 use super::annotations::annotations;
 use super::environment::{EnvironmentSources, environment};
 use super::resources::{PodCgroups, container_resources, qos_class, sandbox_resources};
-use super::security::{ImageUser, has_strict_groups, security_context};
+use super::security::{ImageUser, has_strict_groups, se_linux_label, security_context};
 use super::variables::{MAX_PROCESS_BYTES, expand};
 use crate::cgroup_driver::CgroupDriver;
 use crate::huge_pages::HugePages;
@@ -115,6 +115,7 @@ pub fn sandbox_config(
         supplemental_groups: pod_groups(model),
         strict_groups: has_strict_groups(model),
         seccomp: SecurityProfile::RuntimeDefault,
+        se_linux: security.se_linux_options.as_ref().map(se_linux_label),
         runtime_handler: String::new(),
         resources,
         overhead,

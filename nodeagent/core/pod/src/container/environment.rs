@@ -23,6 +23,8 @@ pub struct EnvironmentSources {
     pub services: BTreeMap<String, String>,
     /// The files in volumes that define variables, by volume and path. Missing files aren't in the map.
     pub files: BTreeMap<(String, String), String>,
+    /// Where those volumes are on the machine.
+    pub volume_paths: BTreeMap<String, String>,
     pub pod_ips: Vec<String>,
     pub host_ips: Vec<String>,
     pub allocatable: BTreeMap<String, Quantity>,
@@ -141,10 +143,8 @@ fn from_file(
         None => None,
     };
     if value.is_none() && reference.optional != Some(true) {
-        let text = format!(
-            "environment variable key {key:?} not found in file {path:?} of volume {:?}",
-            location.0
-        );
+        let volume = sources.volume_paths.get(&location.0).unwrap_or(&location.0);
+        let text = format!("environment variable key {key:?} not found in file \"{volume}/{path}\"");
         return Err(ConfigError::Invalid(text));
     }
     Ok(value)

@@ -3,7 +3,7 @@
 use super::app_armor::app_armor;
 use super::{ConfigError, RootUser};
 use crate::pod_model::{PodContainer, PodModel};
-use crate::runtime_spec::{CapabilitySet, SecurityContext, SecurityProfile};
+use crate::runtime_spec::{CapabilitySet, SeLinuxLabel, SecurityContext, SecurityProfile};
 use k8s_openapi::api::core::v1::{SELinuxOptions, SeccompProfile as ApiSeccomp};
 
 /// Paths that are hidden from an unprivileged container, as in the examples of runtime-spec and
@@ -48,12 +48,30 @@ pub fn has_strict_groups(model: &PodModel) -> bool {
 
 /// Whether the container or its pod asks for an SELinux label.
 pub fn has_se_linux_options(model: &PodModel, container: &PodContainer) -> bool {
-    let pod = model.security_context();
-    let own = container.spec.security_context.as_ref();
-    let options = own
-        .and_then(|c| c.se_linux_options.as_ref())
-        .or(pod.and_then(|p| p.se_linux_options.as_ref()));
-    options.is_some_and(|options| *options != SELinuxOptions::default())
+    se_linux_options(model, container).is_some_and(|options| *options != SELinuxOptions::default())
+}
+
+fn se_linux_options<'a>(model: &'a PodModel, container: &'a PodContainer) -> Option<&'a SELinuxOptions> {
+    let own = || {
+        container
+            .spec
+            .security_context
+            .as_ref()?
+            .se_linux_options
+            .as_ref()
+    };
+    own().or_else(|| model.security_context()?.se_linux_options.as_ref())
+}
+
+pub(super) fn se_linux_label(options: &SELinuxOptions) -> SeLinuxLabel {
+    let parts = [&options.user, &options.role, &options.type_, &options.level];
+    let [user, role, type_, level] = parts.map(|part| part.clone().unwrap_or_default());
+    SeLinuxLabel {
+        user,
+        role,
+        type_,
+        level,
+    }
 }
 
 pub(super) fn security_context(
@@ -123,6 +141,7 @@ pub(super) fn security_context(
             })
             .unwrap_or_default(),
         seccomp: seccomp(profile),
+        se_linux: se_linux_options(model, container).map(se_linux_label),
         app_armor: app_armor(&model.pod, &container.spec)?,
         masked_paths: paths(&masked),
         readonly_paths: paths(&READ_ONLY),

@@ -162,9 +162,18 @@ fn next(resource: &str, pod: &ResizeStep, behind: &[Behind<'_>]) -> Option<Actio
         name: one.running.name.clone(),
         step: one.whole.part(resource, &[Side::Limits, Side::Requests]),
     });
-    of_pod(Side::Limits, Ordering::Greater)
-        .or_else(|| of_pod(Side::Requests, Ordering::Greater))
-        .or(of_container)
-        .or_else(|| of_pod(Side::Requests, Ordering::Less))
-        .or_else(|| of_pod(Side::Limits, Ordering::Less))
+    // A first CPU limit can't be below that of a container, because there is none.
+    let is_first_limit = resource == "cpu" && limited(Some(&pod.from), resource).is_none();
+    of_pod(
+        Side::Limits,
+        if is_first_limit {
+            Ordering::Less
+        } else {
+            Ordering::Greater
+        },
+    )
+    .or_else(|| of_pod(Side::Requests, Ordering::Greater))
+    .or(of_container)
+    .or_else(|| of_pod(Side::Requests, Ordering::Less))
+    .or_else(|| of_pod(Side::Limits, Ordering::Less))
 }

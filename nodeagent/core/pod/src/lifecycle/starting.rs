@@ -35,10 +35,10 @@ pub(super) fn plan(
         wake,
     };
     step.stop_unhealthy_or_outdated();
+    resizing::plan(model, observed, step.state, now, step.actions, step.wake);
     let initialized = step.initialize();
     step.start_others(initialized);
     step.remove_leftovers();
-    resizing::plan(model, observed, state, now, actions, wake);
 }
 
 /// Stops the containers of a lost sandbox and the sandbox itself, then creates a new one.
@@ -197,7 +197,7 @@ impl Step<'_> {
 
     fn start(&mut self, container: &PodContainer, latest: Option<&ObservedContainer>) {
         let name = container.name();
-        if self.state.starting.contains(name) {
+        if self.state.starting.contains(name) || self.state.is_resizing {
             return;
         }
         if latest.is_none()

@@ -33,8 +33,8 @@ const ELSEWHERE: [&str; 8] = [
     // These belong to volumes.
     "PodSpec: volumes; PodSecurityContext: fsGroupChangePolicy; Container: volumeMounts volumeDevices;
      EphemeralContainerCommon: volumeMounts volumeDevices",
-    // Labels aren't applied, and a pod with `seLinuxOptions` gets an event that says so.
-    "SELinuxOptions: user role type level; PodSecurityContext: seLinuxChangePolicy",
+    // Volumes aren't relabelled.
+    "PodSecurityContext: seLinuxChangePolicy",
     // The kubelet ignores these on Linux too.
     "PodSecurityContext: windowsOptions; SecurityContext: windowsOptions",
 ];

@@ -12,7 +12,7 @@ fn resources_changed_in_place_are_applied_without_a_restart() {
     let mut story = Story::new(one(json!({})));
     story.settle();
     story.pod["spec"]["containers"][0]["resources"] = json!({"limits": {"cpu": "1"}});
-    assert_eq!(story.settle(), ["resize c-0", "resize pod"]);
+    assert_eq!(story.settle(), ["resize pod", "resize c-0"]);
     assert!(story.settle().is_empty());
 }
 
@@ -25,7 +25,7 @@ fn resources_that_need_a_new_container_get_one() {
     story.pod["spec"]["containers"][0]["resources"]["limits"]["cpu"] = json!("2");
     assert_eq!(story.settle(), ["resize pod", "resize c-0"]);
     story.pod["spec"]["containers"][0]["resources"]["limits"]["memory"] = json!("2Gi");
-    assert_eq!(story.settle(), ["stop c-0 30", "start c 1"]);
+    assert_eq!(story.settle(), ["stop c-0 30", "resize pod", "start c 1"]);
 }
 
 #[test]

@@ -177,3 +177,17 @@ fn a_pod_that_the_node_stops_for_its_own_sake_says_so() {
         );
     }
 }
+
+#[test]
+fn the_removal_of_a_pods_containers_leaves_its_last_status_alone() {
+    let mut story = Story::new(one(json!({})));
+    story.settle();
+    story.exit("c-0", 1);
+    story.settle();
+    story.pod["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:30Z");
+    story.exit("c-1", 0);
+    let last = story.step().status;
+    assert_eq!(story.condition("PodReadyToStartContainers"), "False");
+    story.observed.containers.pop();
+    assert_eq!(story.step().status, last);
+}

@@ -11,6 +11,7 @@ use super::manager::PodManager;
 use anyhow::{Context as _, ensure};
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::{Pod, PodStatus, Toleration};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kubeclient::{Writer, object_key};
 use nodeagent_core::CONFIG_SOURCE;
 use nodeagent_server_runtime::context::Context;
@@ -131,7 +132,11 @@ async fn read(
         };
         found.texts.insert(name.clone(), text.clone());
         match pod(&text, &path, &context.config.node_name, existing) {
-            Ok(yaml::Object { value: pod, ignored }) => {
+            Ok(yaml::Object {
+                value: mut pod,
+                ignored,
+            }) => {
+                pod.metadata.creation_timestamp = Some(Time(context.now()));
                 let ignored = ignored
                     .iter()
                     .map(|part| format!("a part of {} is ignored: {part}", path.display()));

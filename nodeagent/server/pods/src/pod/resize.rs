@@ -54,10 +54,21 @@ pub(super) async fn pod(
     if let Some(sandbox) = observed.ready_sandbox() {
         let mut config = sandbox_of(context, model, sandbox.attempt);
         let overhead = &config.overhead;
+        // The kubelet passes on what a cgroup without a limit has.
+        let no_memory_limit = if context.host_facts.has_cgroup_v2 {
+            -1
+        } else {
+            i64::MAX & !0xfff
+        };
+        let net = |limit: i64, overhead: i64, none: i64| if limit > 0 { limit - overhead } else { none };
         config.resources = LinuxResources {
             cpu_shares: (new.cpu_shares - overhead.cpu_shares).max(0),
-            cpu_quota_us: (new.cpu_quota_us - overhead.cpu_quota_us).max(0),
-            memory_limit_bytes: (new.memory_limit_bytes - overhead.memory_limit_bytes).max(0),
+            cpu_quota_us: net(new.cpu_quota_us, overhead.cpu_quota_us, -1),
+            memory_limit_bytes: net(
+                new.memory_limit_bytes,
+                overhead.memory_limit_bytes,
+                no_memory_limit,
+            ),
             ..new.clone()
         };
         // Some runtimes that lack this call don't say so by their status code.

@@ -64,6 +64,7 @@ pub(super) async fn add_files(
         let dir = volumes
             .get(&volume)
             .with_context(|| format!("cannot find the volume {volume:?} referenced by fileKeyRef"))?;
+        sources.volume_paths.insert(volume.clone(), dir.clone());
         let read = context.host.read_in_volume(Path::new(dir), &path, MAX_ENV_FILE);
         match read.await {
             Ok(data) => {

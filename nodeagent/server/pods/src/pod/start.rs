@@ -19,7 +19,7 @@ use nodeagent_core::{
 use nodeagent_server_runtime::context::Context;
 use std::collections::BTreeMap;
 use std::fmt::Display;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// Linux's limit for a path.
@@ -102,7 +102,7 @@ async fn create(
 ) -> Result<String, ActionError> {
     let _guard = shared.creating.lock().await;
     let name = container.name();
-    if has_se_linux_options(model, container) {
+    if has_se_linux_options(model, container) && context.config.external_runtime.is_none() {
         // Only warn, because upstream runs pods with SELinux options on nodes without SELinux, and common Helm charts
         // rely on that.
         let text = "seLinuxOptions are ignored: this node does not apply SELinux labels";
@@ -149,12 +149,12 @@ async fn create(
     sources::add_files(context, container, &paths.volumes, &mut sources)
         .await
         .map_err(|error| config_error(&error))?;
-    prepare_files(context, model, &dir, target, &ips, &mut paths)
-        .await
-        .map_err(|error| config_error(&error))?;
     let variables = environment(model, container, &sources).map_err(|error| config_error(&error))?;
     let variables: BTreeMap<String, String> = variables.into_iter().collect();
     paths.sub_paths = sub_paths(context, &dir, container, &mounted, &variables)
+        .await
+        .map_err(|error| config_error(&error))?;
+    let termination_log = prepare_files(context, model, &dir, target, &ips, &mut paths)
         .await
         .map_err(|error| config_error(&error))?;
     if let Some(target_name) = &container.target {
@@ -163,6 +163,9 @@ async fn create(
     let facts = context.node_info();
     let mut config = container_config(model, container, target.attempt, &sources, &paths, &facts)
         .map_err(|error| config_error(&error))?;
+    // The container must be able to write its termination message as any user.
+    let written = context.host.write_file(&termination_log, b"", 0o666).await;
+    written.map_err(|error| config_error(&error))?;
     if context.config.seccomp_default {
         config.security.default_seccomp(model, container);
     }
@@ -210,7 +213,7 @@ async fn add_devices(
     started.context("device plugin PreStartContainer rpc failed with err")
 }
 
-/// Writes the container's `/etc/hosts` and its empty termination message file.
+/// Writes the container's `/etc/hosts`. Returns the path for its termination message.
 async fn prepare_files(
     context: &Context,
     model: &PodModel,
@@ -218,7 +221,7 @@ async fn prepare_files(
     target: &ContainerAttempt,
     ips: &[String],
     paths: &mut VolumePaths,
-) -> std::io::Result<()> {
+) -> std::io::Result<PathBuf> {
     let hosts = dir.writable(context, Path::new(directory::HOSTS)).await?;
     let node_hosts = if model.host_network() {
         let text = context.host.read_file(Path::new("/etc/hosts")).await;
@@ -237,10 +240,12 @@ async fn prepare_files(
     paths.hosts_file = Some(hosts.to_string_lossy().into_owned());
     let logs = dir.writable(context, Path::new(directory::CONTAINERS)).await?;
     let log = logs.join(directory::termination_log(&target.name, target.attempt));
-    // The container must be able to write its termination message as any user.
-    context.host.write_file(&log, b"", 0o666).await?;
+    context
+        .host
+        .create_group_directory(&logs.join(&target.name))
+        .await?;
     paths.termination_log = Some(log.to_string_lossy().into_owned());
-    Ok(())
+    Ok(log)
 }
 
 async fn sub_paths(

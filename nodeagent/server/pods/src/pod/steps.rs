@@ -262,14 +262,10 @@ pub(super) async fn create_sandbox(
             return Err(ActionError::rejection("UnexpectedAdmissionError", text));
         }
     }
-    shared.volumes.prepare(context, model, &[], &shared.pulls).await?;
-    if let Err(error) = context.device_claims.prepare(model).await {
-        let text = format!("Failed to prepare dynamic resources: {error}");
-        return failed("FailedPrepareDynamicResources", text);
-    }
     let host = &context.host;
     let cgroups = PodCgroups::new(&context.config.cgroup_root, qos_class(&model.pod), &model.uid);
     let made = async {
+        directory::PodDirectory::create(context, &model.uid).await?;
         host.create_directory(&context.log_dir(model)).await?;
         let mut limits = cgroup_resources(&model.allocated);
         // Huge pages can't be resized, and a limit that is set later could kill a running program.
@@ -280,6 +276,11 @@ pub(super) async fn create_sandbox(
         context.trials.doubt();
         let text = format!("unable to ensure pod container exists: {error}");
         return failed("FailedCreatePodContainer", text);
+    }
+    shared.volumes.prepare(context, model, &[], &shared.pulls).await?;
+    if let Err(error) = context.device_claims.prepare(model).await {
+        let text = format!("Failed to prepare dynamic resources: {error}");
+        return failed("FailedPrepareDynamicResources", text);
     }
     credentials::check_secrets(context, model).await;
     let warnings = dns_warnings(model, &context.dns.borrow());
@@ -343,9 +344,11 @@ async fn isolation(context: &Context, model: &PodModel) -> anyhow::Result<(Strin
         return Ok((handler, None));
     }
     if !health.handlers.get(&handler).is_some_and(|h| h.user_namespaces) {
-        bail!(
-            "user namespaces (hostUsers: false) are not supported by {version}; they need containerd 2 and runc 1.2"
-        );
+        let subject = match handler.as_str() {
+            "" => "runtime".to_owned(),
+            name => format!("RuntimeClass handler {name:?}"),
+        };
+        bail!("can't set `spec.hostUsers: false`, {subject} does not support user namespaces");
     }
     let users = users::assign(context, &model.uid).await;
     let users = users.context("failed to assign user IDs to the pod")?;

@@ -5,8 +5,8 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::LinuxContainerUser;
 use nodeagent_core::{
     ContainerConfig, ContainerState, Device, LinuxResources, Mount, MountPropagation, NamespaceMode,
-    Namespaces, ObservedContainer, ObservedSandbox, SandboxConfig, SecurityContext, SecurityProfile,
-    UserRange, annotation, label,
+    Namespaces, ObservedContainer, ObservedSandbox, SandboxConfig, SeLinuxLabel, SecurityContext,
+    SecurityProfile, UserRange, annotation, label,
 };
 use proto::cri;
 use std::collections::{BTreeMap, HashMap};
@@ -42,6 +42,7 @@ pub(super) fn sandbox_config(config: &SandboxConfig) -> cri::PodSandboxConfig {
                 supplemental_groups_policy: groups_policy(config.strict_groups),
                 privileged: config.privileged,
                 seccomp: Some(profile(&config.seccomp)),
+                selinux_options: config.se_linux.clone().map(se_linux),
                 ..Default::default()
             }),
             sysctls: map(&config.sysctls),
@@ -132,6 +133,15 @@ fn mount(mount: &Mount, users: Option<UserRange>) -> cri::Mount {
     }
 }
 
+fn se_linux(label: SeLinuxLabel) -> cri::SeLinuxOption {
+    cri::SeLinuxOption {
+        user: label.user,
+        role: label.role,
+        r#type: label.type_,
+        level: label.level,
+    }
+}
+
 fn groups_policy(strict: bool) -> i32 {
     if strict {
         cri::SupplementalGroupsPolicy::Strict.into()
@@ -205,6 +215,7 @@ fn security(context: &SecurityContext, spaces: &Namespaces) -> cri::LinuxContain
         masked_paths: context.masked_paths.clone(),
         readonly_paths: context.readonly_paths.clone(),
         seccomp: Some(profile(&context.seccomp)),
+        selinux_options: context.se_linux.clone().map(se_linux),
         apparmor: context.app_armor.as_ref().map(profile),
         apparmor_profile: context.app_armor.as_ref().map(old_profile).unwrap_or_default(),
         ..Default::default()

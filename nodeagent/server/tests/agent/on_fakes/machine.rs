@@ -64,7 +64,7 @@ async fn a_node_registers_with_its_settings_and_is_ready_only_with_its_address()
     );
     let left =
         ["cpu", "memory", "ephemeral-storage", "pods"].map(|name| &node["status"]["allocatable"][name]);
-    assert_eq!(left, ["3500m", "6291456Ki", "53687091200", "7"]);
+    assert_eq!(left, ["3500m", "6Gi", "50Gi", "7"]);
     world.host.lose_address(true);
     let message = world.node_condition("Ready", "False").await;
     assert!(message.contains("127.0.0.1 isn't on this machine"), "{message}");
