@@ -201,7 +201,7 @@ async fn huge_pages_are_offered_in_place_of_memory() {
     let container = world.runtime.configuration("c").expect("a container");
     assert_eq!(container.resources.huge_pages, [("2MB".to_owned(), 600 << 20)]);
     let node = world.api.get("nodes", "", "n1").expect("a node");
-    for (list, memory) in [("capacity", "8388608Ki"), ("allocatable", "7340032Ki")] {
+    for (list, memory) in [("capacity", "8388608Ki"), ("allocatable", "7Gi")] {
         let list = &node["status"][list];
         assert_eq!([&list["memory"], &list["hugepages-2Mi"]], [memory, "1Gi"]);
     }
