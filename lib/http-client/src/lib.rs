@@ -52,8 +52,9 @@ pub enum HttpError {
     Tls(#[source] io::Error),
     #[error(transparent)]
     Protocol(#[from] hyper::Error),
+    /// It holds the last `Location`.
     #[error("stopped after {MAX_REDIRECTS} redirects")]
-    Redirects,
+    Redirects(String),
     #[error("the server refused the upgrade: {0}")]
     NoUpgrade(StatusCode),
     #[error("{0}")]
@@ -159,8 +160,8 @@ pub fn headers(given: &[(String, String)], user_agent: &'static str) -> Result<H
 }
 
 /// Sends a GET request as a probe does (`pkg/probe/http`, 1.36): without a proxy, and to a server with any certificate.
-/// It follows redirects within the host. A redirect to another host is the response.
-pub async fn get(dial: &Dial<'_>, url: Url, headers: HeaderMap) -> Result<Response, HttpError> {
+/// It follows redirects within the host. A redirect to another host is the response. `url` becomes the last one tried.
+pub async fn get(dial: &Dial<'_>, url: &mut Url, headers: HeaderMap) -> Result<Response, HttpError> {
     follow(dial, Scope::Host, url, headers).await
 }
 
@@ -173,8 +174,8 @@ pub async fn fetch(
     limit: usize,
 ) -> Result<Vec<u8>, HttpError> {
     let dial = move |address: String| async move { dial_https(net, &address).await }.boxed();
-    let (url, headers) = (Url::parse(url)?, headers(&[], "trireme")?);
-    let response = follow(&dial, Scope::Verified(tls), url, headers).await?;
+    let (mut url, headers) = (Url::parse(url)?, headers(&[], "trireme")?);
+    let response = follow(&dial, Scope::Verified(tls), &mut url, headers).await?;
     if !response.status().is_success() {
         return Err(HttpError::Status(response.status()));
     }
@@ -188,13 +189,14 @@ pub async fn fetch(
 async fn follow(
     dial: &Dial<'_>,
     scope: Scope<'_>,
-    mut url: Url,
+    url: &mut Url,
     mut headers: HeaderMap,
 ) -> Result<Response, HttpError> {
     let has_referer = headers.contains_key(REFERER);
+    let mut last_location = String::new();
     for _ in 0..MAX_REDIRECTS {
         if matches!(scope, Scope::Verified(_)) && !url.is_https {
-            return Err(HttpError::NotHttps(url));
+            return Err(HttpError::NotHttps(url.clone()));
         }
         let stream = dial(url.address()).await;
         let stream = stream.map_err(|error| HttpError::Dial(url.address(), error))?;
@@ -206,7 +208,7 @@ async fn follow(
             Scope::Host if url.is_https => tls::connect_unverified(&url.host, stream).await?,
             Scope::Host => stream,
         };
-        let response = get_over(stream, &url, headers.clone()).await?;
+        let response = get_over(stream, url, headers.clone()).await?;
         let Some(location) = response.location() else {
             return Ok(response);
         };
@@ -227,9 +229,9 @@ async fn follow(
         } else if !has_referer {
             headers.insert(REFERER, value(&REFERER, &url.to_string())?);
         }
-        url = next;
+        (*url, last_location) = (next, location);
     }
-    Err(HttpError::Redirects)
+    Err(HttpError::Redirects(last_location))
 }
 
 /// Switches `stream` to `protocol` with a POST request.

@@ -16,7 +16,7 @@ fn moved(location: &str) -> String {
 
 /// Returns the status with the body, and the requests. Each response is there before its request.
 async fn exchange(
-    url: Url,
+    mut url: Url,
     given: &[(&str, &str)],
     responses: &[&str],
 ) -> (Result<String, HttpError>, Vec<Vec<u8>>) {
@@ -35,7 +35,7 @@ async fn exchange(
     );
     let result = async {
         let dial = |_| std::future::ready(Ok(clients.lock().remove(0))).boxed();
-        let response = get(&dial, url, headers(&given, "test")?).await?;
+        let response = get(&dial, &mut url, headers(&given, "test")?).await?;
         Ok(format!(
             "{} {}",
             response.status().as_u16(),
@@ -145,7 +145,7 @@ async fn the_responses_of_simple_servers_are_understood() {
 #[tokio::test]
 async fn the_tenth_redirect_and_a_line_break_in_a_header_are_errors() {
     let (result, requests) = exchange(url("/"), &[], &[moved("/").as_str(); 10]).await;
-    assert!(matches!(result, Err(HttpError::Redirects)) && !requests[9].is_empty());
+    assert!(matches!(result, Err(HttpError::Redirects(_))) && !requests[9].is_empty());
     let (result, _) = exchange(url("/"), &[("X", "1\r\nY: 2")], &[OK]).await;
     assert!(matches!(result, Err(HttpError::Header(_))));
 }
@@ -180,6 +180,12 @@ fn a_location_on_another_host_inherits_the_scheme() {
 async fn a_document_is_not_fetched_without_tls() {
     let tls = support::tls::ClientTls::without_verification(None, &[]).unwrap();
     let dial = |_| std::future::ready(Err(std::io::ErrorKind::Unsupported.into())).boxed();
-    let result = follow(&dial, Scope::Verified(&tls), url("/"), http::HeaderMap::new()).await;
+    let result = follow(
+        &dial,
+        Scope::Verified(&tls),
+        &mut url("/"),
+        http::HeaderMap::new(),
+    )
+    .await;
     assert!(matches!(result, Err(HttpError::NotHttps(_))));
 }

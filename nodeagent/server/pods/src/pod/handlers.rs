@@ -5,7 +5,8 @@
 use anyhow::{Context as _, anyhow};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use http::header::AUTHORIZATION;
+use http::HeaderValue;
+use http::header::{ACCEPT_ENCODING, AUTHORIZATION, CONNECTION, RANGE};
 use http_client::{Dial, HttpError, Url};
 use kuberules::names::quote;
 use nodeagent_core::{HandlerTarget, PodModel, ProbeOutcome};
@@ -188,12 +189,16 @@ async fn tcp_probe(
 
 async fn http_probe(dial: &Dial<'_>, url: &Url, headers: &Headers, limit: Duration) -> ProbeOutcome {
     let started = Instant::now();
-    let explain = |error: HttpError| format!("Get \"{url}\": {:#}", anyhow!(error));
+    let mut url = url.clone();
+    let get = async { http_client::get(dial, &mut url, http_client::headers(headers, PROBE_AGENT)?).await };
+    let response = timeout(limit, get).await;
+    let explain = |error: HttpError| match &error {
+        HttpError::Redirects(location) => format!("Get {location:?}: {error}"),
+        _ => format!("Get \"{url}\": {:#}", anyhow!(error)),
+    };
     let timed_out =
         |step| format!("Get \"{url}\": context deadline exceeded (Client.Timeout exceeded while {step})");
-    let get =
-        async { http_client::get(dial, url.clone(), http_client::headers(headers, PROBE_AGENT)?).await };
-    let response = match timeout(limit, get).await {
+    let response = match response {
         Ok(Ok(response)) => response,
         Ok(Err(error)) => return ProbeOutcome::Failure(explain(error)),
         Err(_) => return ProbeOutcome::Failure(timed_out("awaiting headers")),
@@ -216,15 +221,25 @@ async fn http_probe(dial: &Dial<'_>, url: &Url, headers: &Headers, limit: Durati
 
 /// Sends a hook's request. Any response is a success. If the server doesn't speak TLS, the request is repeated without
 /// TLS and without credentials.
-async fn http_hook(dial: &Dial<'_>, url: &Url, headers: &Headers) -> Result<Delivery, HttpError> {
-    let mut headers = http_client::headers(headers, HOOK_AGENT)?;
-    let (response, delivery) = match http_client::get(dial, url.clone(), headers.clone()).await {
+async fn http_hook(dial: &Dial<'_>, url: &Url, given: &Headers) -> Result<Delivery, HttpError> {
+    let mut headers = http_client::headers(given, HOOK_AGENT)?;
+    // Unlike its probes, the kubelet's hooks have Go's defaults: keep-alive and compression.
+    if !given
+        .iter()
+        .any(|(name, _)| name.eq_ignore_ascii_case("connection"))
+    {
+        headers.remove(CONNECTION);
+    }
+    if !headers.contains_key(RANGE) && !headers.contains_key(ACCEPT_ENCODING) {
+        headers.insert(ACCEPT_ENCODING, HeaderValue::from_static("gzip"));
+    }
+    let (response, delivery) = match http_client::get(dial, &mut url.clone(), headers.clone()).await {
         Err(HttpError::NotTls) => {
             let mut plain = url.clone();
             plain.is_https = false;
             headers.remove(AUTHORIZATION);
             (
-                http_client::get(dial, plain, headers).await?,
+                http_client::get(dial, &mut plain, headers).await?,
                 Delivery::WithoutTls,
             )
         }
@@ -278,6 +293,10 @@ mod tests {
             ("200 OK\r\nContent-Length: 2\r\n\r\nok", "Success"),
             ("200 OK\r\nContent-Length: 3\r\n\r\nok", "Unknown"),
             ("200 OK\r\n", "Failure"),
+            (
+                "302 Found\r\nLocation: /a\r\nContent-Length: 0\r\n\r\n",
+                r#"Failure("Get \"/a\": stopped"#,
+            ),
             ("304 Same\r\n\r\n", "Warning"),
             ("400 No\r\nContent-Length: 0\r\n\r\n", "Failure"),
         ] {
@@ -302,6 +321,7 @@ mod tests {
         );
         let (mut plain, mut request) = (servers.lock().remove(1), String::new());
         plain.read_to_string(&mut request).await.unwrap();
+        assert!(request.contains("Accept-Encoding: gzip") && !request.contains("Connection"));
         assert!(
             request.contains("kube-lifecycle/") && !request.contains("secret"),
             "{request}"
