@@ -327,7 +327,7 @@ fn mounts(
         let recursive_read_only = match mount.recursive_read_only.as_deref() {
             Some("Enabled") if !paths.recursive_read_only => {
                 let text = format!(
-                    "recursiveReadOnly of volume mount \"{}\" is not supported by the container runtime",
+                    "failed to resolve recursive read-only mode: volume \"{}\" requested recursive read-only mode, but it is not supported by the runtime",
                     mount.name
                 );
                 return Err(ConfigError::Invalid(text));

@@ -125,7 +125,6 @@ impl PodDirectory {
     pub async fn remove_volumes(&self, context: &Context) -> io::Result<()> {
         for dir in self.roots() {
             remove_mount_points(context, &dir.join(of_plugin("nfs")), 1).await?;
-            context.host.remove_if_empty(&dir.join(VOLUMES)).await?;
         }
         remove_entries(context, &self.own, &[VOLUMES_RECORD]).await
     }
@@ -181,7 +180,13 @@ pub(super) async fn is_own(context: &Context, name: &str) -> bool {
 
 /// Removes the directories of a pod whose volumes are gone.
 pub(super) async fn remove(context: &Context, uid: &str) -> io::Result<()> {
-    for dir in PodDirectory::find(context, uid).await?.roots() {
+    let found = PodDirectory::find(context, uid).await?;
+    // CSI volumes are in the kubelet's directory even if nothing else is.
+    let of_drivers = kubelet_pods(context).join(uid);
+    for dir in [of_drivers.join(VOLUMES), of_drivers, found.own.join(VOLUMES)] {
+        context.host.remove_if_empty(&dir).await?;
+    }
+    for dir in found.roots() {
         remove_entries(context, dir, &FILES).await?;
         context.host.remove_if_empty(dir).await?;
     }

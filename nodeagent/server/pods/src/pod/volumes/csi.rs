@@ -242,13 +242,9 @@ pub(super) async fn expand(
 
 /// Unpublishes all CSI volumes of a pod, and unstages those that no other pod uses.
 pub(super) async fn release(context: &Context, model: &PodModel) -> Result<(), MountError> {
-    let [file_systems, blocks] = csi_records::of_pod(context, &model.uid);
-    release_in(context, model, &blocks).await?;
-    context.host.remove_if_empty(&blocks).await?;
-    release_in(context, model, &file_systems).await?;
-    // These are the directories up to the pod's own, which may exist only for CSI volumes.
-    for dir in file_systems.ancestors().take(3) {
-        context.host.remove_if_empty(dir).await?;
+    for all in csi_records::of_pod(context, &model.uid) {
+        release_in(context, model, &all).await?;
+        context.host.remove_if_empty(&all).await?;
     }
     Ok(())
 }
