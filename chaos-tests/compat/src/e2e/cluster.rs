@@ -2,7 +2,8 @@
 
 use super::suites::Suite;
 use anyhow::{Context as _, ensure};
-use chaos_bench::output;
+use chaos_bench::{ADDRESS, output};
+use serde::Deserialize;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -30,6 +31,24 @@ pub fn enter_namespaces() -> anyhow::Result<()> {
         .env(INSIDE, "1")
         .exec();
     Err(error).context("failed to run unshare")
+}
+
+#[derive(Deserialize)]
+struct Route {
+    dst: String,
+    dev: String,
+}
+
+/// Gives the tests' connections a source address outside of the nodes' subnet. A test of load balancers takes one inside
+/// it for a node's, and concludes that the client's address was lost.
+async fn connect_from_outside() -> anyhow::Result<()> {
+    let ip = || tokio::process::Command::new("ip");
+    let routes = output(ip().args(["-json", "route", "show", "scope", "link"])).await?;
+    let routes: Vec<Route> = serde_json::from_str(&routes).context("failed to read the routes")?;
+    for Route { dst, dev } in routes {
+        output(ip().args(["route", "change", &dst, "dev", &dev, "src", ADDRESS])).await?;
+    }
+    Ok(())
 }
 
 /// Dropping it deletes the cluster.
@@ -65,6 +84,7 @@ impl Cluster {
         up.args(suite.cluster_flags()).kill_on_drop(true);
         up.args(mirrors.iter().map(|mirror| format!("--registry-mirror={mirror}")));
         ensure!(up.status().await?.success(), "failed to start the cluster");
+        connect_from_outside().await?;
         Ok(cluster)
     }
 

@@ -132,7 +132,7 @@ const SLOW_AND_STORAGE: &[Part] = &[
     },
 ];
 
-/// The labels leave out snapshots, whose controller is an add-on, and `SELinux`, which the nodes must enforce.
+/// The labels leave out features that are off by default, snapshots, which need their own controller, and `SELinux`.
 const CSI_MOCK: &[Part] = &[Part {
     name: "csi-mock",
     labels: "!Disruptive && Feature: isEmpty",
