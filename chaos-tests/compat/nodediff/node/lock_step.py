@@ -1,0 +1,72 @@
+"""Takes the steps of a node's scenarios together, so that they share the waits and the restarts."""
+import subprocess
+import time
+
+from apidiff.client import Json
+
+from .. import compare, facts, recording
+from ..api import Refused
+from .play import Play
+from .programs import Node
+
+# Seconds without news after which a node is at rest, and after which a condition counts as unmet.
+REST = 4
+PATIENCE = 35
+LONGEST_STEP = 240
+
+
+def run(node: Node) -> Json:
+    plays = [Play(node, number, name) for number, name in enumerate(node.job.scenarios)]
+    expected = recording.read() if node.job.awaits_recording else None
+    records = {}
+    for index in range(max(len(play.steps) for play in plays)):
+        active = [play for play in plays if index < len(play.steps)]
+        failures = {play.name: _begin(play, index) for play in active}
+        met = _settle(node, [play for play in active if not failures[play.name]], expected)
+        if node.job.restarts and not node.is_shut_down:
+            node.restart()
+            _settle(node, met, expected)
+        for play in active:
+            state = play.observe()
+            state["unmet"] += failures[play.name]
+            play.states.append(state)
+            records[recording.run_name(play.name, node.job.restarts)] = play.record(play.states)
+            if state["unmet"]:
+                print(f"{node.job.directory.name}: {play.name}: step {index} is unmet: {state['unmet']}")
+    return records
+
+
+def _begin(play: Play, index: int) -> list[str]:
+    """A step can fail because of an earlier difference. That must not end the other scenarios."""
+    try:
+        play.begin(index)
+    except (Refused, KeyError, TimeoutError, subprocess.CalledProcessError) as error:
+        return [repr(error)]
+    return []
+
+
+def _settle(node: Node, plays: list[Play], expected: recording.Runs | None) -> list[Play]:
+    """Waits for the conditions, and then for rest. Returns the scenarios whose conditions were met."""
+    began = news = time.monotonic()
+    pending = plays
+    while time.monotonic() - began < LONGEST_STEP:
+        time.sleep(1)
+        node.check_programs()
+        still = [play for play in pending if play.unmet() or (expected and _differs(play, expected))]
+        if len(still) < len(pending) and not expected:
+            news = time.monotonic()
+        pending = still
+        news = max([news, *(play.journal.last_news for play in plays)])
+        waits = [90 if expected else play.step.get("patience", PATIENCE) for play in pending]
+        if time.monotonic() - news > max(waits, default=0 if expected else REST):
+            break
+    return [play for play in plays if play not in pending]
+
+
+def _differs(play: Play, expected: recording.Runs) -> bool:
+    """With a recording to wait for, the outcome doesn't depend on the machine's speed."""
+    name = recording.run_name(play.name, play.node.job.restarts)
+    seen = facts.of(play.record([*play.states, play.observe()]))
+    scope = (f"{play.journal.step} ", *(["event", "call", "order"] if "end" in play.step else []))
+    differences = compare.on_any_machine(name, expected, seen)
+    return any(not one.reason and one.key.startswith(scope) for one in differences)
