@@ -14,3 +14,7 @@
 - reason: The record of a CSI volume has further keys, by which the agent detects damage and knows its own volumes.
   key: vol_data\.json\.(checksum|owner|trireme\.io/)
   kubelet: absent
+- reason: A CSI driver without staging gets no staging directory, which the kubelet creates and never removes.
+  key: files /var/lib/kubelet/plugins/kubernetes.io/csi/\$NS
+  agent: absent
+  scenario: csi/(without staging|a single writer|the pod's information|a token|.* a file system type|the group policy|a subPath)

@@ -32,6 +32,8 @@ MASKS = [
 KEYED = {"conditions": "type", "envs": "key", "mounts": "container_path"}
 # Timers cause these calls, so they have no place in the order.
 PERIODIC = ("ExecSync", "GET", "ReopenContainerLog")
+# A kubelet sometimes reads one of its caches too early or too late, and reports that.
+KUBELET_RACES = r'failed to sync \w+ cache|object "\S+" not registered'
 
 
 def of(record: Json) -> Facts:
@@ -84,6 +86,8 @@ def _events(record: Json) -> Facts:
         # A probe may or may not hit a container that is being stopped.
         if event["reason"] == "Unhealthy" and event["step"] == len(record["states"]) - 1:
             continue
+        if re.search(KUBELET_RACES, event.get("message", "")):
+            continue
         about = event["involvedObject"]
         words = [about["name"], about.get("fieldPath"), event["source"].get("component"), event["type"]]
         key = " ".join(filter(None, ["event", *words, event["reason"]]))
@@ -95,6 +99,7 @@ def _calls(record: Json) -> Facts:
     """A call that is repeated counts once. The scenarios of garbage collection look at what was removed."""
     values: dict[str, list[str]] = {}
     orders: dict[str, list[str]] = {}
+    has_hook = "preStop" in json.dumps(record["states"][0])
     for call in record["calls"]:
         method, request = call["method"], call["request"]
         if method.startswith("Remove"):
@@ -102,6 +107,9 @@ def _calls(record: Json) -> Facts:
         owner = re.fullmatch("<uid of (.*)>", call["subject"])
         pod = call["pod"] or (owner[1] if owner else "p")
         name = f"{method}({call['subject']})"
+        # The time for a hook, or for the containers before a sidecar, comes off the default grace period.
+        if method == "StopContainer" and (has_hook or "(side" in name):
+            request["timeout"] = re.sub(r"^([12]\d|30)$", "<rest of 30>", request.get("timeout", ""))
         # RunPodSandbox has the same.
         request.pop("sandbox_config", None)
         for key, value in _flatten(f"call {pod} {name} ", request):

@@ -14,7 +14,7 @@ a command before the stop: {container: {lifecycle: {preStop: *passes}}}
 a failing command before the stop: {container: {lifecycle: {preStop: *fails}}}
 a request before the stop: {container: {lifecycle: {preStop: {httpGet: {<<: *web, httpHeaders: [{name: X, value: a}]}}}}}
 a refused request before the stop: {container: {lifecycle: {preStop: {httpGet: {port: 81}}}}}
-a sleep shortens the grace period: {container: {lifecycle: {preStop: {sleep: {seconds: 3}}}}}
+a sleep shortens the grace period: {container: {lifecycle: {preStop: {sleep: {seconds: 5}}}}, spec: {terminationGracePeriodSeconds: 7}}
 a hook outlasts the grace period:
   container: {lifecycle: {preStop: {exec: {command: [sh, -c, sleep 99, hook]}}}}
   spec: {terminationGracePeriodSeconds: 3}
