@@ -61,7 +61,8 @@ def _check(agent: Job) -> None:
     job = dataclasses.replace(agent, scenarios=scenario.sample().scenarios, awaits_recording=True)
     cluster.run([dataclasses.replace(job, restarts=True)], 1)
     seen = recording.observed([Path(job.out)], "agent")
-    compared = {name: compare.on_any_machine(name, reference, facts) for name, facts in seen.items()}
+    names = [recording.run_name(name, True) for name in job.scenarios]
+    compared = {name: compare.on_any_machine(name, reference, seen[name]) for name in names}
     print(report.text(compared), report.rounds(compared)[-1]["figures"])
     sys.exit("open" in map(compare.verdict, compared.values()))
 
@@ -78,7 +79,7 @@ def _report(logs: list[Path], only: str, record: bool) -> None:
     (logs[-1] / "differences.txt").write_text(report.text(compared))
     for entry in rounds:
         print(entry["row"], entry["figures"])
-    print("differences:", logs[-1] / "differences.txt")
+    print(f"compared {len(compared)} of {len(chosen)} runs; differences:", logs[-1] / "differences.txt")
 
 
 def _names(only: str = "") -> set[str]:

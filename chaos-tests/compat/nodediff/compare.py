@@ -53,7 +53,7 @@ def run(name: str, reference: Runs, seen: Facts) -> list[Difference]:
 
 def on_any_machine(name: str, reference: Runs, seen: Facts) -> list[Difference]:
     """Leaves out what depends on the machine on which the kubelet was recorded. That had cgroup v1."""
-    ignored = r"hugepage_limits|masked_paths|oom_score_adj|memory_swap|\.unified|\.user\.|recursiveReadOnly"
+    ignored = r"hugepage_limits|masked_paths|memory_swap|\.unified|\.user\.|recursiveReadOnly"
     if Path("/sys/fs/cgroup/cgroup.controllers").exists():
         ignored += r"|^\d+ cgroups|status \S+ \.resources"
     return [one for one in run(name, reference, seen) if not re.search(ignored, one.key)]
@@ -66,6 +66,8 @@ def verdict(differences: list[Difference]) -> str:
 
 
 def _reason(name: str, key: str, kubelet: str, agent: str) -> str | None:
+    if key.endswith(" unmet"):
+        return None
     return next((rule.reason for rule in _rules() if rule.accepts(name, key, kubelet, agent)), None)
 
 

@@ -122,6 +122,15 @@ def _calls(record: Json) -> Facts:
 
 def _order(names: list[str]) -> str:
     """Containers are stopped in parallel, except for sidecars. Scenarios name those `side…`."""
+    kept: list[str] = []
+    done: set[str] = set()
+    for name in names:
+        if name not in done:
+            kept.append(name)
+            done.add(name)
+        # A call that has been undone is news again.
+        if undone := re.match(r"NodeUn(.)(.*)", name):
+            done.discard(f"Node{undone[1].upper()}{undone[2]}")
     parallel = re.compile(r"StopContainer\((?!side)")
-    runs = itertools.groupby(dict.fromkeys(names), lambda name: bool(parallel.match(name)))
+    runs = itertools.groupby(kept, lambda name: bool(parallel.match(name)))
     return " ".join(name for is_parallel, run in runs for name in (sorted(run) if is_parallel else run))

@@ -23,6 +23,8 @@ def run(node: Node) -> dict[str, float]:
     namespace = node.job.node
     node.api.create_namespace(namespace)
     journal = node.journals[namespace] = Journal()
+    # The programs' own start must not count.
+    time.sleep(10)
     own = [process.pid for name, process in node.processes.items() if name != "containerd"]
     runtime = [node.processes["containerd"].pid]
 

@@ -4,7 +4,7 @@ import time
 
 from apidiff.client import Json
 
-from .. import compare, facts, recording
+from .. import compare, facts, recording, report
 from ..api import Refused
 from .play import Play
 from .programs import Node
@@ -25,7 +25,10 @@ def run(node: Node) -> Json:
         met = _settle(node, [play for play in active if not failures[play.name]], expected)
         if node.job.restarts and not node.is_shut_down:
             node.restart()
-            _settle(node, met, expected)
+            met = _settle(node, met, expected)
+        if expected and len(met) < len(active):
+            differences = {play.name: _differences(play, expected) for play in active}
+            raise TimeoutError(f"step {index} differs from the recording:\n{report.text(differences)}")
         for play in active:
             state = play.observe()
             state["unmet"] += failures[play.name]
@@ -52,7 +55,7 @@ def _settle(node: Node, plays: list[Play], expected: recording.Runs | None) -> l
     while time.monotonic() - began < LONGEST_STEP:
         time.sleep(1)
         node.check_programs()
-        still = [play for play in pending if play.unmet() or (expected and _differs(play, expected))]
+        still = [play for play in pending if play.unmet() or (expected and _differences(play, expected))]
         if len(still) < len(pending) and not expected:
             news = time.monotonic()
         pending = still
@@ -63,10 +66,10 @@ def _settle(node: Node, plays: list[Play], expected: recording.Runs | None) -> l
     return [play for play in plays if play not in pending]
 
 
-def _differs(play: Play, expected: recording.Runs) -> bool:
+def _differences(play: Play, expected: recording.Runs) -> list[compare.Difference]:
     """With a recording to wait for, the outcome doesn't depend on the machine's speed."""
     name = recording.run_name(play.name, play.node.job.restarts)
     seen = facts.of(play.record([*play.states, play.observe()]))
     scope = (f"{play.journal.step} ", *(["event", "call", "order"] if "end" in play.step else []))
     differences = compare.on_any_machine(name, expected, seen)
-    return any(not one.reason and one.key.startswith(scope) for one in differences)
+    return [one for one in differences if not one.reason and one.key.startswith(scope)]
