@@ -40,7 +40,7 @@ admission without inodes:
 settings: {memoryMiB: 400, evictionHard: {memory.available: 250Mi}}
 a hard threshold of memory:
   volume: {emptyDir: {medium: Memory}}
-  container: {run: "trap 'fallocate -l 200M /mnt/v/big' HUP; trap 'exit 1' TERM; sleep 9999 & wait; wait"}
+  container: {run: "trap 'fallocate -l 130M /mnt/v/big; fallocate -l 60M /dev/shm/big' HUP; trap 'exit 1' TERM; sleep 9999 & wait; wait"}
   then:
   - sh: kill -HUP $c
     until: [reason=Evicted, shown status=True]
