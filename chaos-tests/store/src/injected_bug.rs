@@ -144,11 +144,12 @@ pub const BUGS: &[Bug] = &[
             "renewal-by-ex-leader",
             "a leader that was replaced still renews leases",
         ),
+        // Clients must reach the old leader until a lease has expired under the new one.
         &[
             "--faults",
-            "pause-leader=2,isolate-leader=4,split=4",
+            "strand=1",
             "--workload",
-            "leases=3",
+            "etcd=1,kubernetes=0,leases=12,watchers=0,pace-ms=100,transfers=0,replacements=0,bulk-kib=0",
         ],
     ),
     code(

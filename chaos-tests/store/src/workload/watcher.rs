@@ -106,6 +106,10 @@ async fn listen(
             request_union: Some(create),
         })
         .await;
+    // A watcher that starts in the past lags behind only for a moment, so the request has to follow at once.
+    if !recorder && client.chance(30) {
+        request_progress(&requests);
+    }
     let mut watch = WatchClient::new(client.channel());
     let opening = timeout(
         patience(SILENCE * 2, 1),
@@ -160,14 +164,17 @@ async fn listen(
             Err(_) if asked => break "silent for too long".to_owned(),
             Err(_) => {
                 asked = true;
-                let ask = RequestUnion::ProgressRequest(WatchProgressRequest {});
-                // A full queue means that the connection is stuck. The next silence ends it.
-                let _ = requests.try_send(WatchRequest {
-                    request_union: Some(ask),
-                });
+                request_progress(&requests);
             }
         }
     };
     history.ended(session, why);
     next
+}
+
+fn request_progress(requests: &mpsc::Sender<WatchRequest>) {
+    // A full queue means that the connection is stuck. The next silence ends it.
+    let _ = requests.try_send(WatchRequest {
+        request_union: Some(RequestUnion::ProgressRequest(WatchProgressRequest {})),
+    });
 }

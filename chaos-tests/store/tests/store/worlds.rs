@@ -96,7 +96,22 @@ fn a_restarted_leader_returns_acknowledged_writes() {
 /// about it.
 #[test]
 fn a_replaced_leader_renews_no_leases() {
-    kept("--seed 5 --members 3 --trouble-ms 9000 --faults split=4,isolate-leader=2 --workload leases=3");
+    needs_the_fix(
+        &format!("--seed 3 --faults strand=1 --trouble-ms 8000 {FEW_CLIENTS},leases=12"),
+        "renewal-by-ex-leader",
+        "a lease lives as long as its holder was promised",
+    );
+}
+
+#[test]
+fn a_watcher_that_lags_behind_gets_no_progress_notice() {
+    needs_the_fix(
+        &format!(
+            "--seed 1 --faults none --trouble-ms 4000 {FEW_CLIENTS},kubernetes=1,watchers=30,pace-ms=20,compactions=0"
+        ),
+        "early-progress",
+        "a progress notice comes after all events before it",
+    );
 }
 
 /// A restarted member votes for nobody while the leader may still serve reads under the lease that the member had
