@@ -1,6 +1,7 @@
 //! Restores the rules for host ports. The CNI plugin `portmap` writes them only once, when a sandbox is created.
 
-use super::tools::{links, nat_rules, run_command};
+use super::kernel::links;
+use super::tools::{nat_rules, run_command};
 use super::{cni, cni_cache};
 use nodeagent_core::{BridgePort, PortMappings};
 use std::io;
