@@ -1,4 +1,7 @@
 //! Reaches HTTPS servers through the proxy in `HTTPS_PROXY`, by the rules of Go's `x/net/http/httpproxy`.
+//!
+//! Unlike in Go, a direct connection comes first. Earlier releases have ignored the variable, so a server may have it
+//! for image pulls, and no exception for its webhooks.
 
 use crate::{HttpError, Url, send, value};
 use base64::Engine as _;
@@ -10,17 +13,46 @@ use ipnet::IpNet;
 use percent_encoding::percent_decode_str;
 use std::io;
 use std::net::IpAddr;
+use std::pin::pin;
+use std::time::Duration;
 use support::tls::{ClientTls, Trust};
 use support::{BoxedIo, Network};
 
-/// Connects to the HTTPS server at `host:port`, through a tunnel if the environment says so. The caller adds TLS.
+/// How long the proxy waits for its turn. A firewall may drop direct connections without a response.
+const HEAD_START: Duration = Duration::from_millis(500);
+
+/// Connects to the HTTPS server at `host:port`, directly or else through the proxy. The caller adds TLS.
 pub async fn dial_https(net: &dyn Network, address: &str) -> io::Result<BoxedIo> {
     let proxy = variable(net, ["HTTPS_PROXY", "https_proxy"]);
     if proxy.is_empty() || is_exempt(address, &variable(net, ["NO_PROXY", "no_proxy"])) {
         return net.connect(address).await;
     }
-    let stream = through(net, &proxy, address).await;
-    stream.map_err(|error| io::Error::new(error.kind(), format!("proxyconnect: {error}")))
+    prefer_direct(net.connect(address), Box::pin(through(net, &proxy, address))).await
+}
+
+async fn prefer_direct<T>(
+    direct: impl Future<Output = io::Result<T>>,
+    proxied: impl Future<Output = io::Result<T>>,
+) -> io::Result<T> {
+    let (mut direct, mut proxied) = (pin!(direct), pin!(proxied));
+    let both = |direct: io::Error, proxied: io::Error| {
+        io::Error::new(direct.kind(), format!("{direct}; proxyconnect: {proxied}"))
+    };
+    let delayed = async {
+        tokio::time::sleep(HEAD_START).await;
+        proxied.as_mut().await
+    };
+    tokio::select! {
+        biased;
+        result = &mut direct => match result {
+            Ok(stream) => Ok(stream),
+            Err(first) => proxied.await.map_err(|second| both(first, second)),
+        },
+        result = delayed => match result {
+            Ok(stream) => Ok(stream),
+            Err(second) => direct.await.map_err(|first| both(first, second)),
+        },
+    }
 }
 
 fn variable(net: &dyn Network, names: [&str; 2]) -> String {
@@ -103,8 +135,30 @@ fn host_and_port(text: &str) -> (&str, &str) {
 
 #[cfg(test)]
 mod tests {
-    use super::{HttpError, is_exempt, parse, tunnel};
+    use super::{Duration, HttpError, io, is_exempt, parse, prefer_direct, tunnel};
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
+
+    #[tokio::test(start_paused = true)]
+    async fn the_proxy_is_used_only_if_the_direct_way_fails_or_hangs() {
+        let way = |name: &'static str, (millis, works): (u64, bool)| async move {
+            tokio::time::sleep(Duration::from_millis(millis)).await;
+            works.then_some(name).ok_or_else(|| io::Error::other(name))
+        };
+        for (direct, proxied, expected) in [
+            ((100, true), (0, true), Ok("direct")),
+            ((5_000, true), (0, false), Ok("direct")),
+            ((0, false), (0, true), Ok("proxy")),
+            ((5_000, true), (0, true), Ok("proxy")),
+            (
+                (0, false),
+                (0, false),
+                Err("direct; proxyconnect: proxy".to_owned()),
+            ),
+        ] {
+            let result = prefer_direct(way("direct", direct), way("proxy", proxied)).await;
+            assert_eq!(result.map_err(|error| error.to_string()), expected);
+        }
+    }
 
     #[test]
     fn no_proxy_has_domains_ports_and_ranges() {
