@@ -14,6 +14,11 @@ pub fn run(program: &str, args: &[&str]) -> anyhow::Result<String> {
 
 /// Like [`run`], but writes `input` to the program's standard input.
 pub fn run_with_input(program: &str, args: &[&str], input: &[u8]) -> anyhow::Result<String> {
+    Ok(String::from_utf8_lossy(&filter(program, args, input)?).into_owned())
+}
+
+/// Like [`run_with_input`], for output that isn't text.
+pub fn filter(program: &str, args: &[&str], input: &[u8]) -> anyhow::Result<Vec<u8>> {
     let shown = || format!("`{program} {}`", args.join(" "));
     let mut child = Command::new(program)
         .args(args)
@@ -26,17 +31,19 @@ pub fn run_with_input(program: &str, args: &[&str], input: &[u8]) -> anyhow::Res
         .stdin
         .take()
         .context("the child process has no standard input")?;
-    // This can't deadlock: the programs run here read all their input before they fill an output pipe.
-    let written = stdin.write_all(input);
-    drop(stdin);
-    let output = child
-        .wait_with_output()
-        .with_context(|| format!("failed to run {}", shown()))?;
+    // The program may fill its output pipe before it has read all its input.
+    let mut written = Ok(());
+    let output = std::thread::scope(|scope| {
+        let written = &mut written;
+        scope.spawn(move || *written = stdin.write_all(input));
+        child.wait_with_output()
+    })
+    .with_context(|| format!("failed to run {}", shown()))?;
     if !output.status.success() {
         let said = String::from_utf8_lossy(&output.stderr);
         bail!("{} failed ({}): {}", shown(), output.status, said.trim());
     }
     // Checked last, so that the program's own failure is reported instead of a broken pipe.
     written.with_context(|| format!("failed to write to {}", shown()))?;
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    Ok(output.stdout)
 }

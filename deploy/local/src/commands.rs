@@ -12,6 +12,8 @@ use trireme_host::output::is_for_person;
 use trireme_host::runtime::single_threaded;
 use trireme_machines::cli::DEFAULT_PROFILE;
 
+const ZSTD: &[u8] = &[0x28, 0xb5, 0x2f, 0xfd];
+
 /// Runs a command for local clusters, and returns its exit code.
 pub fn run(command: Command) -> anyhow::Result<ExitCode> {
     let done = match command {
@@ -76,6 +78,10 @@ fn read_archive(path: &Path) -> anyhow::Result<Vec<u8>> {
     } else {
         bytes = std::fs::read(path).with_context(|| format!("failed to read {}", path.display()))?;
     }
+    if bytes.starts_with(ZSTD) {
+        bytes = trireme_host::command::filter("zstd", &["--decompress", "--stdout"], &bytes)
+            .with_context(|| format!("failed to decompress {} with the program zstd", path.display()))?;
+    }
     ensure!(
         is_archive(&bytes),
         "{} isn't an image archive; `docker save IMAGE` writes one",
@@ -84,19 +90,28 @@ fn read_archive(path: &Path) -> anyhow::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Whether the bytes look like a tar archive, either uncompressed or compressed with gzip or zstd.
+/// Whether the bytes look like a tar archive, either uncompressed or compressed with gzip.
 fn is_archive(bytes: &[u8]) -> bool {
     const TAR: (usize, &[u8]) = (257, b"ustar");
     const GZIP: (usize, &[u8]) = (0, &[0x1f, 0x8b]);
-    const ZSTD: (usize, &[u8]) = (0, &[0x28, 0xb5, 0x2f, 0xfd]);
-    [TAR, GZIP, ZSTD]
+    [TAR, GZIP]
         .iter()
         .any(|(at, magic)| bytes.get(*at..).is_some_and(|rest| rest.starts_with(magic)))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::is_archive;
+    use super::{is_archive, read_archive};
+
+    #[test]
+    fn an_archive_may_be_compressed_with_zstd() {
+        let mut tar = vec![0; 1 << 20];
+        tar[257..262].copy_from_slice(b"ustar");
+        let packed = trireme_host::command::filter("zstd", &["--stdout"], &tar).expect("zstd");
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        std::fs::write(&file, packed).expect("written");
+        assert!(read_archive(file.path()).is_ok_and(|read| read == tar));
+    }
 
     #[test]
     fn other_files_are_not_taken_for_image_archives() {

@@ -34,6 +34,7 @@ const FOR_TESTS: &[Package] = &[
     ("etcd-server", "tests run the API server on stock etcd"),
     ("etcd-client", "tests drive the store with stock etcdctl"),
     ("xz-utils", "tests unpack clusters of released versions"),
+    ("zstd", "a test loads a compressed image archive"),
     ("chromium", "tests visit the console"),
     ("chromium-driver", "tests visit the console"),
     ("python3-venv", "tests use the Python client"),
