@@ -5,8 +5,6 @@ const MAX_TAG: usize = 128;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ImageNameError {
-    #[error("invalid repository name ({0}), cannot specify 64-byte hexadecimal strings")]
-    Id(String),
     #[error("invalid reference format: repository name ({0}) must be lowercase")]
     Uppercase(String),
     #[error("invalid reference format")]
@@ -27,7 +25,8 @@ pub enum ImageNameError {
 /// When no registry could have an image of this name.
 pub fn with_default_tag(image: &str) -> Result<String, ImageNameError> {
     if image.len() == 64 && is_lower_hex(image) {
-        return Err(ImageNameError::Id(image.to_owned()));
+        // The kubelet refuses an ID without `sha256:`, but pods of earlier releases may have one.
+        return Ok(image.to_owned());
     }
     let is_host = |first: &str| first == "localhost" || first.contains(['.', ':']) || has_uppercase(first);
     let split = image.split_once('/').filter(|(first, _)| is_host(first));
@@ -122,7 +121,13 @@ mod tests {
             assert_eq!(with_default_tag(name), Ok(format!("{name}:latest")));
         }
         let id = format!("sha256:{}", "0f".repeat(32));
-        for name in ["a:V_1.0-x".to_owned(), format!("a@{id}"), format!("a:1@{id}"), id] {
+        for name in [
+            "a:V_1.0-x".to_owned(),
+            format!("a@{id}"),
+            format!("a:1@{id}"),
+            id,
+            "0f".repeat(32),
+        ] {
             assert_eq!(with_default_tag(&name), Ok(name));
         }
     }

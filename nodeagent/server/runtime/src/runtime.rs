@@ -95,6 +95,8 @@ pub struct ImageInfo {
     pub size_bytes: u64,
     pub uid: Option<i64>,
     pub user: String,
+    /// The group in `USER`. A list of images doesn't have it.
+    pub group: String,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -50,6 +50,7 @@ pub struct VolumePaths {
     pub image_ref: String,
     pub image_uid: Option<i64>,
     pub image_user: String,
+    pub image_group: String,
     /// Whether the runtime supports recursive read-only mounts.
     pub recursive_read_only: bool,
     /// The runtime ID of the container that an ephemeral container targets.
@@ -165,6 +166,7 @@ pub fn container_config(
     let user = ImageUser {
         uid: paths.image_uid,
         name: &paths.image_user,
+        group: &paths.image_group,
     };
     let mut labels = pod_labels(model);
     labels.insert(label::CONTAINER_NAME.to_owned(), spec.name.clone());
@@ -200,16 +202,11 @@ pub fn container_config(
 /// The resources that the container may use.
 pub fn linux_resources(model: &PodModel, container: &PodContainer, facts: &NodeInfo) -> LinuxResources {
     let pod = &model.allocated;
-    let class_name = pod
-        .spec
-        .as_ref()
-        .and_then(|spec| spec.priority_class_name.as_deref());
-    let is_node_critical = is_critical(pod) && class_name == Some("system-node-critical");
     let mut resources = container_resources(
         pod,
         &container.spec,
         qos_class(&model.pod),
-        is_node_critical,
+        is_critical(pod),
         facts.memory_bytes,
     );
     resources.huge_pages = facts.huge_pages.container_limits(pod, &container.spec);

@@ -37,6 +37,26 @@ const SECCOMP_ROOT: &str = "/var/lib/kubelet/seccomp";
 pub(super) struct ImageUser<'a> {
     pub uid: Option<i64>,
     pub name: &'a str,
+    /// The number or name after the colon in `USER`, if any.
+    pub group: &'a str,
+}
+
+impl ImageUser<'_> {
+    /// Returns the UID, user name and GID for the runtime, given those of the pod.
+    ///
+    /// The kubelet passes on only the image's user, which drops its group. Containers of earlier releases have had that
+    /// group, and their files may need it.
+    fn complete(&self, uid: Option<i64>, gid: Option<i64>) -> (Option<i64>, String, Option<i64>) {
+        if uid.is_some() {
+            return (uid, String::new(), gid);
+        }
+        match gid.or(self.group.parse::<u32>().ok().map(i64::from)) {
+            // The CRI has no field for a group's name, so the runtime has to read the image itself.
+            None if !self.group.is_empty() => (None, String::new(), None),
+            gid if self.uid.is_none() && !self.name.is_empty() => (None, self.name.to_owned(), gid),
+            gid => (self.uid.or(Some(0)), String::new(), gid),
+        }
+    }
 }
 
 /// Whether the pod sets `supplementalGroupsPolicy: Strict`.
@@ -102,10 +122,7 @@ pub(super) fn security_context(
             container: container.name().to_owned(),
         });
     }
-    let (run_as_user, run_as_user_name) = match (run_as_user.or(image_user.uid), image_user.name) {
-        (None, name) if !name.is_empty() => (None, name.to_owned()),
-        (uid, _) => (uid.or(Some(0)), String::new()),
-    };
+    let (run_as_user, run_as_user_name, run_as_group) = image_user.complete(run_as_user, run_as_group);
     // For a privileged container, the runtime itself ignores these paths and the seccomp profile.
     let unmasked = own.and_then(|c| c.proc_mount.as_deref()) == Some("Unmasked");
     let paths = |list: &[&str]| -> Vec<String> {
@@ -213,6 +230,7 @@ mod tests {
             let user = ImageUser {
                 uid: Some(uid),
                 name: "",
+                group: "",
             };
             let context = security_context(&model, &model.containers[0], &user, Vec::new(), &[]);
             let text = context.expect_err("a refusal").to_string();
@@ -220,6 +238,23 @@ mod tests {
                 text.starts_with(expected) && text.ends_with("container: c)"),
                 "{text}"
             );
+        }
+    }
+
+    #[test]
+    fn the_group_of_the_image_goes_with_its_user() {
+        for (group, of_pod, (uid, gid)) in [
+            ("", None, (Some(1), None)),
+            ("2", None, (Some(1), Some(2))),
+            ("staff", None, (None, None)),
+            ("2", Some(3), (Some(3), None)),
+        ] {
+            let user = ImageUser {
+                uid: Some(1),
+                name: "",
+                group,
+            };
+            assert_eq!(user.complete(of_pod, None), (uid, String::new(), gid));
         }
     }
 
@@ -234,7 +269,11 @@ mod tests {
             (None, "postgres", (None, "postgres")),
         ];
         for (uid, name, expected) in users {
-            let user = ImageUser { uid, name };
+            let user = ImageUser {
+                uid,
+                name,
+                group: "staff",
+            };
             let context = security_context(&model, container, &user, Vec::new(), &[]).expect("a context");
             assert_eq!((context.run_as_user, context.run_as_user_name.as_str()), expected);
             assert_eq!(context.run_as_group, Some(3000));
@@ -248,7 +287,11 @@ mod tests {
             let container = json!({"name": "c", "securityContext": {"procMount": mount}});
             let pod = json!({"spec": {"containers": [container]}});
             let model = PodModel::new(Arc::new(serde_json::from_value(pod).expect("a pod")));
-            let user = ImageUser { uid: None, name: "" };
+            let user = ImageUser {
+                uid: None,
+                name: "",
+                group: "",
+            };
             let context = security_context(&model, &model.containers[0], &user, Vec::new(), &thermal);
             let masked = context.expect("a context").masked_paths;
             for path in ["/sys/devices/virtual/powercap", &thermal[0]] {

@@ -21,7 +21,7 @@ const ELSEWHERE: [&str; 8] = [
      Affinity: podAffinity podAntiAffinity; NodeAffinity: preferredDuringSchedulingIgnoredDuringExecution;
      NodeSelector: nodeSelectorTerms",
     // The API server turns these into other fields, or a controller reads them.
-    "PodSpec: serviceAccount automountServiceAccountToken; Toleration: tolerationSeconds",
+    "PodSpec: serviceAccount automountServiceAccountToken priorityClassName; Toleration: tolerationSeconds",
     // The API server drops these, because they are alpha.
     "PodSpec: schedulingGroup; Lifecycle: stopSignal",
     // The API server refuses these, and any `apiVersion` but `v1`.

@@ -133,6 +133,7 @@ async fn create(
         image_ref: image.id.clone(),
         image_uid: image.uid,
         image_user: image.user.clone(),
+        image_group: image.group.clone(),
         ..VolumePaths::default()
     };
     let mut mounts = container.spec.volume_mounts.iter().flatten();

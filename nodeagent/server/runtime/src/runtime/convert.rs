@@ -362,7 +362,21 @@ pub(super) fn image_info(image: cri::Image) -> ImageInfo {
         size_bytes: image.size,
         uid: image.uid.map(|u| u.value),
         user: image.username,
+        group: String::new(),
     }
+}
+
+/// The image's group is only in the verbose part, where containerd and CRI-O put its configuration.
+pub(super) fn image_status(status: cri::ImageStatusResponse) -> Option<ImageInfo> {
+    let group = status.info.get("info").and_then(|text| {
+        let info: serde_json::Value = serde_json::from_str(text).ok()?;
+        let (_, group) = info["imageSpec"]["config"]["User"].as_str()?.split_once(':')?;
+        Some(group.to_owned())
+    });
+    Some(ImageInfo {
+        group: group.unwrap_or_default(),
+        ..image_info(status.image?)
+    })
 }
 
 pub(super) fn usage(stats: cri::ContainerStats) -> ContainerUsage {
@@ -391,6 +405,16 @@ pub(super) fn usage(stats: cri::ContainerStats) -> ContainerUsage {
 #[cfg(test)]
 mod tests {
     use super::{ContainerConfig, Mount, UserRange, container_config, cri};
+
+    #[test]
+    fn the_group_of_an_image_is_in_its_verbose_status() {
+        let info = r#"{"imageSpec": {"config": {"User": "1:staff"}}}"#;
+        let status = cri::ImageStatusResponse {
+            image: Some(cri::Image::default()),
+            info: [("info".to_owned(), info.to_owned())].into(),
+        };
+        assert_eq!(super::image_status(status).expect("an image").group, "staff");
+    }
 
     #[test]
     fn a_range_of_users_maps_the_container_and_its_mounts() {

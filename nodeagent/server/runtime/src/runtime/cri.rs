@@ -502,10 +502,10 @@ impl Runtime for CriRuntime {
     async fn image(&self, name: &str) -> Result<Option<ImageInfo>> {
         let message = cri::ImageStatusRequest {
             image: Some(convert::image_spec(name)),
-            verbose: false,
+            verbose: true,
         };
         let response = self.images.clone().image_status(with_timeout(message)).await;
-        Ok(response?.into_inner().image.map(convert::image_info))
+        Ok(convert::image_status(response?.into_inner()))
     }
 
     async fn pull_image(
