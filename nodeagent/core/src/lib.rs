@@ -84,7 +84,7 @@ pub use registries::{Registries, RegistriesError, RegistriesFile, toml_string};
 pub use settings::{
     Headroom, NodeResources, SettingError, Signal, Thresholds, node_labels, node_taints, unsafe_sysctls,
 };
-pub use trial::{NO_POD_STARTS, Trial, TrialOutcome};
+pub use trial::{NO_POD_STARTS, Trial, TrialOutcome, free_addresses};
 pub use trim::{trim_namespace, trim_node, trim_peer, trim_service, trim_slice};
 pub use volumes::{
     BindingError, ClaimedVolume, Expansion, FileEntry, LocalVolume, Medium, MountedVolume, NfsShare,

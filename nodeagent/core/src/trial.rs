@@ -3,6 +3,10 @@
 //! The pods of a node that isn't Ready leave their Services and are evicted. So one failure proves nothing, and a pod's
 //! failure is never an input: it only prompts a trial.
 
+use ipnet::IpNet;
+use k8s_openapi::api::core::v1::Node;
+use std::net::IpAddr;
+
 /// Begins the message of a node whose trials fail.
 pub const NO_POD_STARTS: &str = "no pod can start";
 /// How many attempts must fail in a row.
@@ -60,10 +64,34 @@ impl Trial {
     }
 }
 
+/// Returns how many more pods are sure to get an address of each of the node's ranges, or `None` if it has no range.
+/// A lease may outlast its sandbox, and the sandboxes of a simulated node have none.
+pub fn free_addresses(node: &Node, leases: &[IpAddr], sandboxes: usize) -> Option<usize> {
+    let spec = node.spec.as_ref()?;
+    let ranges = spec.pod_cidr.iter().chain(spec.pod_cidrs.iter().flatten());
+    let free = ranges.filter_map(|text| text.parse::<IpNet>().ok()).map(|range| {
+        let size = 2_usize.saturating_pow(u32::from(range.max_prefix_len() - range.prefix_len()));
+        let leased = leases.iter().filter(|lease| range.contains(*lease)).count();
+        // The network, the gateway and the broadcast have one each.
+        size.saturating_sub(leased.max(sandboxes) + 3)
+    });
+    free.min()
+}
+
 #[cfg(test)]
 mod tests {
     use super::Trial;
     use super::TrialOutcome::{Failed, Passed, Stalled};
+
+    #[test]
+    fn the_fullest_range_tells_how_many_addresses_are_free() {
+        let node = serde_json::json!({"spec": {"podCIDRs": ["10.0.0.0/29", "fd00::/64"]}});
+        let node: super::Node = serde_json::from_value(node).unwrap();
+        let leases = ["10.0.0.2", "10.0.0.3", "fd00::2"].map(|text| text.parse().unwrap());
+        for (sandboxes, free) in [(0, 3), (4, 1), (9, 0)] {
+            assert_eq!(super::free_addresses(&node, &leases, sandboxes), Some(free));
+        }
+    }
 
     #[test]
     fn only_a_stall_or_three_failures_in_a_row_are_a_problem() {

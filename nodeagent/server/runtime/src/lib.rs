@@ -2,6 +2,7 @@
 //!
 //! [`context::Context`] holds them, and the state that the higher parts of `nodeagent-server` share.
 
+pub mod address_claims;
 pub mod connections;
 pub mod containerd;
 pub mod context;

@@ -1,5 +1,6 @@
 //! What the agent has tried in order to know whether pods can start: a sandbox, and writes to its disks.
 
+use crate::address_claims::AddressClaims;
 use crate::runtime::{self, RuntimeError};
 use nodeagent_core::{Trial, TrialOutcome};
 use std::pin::pin;
@@ -32,6 +33,7 @@ impl TrialState {
 }
 
 pub struct Trials {
+    pub addresses: AddressClaims,
     state: watch::Sender<TrialState>,
     /// Counts the sandboxes and containers of pods that were created or started.
     starts: AtomicU64,
@@ -42,6 +44,7 @@ pub struct Trials {
 impl Trials {
     pub fn new(stall_limit: Duration, status_due: Arc<Notify>) -> Self {
         Self {
+            addresses: AddressClaims::default(),
             state: watch::Sender::default(),
             starts: AtomicU64::new(0),
             stall_limit,

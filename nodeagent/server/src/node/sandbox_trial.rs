@@ -7,7 +7,9 @@ use super::pressure::Pressure;
 use k8s_openapi::api::core::v1::{Node, Pod, PodSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kuberules::status::node_readiness;
-use nodeagent_core::{LinuxResources, PodCgroups, PodModel, QosClass, TrialOutcome, cpu_shares};
+use nodeagent_core::{
+    LinuxResources, PodCgroups, PodModel, QosClass, TrialOutcome, cpu_shares, free_addresses,
+};
 use nodeagent_server_host::host::network::cni;
 use nodeagent_server_pods::pod::{sandbox_of, without_ids};
 use nodeagent_server_runtime::containerd::Preload;
@@ -22,9 +24,6 @@ use tokio::time::sleep;
 const MAX_LEFTOVERS: usize = 8;
 /// For how many status intervals trials pause once one has cleared the node of a pod's failure.
 const REST: u32 = 12;
-/// The error of the plugin `host-local` when pods have all addresses. Neither CNI nor the CRI has a code for it, and a
-/// count of the addresses would race with pods that start and stop.
-const NO_ADDRESS: &str = "no IP addresses available";
 
 #[derive(Debug, thiserror::Error)]
 enum TrialError {
@@ -32,6 +31,8 @@ enum TrialError {
     Logs(io::Error),
     #[error("failed to create its cgroup: {0}")]
     Cgroup(io::Error),
+    #[error("failed to list the addresses of pods: {0}")]
+    Leases(io::Error),
     #[error(transparent)]
     Runtime(#[from] RuntimeError),
 }
@@ -129,10 +130,32 @@ async fn start(context: &Context) -> Result<(), TrialError> {
     host.create_pod_cgroup(&cgroups(context), &weight)
         .await
         .map_err(TrialError::Cgroup)?;
+    if host_network {
+        return Ok(run(context, &model).await?);
+    }
+    // Neither CNI nor the CRI has an error code for a used-up range. The reset comes before the count, so that no pod
+    // takes an address unnoticed.
+    let claims = &context.trials.addresses;
+    claims.reset();
+    let free = count_free_addresses(context).await?;
     match run(context, &model).await {
-        Err(error) if error.to_string().contains(NO_ADDRESS) => Ok(run(context, &pod(true)).await?),
+        Err(_) if free.is_some_and(|free| free <= claims.peak()) => Ok(run(context, &pod(true)).await?),
         started => Ok(started?),
     }
+}
+
+async fn count_free_addresses(context: &Context) -> Result<Option<usize>, TrialError> {
+    let leases = cni::leases(&context.config, context.host.as_ref()).await;
+    let leases = leases.map_err(TrialError::Leases)?;
+    let pods = context.list_pods().await?;
+    let sandboxes = pods.values().flat_map(|pod| pod.sandboxes.values());
+    let ready = sandboxes.filter(|is_ready| **is_ready).count();
+    let node = context
+        .own_node
+        .cache
+        .get()
+        .and_then(|nodes| nodes.get(&context.config.node_name));
+    Ok(node.and_then(|node| free_addresses(&node, &leases, ready)))
 }
 
 async fn run(context: &Context, model: &PodModel) -> runtime::Result<()> {

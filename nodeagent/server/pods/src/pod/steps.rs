@@ -314,11 +314,11 @@ pub(super) async fn create_sandbox(
         () = shared.pulls.ending.cancelled() => return Err(ActionError::ending()),
         () = context.preloaded(Preload::BuiltIn) => {}
     }
-    if let Err(error) = context
+    let start = context
         .trials
-        .watch_start(context.runtime.run_sandbox(&config))
-        .await
-    {
+        .addresses
+        .count(context.runtime.run_sandbox(&config));
+    if let Err(error) = context.trials.watch_start(start).await {
         let error = without_ids(&error.with_code());
         let text = format!("Failed to create pod sandbox: {error}");
         return failed("FailedCreatePodSandBox", text);

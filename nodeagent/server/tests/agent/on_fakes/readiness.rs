@@ -82,6 +82,8 @@ async fn a_pod_that_gets_no_address_leaves_the_node_ready() {
     let mut world = World::new().await;
     // The agent doesn't look for orphans again, so the sandboxes below stay.
     world.config.observe_interval = Duration::from_secs(3600);
+    let node = json!({"metadata": {"name": "n1"}, "spec": {"podCIDR": "10.244.1.0/24"}});
+    world.api.put("nodes", "", "n1", node);
     let _agent = world.start();
     world.node_condition("Ready", "True").await;
     world.has_no_sandbox().await;

@@ -12,6 +12,7 @@ use nodeagent_core::{POD_BRIDGE, bridge_repairs};
 use serde_json::{Value, json};
 use std::fs;
 use std::io;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 /// The name of the CNI configuration file that the agent writes.
@@ -105,6 +106,13 @@ pub(super) fn network_name(node_name: &str) -> String {
 /// The directory of the pods' addresses. It exists once the network has been configured since the boot.
 pub(super) fn leases_dir(config: &NodeAgentConfig) -> PathBuf {
     config.run_dir.join("cni/leases")
+}
+
+/// Lists the addresses that are taken. The plugin `host-local` names a file after each.
+pub async fn leases(config: &NodeAgentConfig, host: &dyn NodeHost) -> io::Result<Vec<IpAddr>> {
+    let dir = leases_dir(config).join(network_name(&config.node_name));
+    let names = host.list_directory(&dir).await?;
+    Ok(names.iter().filter_map(|name| name.parse().ok()).collect())
 }
 
 pub(super) fn name_in(configuration: &[u8]) -> Option<String> {
