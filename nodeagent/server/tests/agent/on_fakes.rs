@@ -5,6 +5,7 @@ mod advisories;
 mod damage;
 mod gate;
 mod guards;
+mod handlers;
 mod machine;
 mod panics;
 mod ports;

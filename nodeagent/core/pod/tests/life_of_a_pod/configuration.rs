@@ -69,3 +69,25 @@ fn a_name_server_that_is_left_out_causes_a_warning() {
         assert_eq!(dns_warnings(&model, &DnsSettings::default()).len(), count);
     }
 }
+
+#[test]
+fn a_container_gets_no_swap_where_cgroups_can_limit_it() {
+    let model = Story::new(json!({"containers": [{"resources": {"limits": {"memory": "8Mi"}}}]})).model();
+    for (has_cgroup_v2, limits_swap, expected) in [
+        (true, true, (true, 0)),
+        (false, true, (false, 8 << 20)),
+        (true, false, (false, 0)),
+        (false, false, (false, 0)),
+    ] {
+        let node = NodeInfo {
+            has_cgroup_v2,
+            limits_swap,
+            ..NodeInfo::default()
+        };
+        let resources = linux_resources(&model, &model.containers[0], &node);
+        assert_eq!(
+            (resources.forbids_swap, resources.memory_and_swap_bytes),
+            expected
+        );
+    }
+}

@@ -326,20 +326,31 @@ async fn post_start(
     };
     let ips = sources::pod_ips(context, model, observed);
     let result = handlers::run_hook(context, model, id, &ips, &target, Duration::MAX).await;
-    let Err(error) = result else { return Ok(()) };
-    let hook = match &target {
+    result.map_err(|error| hook_failure(&target, container.name(), &model.full_name(), &error))
+}
+
+fn hook_failure(target: &HandlerTarget, name: &str, pod: &str, error: &anyhow::Error) -> ActionError {
+    let hook = match target {
         HandlerTarget::Exec(command) => format!("Exec lifecycle hook ([{}])", command.join(" ")),
         HandlerTarget::Http { path, .. } => format!("HTTP lifecycle hook ({path})"),
         _ => "Lifecycle hook".to_owned(),
     };
-    let (name, pod) = (container.name(), model.full_name());
     let text = format!("{hook} for Container {name:?} in Pod {pod:?} failed - error: {error:#}");
-    Err(ActionError::new("PostStartHookError", text, 1))
+    ActionError::new("PostStartHookError", text, 1)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::expand_sub_path;
+    use super::{HandlerTarget, expand_sub_path, hook_failure};
+
+    #[test]
+    fn a_failed_hook_has_the_kubelets_message() {
+        let target = HandlerTarget::Exec(vec!["a".to_owned(), "b".to_owned()]);
+        assert_eq!(
+            hook_failure(&target, "c", "p_d(u)", &anyhow::anyhow!("no")).message,
+            r#"Exec lifecycle hook ([a b]) for Container "c" in Pod "p_d(u)" failed - error: no"#
+        );
+    }
 
     #[test]
     fn an_empty_variable_never_stands_for_the_whole_volume() {

@@ -27,7 +27,7 @@ use std::time::Duration;
 use support::WallClock;
 use tokio::sync::Notify;
 
-/// The user of every image on a simulated node, so that `runAsNonRoot` holds.
+/// The user of every image on a simulated node, so that `runAsNonRoot` holds, and of images with the tag `nobody`.
 const NOBODY: i64 = 65534;
 
 /// How often, and how many times, a new sandbox looks for the node's pod CIDRs.
@@ -507,7 +507,7 @@ impl Runtime for FakeRuntime {
         Ok(Some(ImageInfo {
             id: format!("sha256:{name}"),
             tags: vec![name.to_owned()],
-            uid: self.runs_any_pod.then_some(NOBODY),
+            uid: (self.runs_any_pod || name.ends_with(":nobody")).then_some(NOBODY),
             ..ImageInfo::default()
         }))
     }

@@ -69,7 +69,7 @@ async fn a_git_repository_is_never_cloned() {
 async fn a_restarted_container_keeps_the_user_of_its_image() {
     let mut world = World::new().await;
     let _agent = world.start();
-    world.pod(json!({"containers": [{"name": "c", "image": "fake/exit-3-after-0:1"}]}));
+    world.pod(json!({"containers": [{"name": "c", "image": "fake/exit-3-after-0:nobody"}]}));
     let restarted = || {
         world
             .runtime
@@ -77,7 +77,10 @@ async fn a_restarted_container_keeps_the_user_of_its_image() {
             .filter(|config| config.attempt > 0)
     };
     eventually("a restart", || restarted().is_some()).await;
-    assert_eq!(restarted().expect("a container").security.run_as_user, None);
+    assert_eq!(
+        restarted().expect("a container").security.run_as_user,
+        Some(65534)
+    );
 }
 
 #[tokio::test]
