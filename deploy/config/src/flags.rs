@@ -16,7 +16,7 @@ pub use location::Location;
 pub use protection::Protection;
 pub(crate) use protection::encryption_providers;
 pub use ranges::{LARGE_POD_CIDR, Ranges};
-pub use runtime::AgentRuntime;
+pub use runtime::{AgentRuntime, runtime_handlers};
 pub use timers::StoreTimers;
 
 use crate::machine::{AgentDirectories, Directories};

@@ -138,6 +138,10 @@ pub struct Up {
     /// Pull the images of a registry from a mirror; `_default` stands for all other registries; repeatable
     #[arg(long = "registry-mirror", value_name = "REGISTRY=URL")]
     pub registry_mirrors: Vec<String>,
+    /// Further handler for RuntimeClasses, such as `crun`; the program is an OCI runtime or a shim of containerd;
+    /// repeatable
+    #[arg(long = "runtime-handler", value_name = "NAME[=PROGRAM]")]
+    pub runtime_handlers: Vec<String>,
     /// Enable add-ons once the cluster runs; `trireme addons list` lists them
     #[arg(long, value_name = "NAME,NAME,...", value_delimiter = ',')]
     pub addons: Vec<String>,

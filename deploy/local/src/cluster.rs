@@ -37,7 +37,7 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use support::Env;
-use trireme_config::flags::Cni;
+use trireme_config::flags::{Cni, runtime_handlers};
 use trireme_config::pki::{Holder, Pki};
 use trireme_config::{api, kubeconfig};
 use trireme_host::output::explain;
@@ -451,6 +451,9 @@ fn plan(mut profile: Profile, options: &Up) -> anyhow::Result<Cluster> {
     if !options.registry_mirrors.is_empty() {
         // Agents read the mirrors at startup, so running agents keep their old ones.
         profile.registry_mirrors.clone_from(&options.registry_mirrors);
+    }
+    if !runtime_handlers(&options.runtime_handlers)?.is_empty() {
+        profile.runtime_handlers.clone_from(&options.runtime_handlers);
     }
     let source = source(options, &profile)?;
     profile.save()?;

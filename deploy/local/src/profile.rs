@@ -69,6 +69,9 @@ pub struct Profile {
     /// The registry mirrors, each as `REGISTRY=URL`.
     #[serde(default)]
     pub registry_mirrors: Vec<String>,
+    /// The further runtime handlers, each as `NAME[=PROGRAM]`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub runtime_handlers: Vec<String>,
     /// Pods and Services have IPv6 addresses as well.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub dual_stack: bool,
@@ -231,6 +234,7 @@ impl Profile {
             stores: Vec::new(),
             nodes: Vec::new(),
             registry_mirrors: Vec::new(),
+            runtime_handlers: Vec::new(),
             dual_stack: false,
             cni: Cni::default(),
             regions: None,
@@ -624,6 +628,7 @@ mod tests {
             stores: Vec::new(),
             nodes: Vec::new(),
             registry_mirrors: Vec::new(),
+            runtime_handlers: Vec::new(),
             dual_stack: false,
             cni: Cni::default(),
             regions: None,

@@ -145,7 +145,9 @@ impl Suite {
     pub fn cluster_flags(self) -> &'static [&'static str] {
         match self {
             Self::Conformance => &["--topology=ha-stacked", "--nodes=2"],
-            Self::BeyondConformance | Self::SlowAndStorage | Self::CsiMock => &["--nodes=3"],
+            Self::BeyondConformance | Self::CsiMock => &["--nodes=3"],
+            // A serial test expects this handler on every node.
+            Self::SlowAndStorage => &["--nodes=3", "--runtime-handler=test-handler=runc"],
         }
     }
 

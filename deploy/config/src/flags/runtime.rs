@@ -194,18 +194,7 @@ impl AgentRuntime {
                  with --container-runtime-endpoint, add the handler to that runtime's configuration"
             );
         }
-        let mut names = BTreeSet::new();
-        for text in &self.runtime_handlers {
-            let flag = || format!("--runtime-handler {text}");
-            let handler: RuntimeHandler = text.parse().with_context(flag)?;
-            ensure!(
-                names.insert(handler.name.clone()),
-                "{}: the name is taken by another handler",
-                flag()
-            );
-            handler.check().with_context(flag)?;
-            config.containerd.handlers.push(handler);
-        }
+        config.containerd.handlers = runtime_handlers(&self.runtime_handlers)?;
         Ok(())
     }
 
@@ -263,6 +252,27 @@ pub(super) fn period_text<S: Serializer>(
     serializer: S,
 ) -> Result<S::Ok, S::Error> {
     super::milliseconds(&period.unwrap_or_default(), serializer)
+}
+
+/// Reads the values of `--runtime-handler`.
+///
+/// # Errors
+/// When a value is invalid, a name is repeated, or a program isn't installed.
+pub fn runtime_handlers(texts: &[String]) -> anyhow::Result<Vec<RuntimeHandler>> {
+    let mut handlers = Vec::new();
+    let mut names = BTreeSet::new();
+    for text in texts {
+        let flag = || format!("--runtime-handler {text}");
+        let handler: RuntimeHandler = text.parse().with_context(flag)?;
+        ensure!(
+            names.insert(handler.name.clone()),
+            "{}: the name is taken by another handler",
+            flag()
+        );
+        handler.check().with_context(flag)?;
+        handlers.push(handler);
+    }
+    Ok(handlers)
 }
 
 fn handler(text: &str) -> Result<String, nodeagent_server::HandlerError> {

@@ -94,6 +94,9 @@ pub fn of_machine(profile: &Profile, machine: &Machine, start: Start<'_>) -> Vec
         for mirror in &profile.registry_mirrors {
             args.flag("--registry-mirror", mirror);
         }
+        for handler in &profile.runtime_handlers {
+            args.flag("--runtime-handler", handler);
+        }
     }
     args.0
 }
@@ -142,6 +145,13 @@ mod tests {
             );
             assert_eq!(lines(fields), [server, agent]);
         }
+    }
+
+    #[test]
+    fn only_machines_with_a_runtime_get_its_handlers() {
+        let lines = lines(r#""version":1,"runtime_handlers":["crun"]"#);
+        let has_handler = lines.iter().map(|line| line.ends_with(" --runtime-handler crun"));
+        assert_eq!(Vec::from_iter(has_handler), [false, true]);
     }
 
     #[test]
