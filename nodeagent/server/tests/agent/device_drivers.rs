@@ -73,6 +73,13 @@ async fn a_claim_is_prepared_for_its_pods_and_given_back_after_the_last() {
     start_pod(&api, "a");
     let registry = dir.path().join("plugins_registry");
     std::fs::create_dir(&registry).expect("a directory");
+    // These plugins never respond, and must not hold up the driver.
+    let mut silent = Vec::new();
+    for number in 0..30 {
+        let path = registry.join(format!("{number}.sock"));
+        silent.push(tokio::net::UnixListener::bind(&path).expect("a socket"));
+        node.host.write_file(&path, b"", 0o600).await.expect("seen");
+    }
     let socket = registry.join("gpu-reg.sock");
     let driver = DeviceDriver::new("gpu.example.com");
     driver.fail(true);

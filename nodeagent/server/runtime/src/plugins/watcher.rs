@@ -18,11 +18,12 @@ use kube::api::{Api, Patch, PatchParams, PostParams};
 use proto::plugins::registration_client::RegistrationClient;
 use proto::plugins::{InfoRequest, PluginInfo, RegistrationStatus};
 use serde_json::json;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
 /// The gRPC service that DRA drivers must list among their supported versions.
@@ -30,8 +31,10 @@ const DRA: &str = "v1.DRAPlugin";
 const CHECK: Duration = Duration::from_secs(1);
 /// The delay before retrying a plugin that was rejected or didn't respond.
 const RETRY: Duration = Duration::from_secs(10);
-/// The timeout of a registration call, so that an unresponsive plugin doesn't block the others.
-const TIMEOUT: Duration = Duration::from_secs(5);
+/// The timeout of a registration call. The kubelet allows 10 s to connect, and 1 s for `GetInfo`.
+const TIMEOUT: Duration = Duration::from_secs(11);
+/// Plugins are registered concurrently, so that one that doesn't respond holds up no other.
+const MAX_ATTEMPTS: usize = 64;
 /// How often the CSINode is checked. It is missing after the Node has been deleted and registered again.
 const COMPARE: Duration = Duration::from_secs(60);
 /// The same for a node without CSI drivers. Its CSINode can only be wrong after a restore.
@@ -100,8 +103,28 @@ pub fn watch_plugins(context: Arc<Context>) -> BoxFuture<'static, ()> {
         let mut cleanup = SliceCleanup::default();
         let mut ticks = interval(CHECK * context.config.recheck_slowdown);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut attempts: JoinSet<(String, Plugin)> = JoinSet::new();
+        let mut pending: BTreeSet<String> = BTreeSet::new();
+        let mut gone: Vec<Plugin> = Vec::new();
+        let started = Instant::now();
         loop {
-            ticks.tick().await;
+            tokio::select! {
+                biased;
+                Some(finished) = attempts.join_next() => {
+                    let (name, plugin) = match finished {
+                        Ok(finished) => finished,
+                        Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+                        Err(_) => return,
+                    };
+                    if let Plugin::Registered { driver, .. } = &plugin {
+                        reported_at.take_if(|_| matches!(**driver, Accepted::Storage(_)));
+                        activate(&context, driver, &mut cleanup);
+                    }
+                    pending.remove(&name);
+                    gone.extend(plugins.insert(name, plugin));
+                }
+                _ = ticks.tick() => {}
+            }
             let sockets = match context.host.sockets(&dir).await {
                 Ok(sockets) => sockets,
                 Err(error) => {
@@ -109,34 +132,16 @@ pub fn watch_plugins(context: Arc<Context>) -> BoxFuture<'static, ()> {
                     continue;
                 }
             };
-            let gone = plugins.extract_if(.., |name, _| !sockets.contains_key(name));
-            let mut gone: Vec<Plugin> = gone.map(|(_, plugin)| plugin).collect();
+            let removed = plugins.extract_if(.., |name, _| !sockets.contains_key(name));
+            gone.extend(removed.map(|(_, plugin)| plugin));
             for (name, socket_id) in sockets {
-                if plugins
-                    .get(&name)
-                    .is_some_and(|plugin| plugin.is_settled(socket_id))
-                {
-                    continue;
+                let is_settled = plugins.get(&name).is_some_and(|it| it.is_settled(socket_id));
+                if !is_settled && pending.len() < MAX_ATTEMPTS && pending.insert(name.clone()) {
+                    let (context, socket) = (Arc::clone(&context), dir.join(&name));
+                    attempts.spawn(async move { (name, attempt(&context, &socket, socket_id).await) });
                 }
-                let plugin = match register(&context, &dir.join(&name)).await {
-                    Ok(driver) => {
-                        reported_at.take_if(|_| matches!(driver, Accepted::Storage(_)));
-                        activate(&context, &driver, &mut cleanup);
-                        Plugin::Registered {
-                            socket_id,
-                            at: Instant::now(),
-                            driver: Box::new(driver),
-                        }
-                    }
-                    Err(error) => {
-                        tracing::warn!(socket = name, %error, "failed to register a plugin");
-                        let until = Instant::now() + RETRY;
-                        Plugin::Rejected { socket_id, until }
-                    }
-                };
-                gone.extend(plugins.insert(name, plugin));
             }
-            for plugin in gone {
+            for plugin in std::mem::take(&mut gone) {
                 if let Plugin::Registered { driver, .. } = plugin {
                     reported_at.take_if(|_| matches!(*driver, Accepted::Storage(_)));
                     match newest_instance(&plugins, &driver) {
@@ -144,6 +149,10 @@ pub fn watch_plugins(context: Arc<Context>) -> BoxFuture<'static, ()> {
                         None => deregister(&context, &driver, &mut cleanup),
                     }
                 }
+            }
+            // After a restart, the CSINode keeps its drivers until they have had the time to respond.
+            if !pending.is_empty() && started.elapsed() < TIMEOUT {
+                continue;
             }
             let is_registered = |driver: &str| context.device_claims.has(driver);
             cleanup.remove_due(&context, is_registered).await;
@@ -198,6 +207,21 @@ fn deregister(context: &Context, last: &Accepted, cleanup: &mut SliceCleanup) {
     }
 }
 
+async fn attempt(context: &Context, socket: &Path, socket_id: u64) -> Plugin {
+    match register(context, socket).await {
+        Ok(driver) => Plugin::Registered {
+            socket_id,
+            at: Instant::now(),
+            driver: Box::new(driver),
+        },
+        Err(error) => {
+            tracing::warn!(socket = %socket.display(), %error, "failed to register a plugin");
+            let until = Instant::now() + RETRY;
+            Plugin::Rejected { socket_id, until }
+        }
+    }
+}
+
 /// Asks the plugin at `socket` what it is, and tells it whether it is accepted.
 async fn register(context: &Context, socket: &Path) -> Result<Accepted, RegistrationError> {
     let mut plugin = RegistrationClient::new(unix_channel(socket));
@@ -213,9 +237,13 @@ async fn register(context: &Context, socket: &Path) -> Result<Accepted, Registra
             .map(ToString::to_string)
             .unwrap_or_default(),
     };
-    // Ignore a failure to notify the plugin. If the plugin has restarted, it is registered again anyway.
-    let _ = timeout(TIMEOUT, plugin.notify_registration_status(status)).await;
-    accepted.inspect(|_| tracing::info!(kind = info.r#type, name = info.name, "registered a plugin"))
+    let notified = timeout(TIMEOUT, plugin.notify_registration_status(status)).await;
+    let accepted = accepted?;
+    // A plugin may wait for this call, so its failure repeats the registration.
+    let notified = notified.map_err(|_| RegistrationError::TimedOut)?;
+    notified.map_err(RegistrationError::Plugin)?;
+    tracing::info!(kind = info.r#type, name = info.name, "registered a plugin");
+    Ok(accepted)
 }
 
 async fn accept(context: &Context, info: &PluginInfo, socket: &Path) -> Result<Accepted, RegistrationError> {
