@@ -6,7 +6,7 @@ from pathlib import Path
 
 import yaml
 
-from .facts import Facts
+from .facts import EVENT_STEPS, Facts
 from .recording import RESTARTS, Runs
 
 ABSENT = "(absent)"
@@ -43,7 +43,7 @@ def run(name: str, reference: Runs, seen: Facts) -> list[Difference]:
     """A restart must leave no trace, so both runs of a scenario have the same reference."""
     expected = reference[name.removesuffix(RESTARTS)]
     differences = []
-    for key in sorted(expected.keys() | seen.keys()):
+    for key in sorted((expected.keys() | seen.keys()) - {EVENT_STEPS}):
         kubelet, agent = expected.get(key, ABSENT), seen.get(key, ABSENT)
         # A scenario that doesn't do what it says proves nothing, even if both sides agree.
         if kubelet != agent or key.endswith(" unmet"):

@@ -34,6 +34,8 @@ KEYED = {"conditions": "type", "envs": "key", "mounts": "container_path"}
 PERIODIC = ("ExecSync", "GET", "ReopenContainerLog")
 # A kubelet sometimes reads one of its caches too early or too late, and reports that.
 KUBELET_RACES = r'failed to sync \w+ cache|object "\S+" not registered'
+# This entry isn't compared. It tells by which step each kind of event had all its messages.
+EVENT_STEPS = "steps of events"
 
 
 def of(record: Json) -> Facts:
@@ -82,6 +84,7 @@ def _flatten(key: str, value: Json) -> Iterator[tuple[str, str]]:
 
 def _events(record: Json) -> Facts:
     messages: dict[str, set[str]] = {}
+    steps = {}
     for event in record["events"]:
         # A probe may or may not hit a container that is being stopped.
         if event["reason"] == "Unhealthy" and event["step"] == len(record["states"]) - 1:
@@ -91,8 +94,11 @@ def _events(record: Json) -> Facts:
         about = event["involvedObject"]
         words = [about["name"], about.get("fieldPath"), event["source"].get("component"), event["type"]]
         key = " ".join(filter(None, ["event", *words, event["reason"]]))
-        messages.setdefault(key, set()).add(event.get("message", ""))
-    return {key: " | ".join(sorted(texts)) for key, texts in messages.items()}
+        if (message := event.get("message", "")) not in messages.setdefault(key, set()):
+            messages[key].add(message)
+            steps[key] = event["step"]
+    facts = {key: " | ".join(sorted(texts)) for key, texts in messages.items()}
+    return facts | {EVENT_STEPS: json.dumps(steps, sort_keys=True)}
 
 
 def _calls(record: Json) -> Facts:

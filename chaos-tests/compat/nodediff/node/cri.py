@@ -13,6 +13,8 @@ from .journal import Journal
 CONTAINERD = "unix:///run/containerd/containerd.sock"
 RECORDER = "unix:///run/recorder.sock"
 RECORDED = ("Run", "Create", "Start", "Stop", "Remove", "Update", "Pull", "ExecSync", "Reopen")
+# These last as long as a container likes.
+OPEN_ENDED = ("StopContainer", "ExecSync")
 
 
 class Runtime:
@@ -20,6 +22,7 @@ class Runtime:
         self.schemas = schemas
         self.journals = journals
         self.owners: dict[str, tuple[str, str, str]] = {}  # an id's namespace, pod and name
+        self.unfinished: set[int] = set()  # the calls on which the runtime is working
         self.channel = grpc.insecure_channel(CONTAINERD, rpc.OPTIONS)
         self.listener = rpc.Listener(RECORDER, self._route)
 
@@ -60,11 +63,15 @@ class Runtime:
             if namespace in self.journals:
                 call = self.journals[namespace].add_call(method, pod, name, request)
                 rpc.fail_if_asked(call, context)
+        if call and method not in OPEN_ENDED:
+            self.unfinished.add(id(call))
         try:
             response: bytes = self.channel.unary_unary(path)(data, min(context.time_remaining(), 3600))
         except grpc.RpcError as error:
             call["error"] = error.code().name
             context.abort(error.code(), error.details())
+        finally:
+            self.unfinished.discard(id(call))
         if call and method in ("RunPodSandbox", "CreateContainer"):
             [created] = rpc.decode(self.schemas.responses[method], response).values()
             self.owners[created] = (namespace, pod, name)

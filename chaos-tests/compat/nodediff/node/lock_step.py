@@ -1,4 +1,5 @@
 """Takes the steps of a node's scenarios together, so that they share the waits and the restarts."""
+import json
 import subprocess
 import time
 
@@ -9,8 +10,9 @@ from ..api import Refused
 from .play import Play
 from .programs import Node
 
-# Seconds without news after which a node is at rest, and after which a condition counts as unmet.
-REST = 4
+# Rounds without news after which a node is at rest, and after which a condition counts as unmet.
+# A round takes a second, or longer on an overloaded machine.
+REST = 5
 PATIENCE = 35
 LONGEST_STEP = 240
 
@@ -50,18 +52,16 @@ def _begin(play: Play, index: int) -> list[str]:
 
 def _settle(node: Node, plays: list[Play], expected: recording.Runs | None) -> list[Play]:
     """Waits for the conditions, and then for rest. Returns the scenarios whose conditions were met."""
-    began = news = time.monotonic()
-    pending = plays
-    while time.monotonic() - began < LONGEST_STEP:
+    pending, quiet = plays, 0
+    for _ in range(LONGEST_STEP):
+        began = time.monotonic()
         time.sleep(1)
-        node.check_programs()
+        node.ping()
         still = [play for play in pending if play.unmet() or (expected and _differences(play, expected))]
-        if len(still) < len(pending) and not expected:
-            news = time.monotonic()
-        pending = still
-        news = max([news, *(play.journal.last_news for play in plays)])
+        has_news = len(still) < len(pending) or any(play.journal.last_news > began for play in plays)
+        pending, quiet = still, 0 if has_news or node.runtime.unfinished else quiet + 1
         waits = [90 if expected else play.step.get("patience", PATIENCE) for play in pending]
-        if time.monotonic() - news > max(waits, default=0 if expected else REST):
+        if quiet >= max(waits, default=0 if expected else REST):
             break
     return [play for play in plays if play not in pending]
 
@@ -70,6 +70,9 @@ def _differences(play: Play, expected: recording.Runs) -> list[compare.Differenc
     """With a recording to wait for, the outcome doesn't depend on the machine's speed."""
     name = recording.run_name(play.name, play.node.job.restarts)
     seen = facts.of(play.record([*play.states, play.observe()]))
-    scope = (f"{play.journal.step} ", *(["event", "call", "order"] if "end" in play.step else []))
+    # A restart would lose the events that the agent hasn't sent yet.
+    events = json.loads(expected[play.name][facts.EVENT_STEPS])
+    due = [key for key, step in events.items() if step <= play.journal.step]
+    scope = (f"{play.journal.step} ", *(["event", "call", "order"] if "end" in play.step else due))
     differences = compare.on_any_machine(name, expected, seen)
     return [one for one in differences if not one.reason and one.key.startswith(scope)]

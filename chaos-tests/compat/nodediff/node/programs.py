@@ -67,6 +67,12 @@ class Node:
         systemctl.chmod(0o755)
         self.processes["agent"].terminate()
 
+    def ping(self) -> None:
+        """Takes as long as the API server and the runtime need for a response."""
+        self.check_programs()
+        self.api.call("GET", self.path)
+        self.runtime.call("Version", {})
+
     def check_programs(self) -> None:
         for name, process in self.processes.items():
             if process.poll() is not None and not self.is_shut_down:

@@ -39,24 +39,25 @@ a named TCP port:
   container:
     command: [serve]
     ports: [{name: web, containerPort: 8080}]
-    readinessProbe: {tcpSocket: {port: web}, initialDelaySeconds: 3}
+    readinessProbe: {timeoutSeconds: 9, tcpSocket: {port: web}, initialDelaySeconds: 3}
 an unknown port name: {container: {readinessProbe: {httpGet: {port: web}}}, until: event Unhealthy}
-a closed TCP port: {container: {readinessProbe: {tcpSocket: {port: 81}}}, until: event Unhealthy}
-a closed HTTP port: {container: {readinessProbe: {httpGet: {port: 81}}}, until: event Unhealthy}
-the default headers: {container: {readinessProbe: {httpGet: &web {host: $ADDRESS, port: 5000, path: "$NS/200?a=b"}}}}
+a closed TCP port: {container: {readinessProbe: {timeoutSeconds: 9, tcpSocket: {port: 81}}}, until: event Unhealthy}
+a closed HTTP port: {container: {readinessProbe: {timeoutSeconds: 9, httpGet: {port: 81}}}, until: event Unhealthy}
+the default headers: {container: {readinessProbe: {timeoutSeconds: 9, httpGet: &web {host: $ADDRESS, port: 5000, path: "$NS/200?a=b"}}}}
 own headers:
   container:
     readinessProbe:
+      timeoutSeconds: 9
       httpGet:
         <<: *web
         httpHeaders: [{name: Host, value: a.test}, {name: Accept, value: ""}, {name: User-Agent, value: mine}, {name: X, value: a}, {name: x, value: b}]
-a redirect to a failure: {container: {readinessProbe: {httpGet: {<<: *web, path: /$NS/302/500}}}, until: event Unhealthy}
-a redirect to another host: {container: {readinessProbe: {httpGet: {<<: *web, path: /$NS/302/500/elsewhere}}}}
+a redirect to a failure: {container: {readinessProbe: {timeoutSeconds: 9, httpGet: {<<: *web, path: /$NS/302/500}}}, until: event Unhealthy}
+a redirect to another host: {container: {readinessProbe: {timeoutSeconds: 9, httpGet: {<<: *web, path: /$NS/302/500/elsewhere}}}}
 endless redirects: {container: {readinessProbe: {httpGet: {<<: *web, path: /$NS/302}, timeoutSeconds: 9}}, until: event Unhealthy}
 an HTTP timeout: {container: {readinessProbe: {httpGet: {<<: *web, path: /$NS/200/slow}}}, until: event Unhealthy}
-HTTPS to a plain port: {container: {readinessProbe: {httpGet: {<<: *web, scheme: HTTPS}}}, until: event Unhealthy}
-gRPC serves: {container: {readinessProbe: {grpc: {port: 5001}}}, spec: {hostNetwork: true}}
-gRPC doesn't serve: {container: {readinessProbe: {grpc: {port: 5001, service: down}}}, spec: {hostNetwork: true}, until: event Unhealthy}
+HTTPS to a plain port: {container: {readinessProbe: {timeoutSeconds: 9, httpGet: {<<: *web, scheme: HTTPS}}}, until: event Unhealthy}
+gRPC serves: {container: {readinessProbe: {timeoutSeconds: 9, grpc: {port: 5001}}}, spec: {hostNetwork: true}}
+gRPC doesn't serve: {container: {readinessProbe: {timeoutSeconds: 9, grpc: {port: 5001, service: down}}}, spec: {hostNetwork: true}, until: event Unhealthy}
 a command with variables:
   container: {env: [{name: A, value: b}], readinessProbe: {exec: {command: [test, $(A), "=", b]}, timeoutSeconds: 9}}
 a failing command:
