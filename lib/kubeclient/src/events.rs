@@ -99,7 +99,9 @@ impl EventRecorder {
     }
 }
 
-type SeriesKey = (String, String, String, EventKind, String, String);
+/// The object's namespace, name, UID and field path, and the event's kind, reason and message. Only the field path tells
+/// the containers of a pod apart.
+type SeriesKey = (String, String, String, String, EventKind, String, String);
 
 struct Series {
     name: String,
@@ -161,6 +163,7 @@ impl Writer {
             namespace.clone(),
             name.clone(),
             object.uid.clone().unwrap_or_default(),
+            object.field_path.clone().unwrap_or_default(),
             kind,
             reason.clone(),
             message.clone(),
