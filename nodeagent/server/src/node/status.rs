@@ -397,18 +397,26 @@ async fn machine_problem(context: &Context) -> Option<String> {
 /// Returns the conditions that the agent owns. The node is ready unless there is a `problem`.
 fn conditions(pressure: &Pressure, problem: Option<&str>, now: &Time) -> Vec<NodeCondition> {
     let [memory, disk, pids] = PressureCondition::ALL.map(|one| pressure.conditions.contains(&one));
-    let pressure = |type_: &str, under: bool, [bad, good]: [&str; 2], what: &str| {
-        let (reason, prefix) = if under { (bad, "in") } else { (good, "") };
-        let message = format!("kubelet has {prefix}sufficient {what} available");
-        condition(type_, under, reason, &message, now)
+    let pressure = |type_: &str, under: bool, [bad, good]: [(&str, &str); 2]| {
+        let (reason, what) = if under { bad } else { good };
+        condition(type_, under, reason, &format!("kubelet has {what}"), now)
     };
-    let memory_reasons = ["KubeletHasInsufficientMemory", "KubeletHasSufficientMemory"];
-    let disk_reasons = ["KubeletHasDiskPressure", "KubeletHasNoDiskPressure"];
-    let pid_reasons = ["KubeletHasInsufficientPID", "KubeletHasSufficientPID"];
+    let of_memory = [
+        ("KubeletHasInsufficientMemory", "insufficient memory available"),
+        ("KubeletHasSufficientMemory", "sufficient memory available"),
+    ];
+    let of_disk = [
+        ("KubeletHasDiskPressure", "disk pressure"),
+        ("KubeletHasNoDiskPressure", "no disk pressure"),
+    ];
+    let of_pids = [
+        ("KubeletHasInsufficientPID", "insufficient PID available"),
+        ("KubeletHasSufficientPID", "sufficient PID available"),
+    ];
     vec![
-        pressure(OWNED[0], memory, memory_reasons, "memory"),
-        pressure(OWNED[1], disk, disk_reasons, "disk space"),
-        pressure(OWNED[2], pids, pid_reasons, "PID"),
+        pressure(OWNED[0], memory, of_memory),
+        pressure(OWNED[1], disk, of_disk),
+        pressure(OWNED[2], pids, of_pids),
         ready_condition(problem, now),
     ]
 }
