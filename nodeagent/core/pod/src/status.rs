@@ -111,6 +111,10 @@ pub(crate) fn pod_status(
     if has_ended && !still {
         containers::end_waiting(&mut init, &mut regular);
     }
+    for status in &mut ephemeral {
+        // The kubelet's prober sets this field, and it skips ephemeral containers.
+        status.started = None;
+    }
     for list in [&mut regular, &mut ephemeral] {
         list.sort_by(|a, b| a.name.cmp(&b.name));
     }

@@ -114,3 +114,11 @@ fn a_container_that_never_started_ends_with_its_pod() {
         137
     );
 }
+
+#[test]
+fn an_ephemeral_container_does_not_say_whether_it_has_started() {
+    let mut story = Story::new(one(json!({"ephemeralContainers": [{"name": "e"}]})));
+    story.settle();
+    let status = story.reported("/ephemeralContainerStatuses/0");
+    assert!(status["state"]["running"].is_object() && status["started"].is_null());
+}
