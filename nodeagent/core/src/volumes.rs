@@ -6,6 +6,7 @@ mod binding;
 mod claimed;
 mod empty_dir;
 mod expansion;
+mod mount_points;
 #[cfg(test)]
 mod schema_tests;
 mod table;
@@ -15,6 +16,7 @@ pub use binding::{BindingError, check_binding};
 pub use claimed::{ClaimedVolume, LocalVolume, PersistentSource};
 pub use empty_dir::Medium;
 pub use expansion::Expansion;
+pub use mount_points::MountPoints;
 pub use table::{MountedVolume, VolumeTable, used_volumes};
 
 use crate::CsiVolume;

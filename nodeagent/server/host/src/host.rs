@@ -35,7 +35,9 @@ pub use directories::protect_directories;
 
 use async_trait::async_trait;
 use ipnet::IpNet;
-use nodeagent_core::{ClassShares, FileEntry, Headroom, LinuxResources, NfsShare, NodeResources, PodCgroups};
+use nodeagent_core::{
+    ClassShares, FileEntry, Headroom, LinuxResources, MountPoints, NfsShare, NodeResources, PodCgroups,
+};
 use nodeagent_core::{LocalVolume, Medium};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -224,10 +226,12 @@ pub trait NodeHost: Send + Sync + 'static {
     /// Creates a directory and its parents with the mode 0750, like most of the kubelet's.
     async fn create_group_directory(&self, path: &Path) -> io::Result<()>;
     /// Atomically replaces the directory's contents with `files`. `version` identifies the new set of files.
+    /// A mount point is an empty directory that stays through all versions.
     async fn swap_files(
         &self,
         directory: &Path,
         files: &BTreeMap<String, FileEntry>,
+        mount_points: &MountPoints,
         group: Option<i64>,
         version: &str,
     ) -> io::Result<()>;

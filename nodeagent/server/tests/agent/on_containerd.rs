@@ -402,7 +402,7 @@ async fn volumes_are_set_up_and_kept_current_each_by_itself() {
         "containers": [{"name": "c", "image": "localhost/test/busybox:1", "command": ["sh", "-c", script],
             "securityContext": {"runAsUser": 1001},
             "volumeMounts": [
-                {"name": "a", "mountPath": "/a"},
+                {"name": "a", "mountPath": "/config/nested/a"},
                 {"name": "b", "mountPath": "/config"},
                 {"name": "b", "mountPath": "/etc/x.conf", "subPath": "x.conf"},
                 {"name": "secret", "mountPath": "/secret"},

@@ -1,7 +1,7 @@
 //! Updates the files of a directory atomically, like kubelet `pkg/volume/util/atomic_writer.go`. Each version of the
 //! files has its own directory, `..data` links to the current one, and the visible names link through `..data`.
 
-use nodeagent_core::FileEntry;
+use nodeagent_core::{FileEntry, MountPoints};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
@@ -14,6 +14,7 @@ const NEXT: &str = "..data_tmp";
 pub(super) fn swap(
     directory: &Path,
     files: &BTreeMap<String, FileEntry>,
+    mount_points: &MountPoints,
     group: Option<i64>,
     version: &str,
 ) -> io::Result<()> {
@@ -25,6 +26,9 @@ pub(super) fn swap(
             directory.metadata()?.permissions().mode() & 0o1000 | 0o777,
             group,
         )?;
+    }
+    for path in mount_points.paths() {
+        make_mount_point(directory, path, group)?;
     }
     let old = fs::read_link(directory.join(DATA))
         .ok()
@@ -44,6 +48,24 @@ pub(super) fn swap(
     link_names(directory, files)?;
     if let Some(old) = old.filter(|old| *old != Path::new(&name)) {
         disk::remove_tree(&directory.join(old))?;
+    }
+    Ok(())
+}
+
+/// Follows no link: a name that the volume's files already have stays as it is.
+fn make_mount_point(directory: &Path, relative: &str, group: Option<i64>) -> io::Result<()> {
+    let mut path = directory.to_owned();
+    for name in relative.split('/') {
+        path.push(name);
+        match fs::symlink_metadata(&path) {
+            Ok(found) if found.is_dir() => {}
+            Ok(_) => break,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                fs::create_dir(&path)?;
+                set_directory(&path, 0o755, group)?;
+            }
+            Err(error) => return Err(error),
+        }
     }
     Ok(())
 }
@@ -150,8 +172,8 @@ fn link_names(directory: &Path, files: &BTreeMap<String, FileEntry>) -> io::Resu
 
 #[cfg(test)]
 mod tests {
-    use super::swap;
-    use nodeagent_core::FileEntry;
+    use super::{make_mount_point, swap};
+    use nodeagent_core::{FileEntry, MountPoints};
     use std::collections::BTreeMap;
     use std::fs;
     use std::os::unix::fs::MetadataExt as _;
@@ -166,6 +188,16 @@ mod tests {
     }
 
     #[test]
+    fn a_mount_point_outlasts_updates_and_is_never_made_behind_a_link() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path();
+        make_mount_point(path, "x/y", None).expect("a mount point");
+        swap(path, &files(&[("d/a", "1")]), &MountPoints::default(), None, "v1").expect("a swap");
+        make_mount_point(path, "d/z", None).expect("no change");
+        assert!(path.join("x/y").is_dir() && !path.join("d/z").exists());
+    }
+
+    #[test]
     fn a_data_link_that_leads_out_of_the_volume_is_replaced_and_its_target_stays() {
         let directory = tempfile::tempdir().expect("a directory");
         let path = |name: &str| directory.path().join(name);
@@ -173,7 +205,14 @@ mod tests {
             fs::create_dir(path(name)).expect("a directory");
         }
         std::os::unix::fs::symlink("../other", path("volume/..data")).expect("a link");
-        swap(&path("volume"), &files(&[("a", "1")]), None, "v1").expect("a swap");
+        swap(
+            &path("volume"),
+            &files(&[("a", "1")]),
+            &MountPoints::default(),
+            None,
+            "v1",
+        )
+        .expect("a swap");
         assert!(path("volume/a").exists() && path("other").exists());
     }
 
@@ -181,13 +220,20 @@ mod tests {
     fn readers_see_one_version_after_the_other_and_nothing_of_the_last() {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path();
-        swap(path, &files(&[("a", "1"), ("d/b", "1")]), None, "v1").expect("a swap");
+        swap(
+            path,
+            &files(&[("a", "1"), ("d/b", "1")]),
+            &MountPoints::default(),
+            None,
+            "v1",
+        )
+        .expect("a swap");
         assert_eq!(fs::read_to_string(path.join("d/b")).expect("b"), "1");
-        swap(path, &files(&[("a", "2")]), None, "v2").expect("a swap");
+        swap(path, &files(&[("a", "2")]), &MountPoints::default(), None, "v2").expect("a swap");
         assert_eq!(fs::read_to_string(path.join("a")).expect("a"), "2");
         assert!(!path.join("d").exists());
         assert!(!path.join("..v1").exists());
-        swap(path, &files(&[("a", "2")]), None, "v3").expect("no change");
+        swap(path, &files(&[("a", "2")]), &MountPoints::default(), None, "v3").expect("no change");
         let mode = |name: &str| path.join(name).metadata().expect("a directory").mode() & 0o777;
         assert_eq!([mode("."), mode("..v2")], [0o777, 0o755]);
     }

@@ -9,8 +9,8 @@ use super::{LocalVolume, PathStatus};
 use async_trait::async_trait;
 use ipnet::IpNet;
 use nodeagent_core::{
-    ClassShares, FileEntry, Headroom, Held, LinuxResources, NfsShare, NodeResources, PodCgroups, PodRoutes,
-    RouteOrigin, Uplink,
+    ClassShares, FileEntry, Headroom, Held, LinuxResources, MountPoints, NfsShare, NodeResources, PodCgroups,
+    PodRoutes, RouteOrigin, Uplink,
 };
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -294,6 +294,7 @@ impl NodeHost for FakeHost {
         &self,
         directory: &Path,
         files: &BTreeMap<String, FileEntry>,
+        _mount_points: &MountPoints,
         _group: Option<i64>,
         _version: &str,
     ) -> io::Result<()> {

@@ -14,7 +14,9 @@ use crate::locks::NamedLocks;
 use crate::tasks::blocking;
 use async_trait::async_trait;
 use ipnet::IpNet;
-use nodeagent_core::{ClassShares, FileEntry, Headroom, LinuxResources, NfsShare, NodeResources, PodCgroups};
+use nodeagent_core::{
+    ClassShares, FileEntry, Headroom, LinuxResources, MountPoints, NfsShare, NodeResources, PodCgroups,
+};
 use rustix::fs::{Mode, OFlags};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -286,11 +288,13 @@ impl NodeHost for LinuxHost {
         &self,
         directory: &Path,
         files: &BTreeMap<String, FileEntry>,
+        mount_points: &MountPoints,
         group: Option<i64>,
         version: &str,
     ) -> io::Result<()> {
         let (directory, files, version) = (directory.to_owned(), files.clone(), version.to_owned());
-        blocking(move || atomic_files::swap(&directory, &files, group, &version)).await
+        let mount_points = mount_points.clone();
+        blocking(move || atomic_files::swap(&directory, &files, &mount_points, group, &version)).await
     }
 
     async fn empty_directory(&self, path: &Path, options: EmptyDirOptions) -> io::Result<()> {

@@ -38,7 +38,8 @@ use error::{MountError, Step};
 use k8s_openapi::api::core::v1::Volume;
 use maintenance::Maintenance;
 use nodeagent_core::{
-    Medium, MountedVolume, NfsShare, PodModel, VolumePlan, VolumeTable, has_files, used_volumes, volume_plan,
+    Medium, MountPoints, MountedVolume, NfsShare, PodModel, VolumePlan, VolumeTable, has_files, used_volumes,
+    volume_plan,
 };
 use nodeagent_server_host::host::{EmptyDirOptions, Ownership};
 use nodeagent_server_host::metrics::{METRICS, observe_since};
@@ -323,8 +324,9 @@ async fn set_up(
                 }
             };
             let files = tokens.add(context, model, name, wanted, files).await?;
-            limits.reserve(name, &files)?;
-            let in_memory = files::write(context, &path, &files, group, medium).await?;
+            let mount_points = MountPoints::new(model, name, &files);
+            limits.reserve(name, &files, &mount_points)?;
+            let in_memory = files::write(context, &path, &files, &mount_points, group, medium).await?;
             Ok(mounted_at(&path, in_memory))
         }
         VolumePlan::Claim { name: claim, .. } => {

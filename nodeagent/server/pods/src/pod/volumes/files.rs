@@ -1,6 +1,6 @@
 //! Writes the files of ConfigMap, Secret, downward API and projected volumes.
 
-use nodeagent_core::{Budget, FileEntry, Medium, TooLarge};
+use nodeagent_core::{Budget, FileEntry, Medium, MountPoints, TooLarge};
 use nodeagent_server_runtime::context::Context;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -37,9 +37,14 @@ impl FileLimits {
             .expect("the semaphore is never closed")
     }
 
-    /// Charges `files` to the pod's limit, replacing the volume's previous charge.
-    pub fn reserve(&self, volume: &str, files: &BTreeMap<String, FileEntry>) -> Result<(), TooLarge> {
-        let bytes: usize = files.iter().map(|(path, file)| file.size(path)).sum();
+    /// Charges files and mount points to the pod's limit, replacing the volume's previous charge.
+    pub fn reserve(
+        &self,
+        volume: &str,
+        files: &BTreeMap<String, FileEntry>,
+        mount_points: &MountPoints,
+    ) -> Result<(), TooLarge> {
+        let bytes = mount_points.size() + files.iter().map(|(path, file)| file.size(path)).sum::<usize>();
         let mut all = self.bytes_by_volume.lock();
         let others = all.values().sum::<usize>() - all.get(volume).unwrap_or(&0);
         Budget::new("the files in the pod's volumes", MAX_POD_BYTES).spend(others + bytes)?;
@@ -53,6 +58,7 @@ pub(super) async fn write(
     context: &Context,
     path: &Path,
     files: &BTreeMap<String, FileEntry>,
+    mount_points: &MountPoints,
     group: Option<i64>,
     medium: Medium,
 ) -> io::Result<bool> {
@@ -67,13 +73,16 @@ pub(super) async fn write(
         now.strftime("%Y_%m_%d_%H_%M_%S"),
         now.subsec_nanosecond()
     );
-    context.host.swap_files(path, files, group, &version).await?;
+    context
+        .host
+        .swap_files(path, files, mount_points, group, &version)
+        .await?;
     Ok(is_in_memory)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{FileEntry, FileLimits};
+    use super::{FileEntry, FileLimits, MountPoints};
 
     #[test]
     fn the_volumes_of_a_pod_share_one_limit_and_an_update_counts_once() {
@@ -84,7 +93,8 @@ mod tests {
         };
         let files = [("file".to_owned(), file)].into();
         let limits = FileLimits::default();
-        let fits = ["a", "b", "c", "d", "e", "a"].map(|volume| limits.reserve(volume, &files).is_ok());
+        let fits = ["a", "b", "c", "d", "e", "a"]
+            .map(|volume| limits.reserve(volume, &files, &MountPoints::default()).is_ok());
         assert_eq!(fits, [true, true, true, true, false, true]);
     }
 }
