@@ -54,14 +54,7 @@ pub struct CsiRecord {
     pub name: String,
     #[serde(rename = "nodeName", default)]
     pub node: String,
-    /// Set while the driver certainly hasn't published the volume. Other readers of the file accept only strings.
-    #[serde(
-        rename = "trireme.io/unpublished",
-        default,
-        skip_serializing_if = "Option::is_none"
-    )]
-    unpublished: Option<String>,
-    /// Set if the volume needs no VolumeAttachment.
+    /// Set if the volume needs no VolumeAttachment. Other readers of the file accept only strings.
     #[serde(
         rename = "trireme.io/unattached",
         default,
@@ -128,7 +121,6 @@ impl CsiVolume {
             mode: self.lifecycle_mode().to_owned(),
             name: self.name.clone(),
             node: node.to_owned(),
-            unpublished: None,
         }
     }
 
@@ -181,21 +173,8 @@ impl CsiVolume {
 }
 
 impl CsiRecord {
-    /// Returns the record of a pod that only waits for the volume.
-    #[must_use]
-    pub fn unpublished(&self) -> Self {
-        Self {
-            unpublished: Some("true".to_owned()),
-            ..self.clone()
-        }
-    }
-
     pub fn needs_attachment(&self) -> bool {
         !self.attachment.is_empty() && self.unattached.is_none()
-    }
-
-    pub fn may_be_published(&self) -> bool {
-        self.unpublished.is_none()
     }
 
     /// Whether this node's agent has written this record of a staged volume. A kubelet's has no mode.
@@ -272,7 +251,7 @@ mod tests {
         );
         let old = json!({"driverName": "example.com", "volumeHandle": "v1"});
         let old: CsiRecord = serde_json::from_value(old).expect("a record");
-        assert!(old.is_staged() && old.may_be_published());
+        assert!(old.is_staged());
         assert!(!old.needs_attachment() && !record.needs_attachment());
     }
 

@@ -217,6 +217,15 @@ async fn a_failed_call_is_undone_only_if_it_may_have_had_an_effect() {
         let _agent = world.start();
         pod(&world, "p", &volumes);
         world.warning("FailedMount", "rpc error").await;
+        let record = world
+            .config
+            .kubelet_dir
+            .join("pods/p/volumes/kubernetes.io~csi/pv/vol_data.json");
+        eventually("a record only of what may be published", || {
+            world.host.paths().contains(&record) == wanted.contains("unpublish")
+        })
+        .await;
+        assert!(node_status(&world)["volumesInUse"].is_array());
         ends(&world, "p").await;
         assert_eq!(story(&driver), wanted);
     }))

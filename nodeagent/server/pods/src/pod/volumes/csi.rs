@@ -45,13 +45,15 @@ pub(super) async fn set_up(
     let driver_spec = driver_spec(context, volume).await?;
     let record = volume.record(&context.config.node_name, &driver_spec);
     let dir = csi_records::dir(context, &model.uid, volume).await?;
-    let guard = context.csi_drivers.locks.lock(&record.unique_name()).await;
-    if may_be_published(context, &dir).await {
-        csi_records::save(context, &dir, &record).await?;
-    } else {
-        csi_records::save(context, &dir, &record.unpublished()).await?;
+    if record.is_staged() {
+        let _guard = context.csi_drivers.locks.lock(&record.unique_name()).await;
+        csi_records::save(
+            context,
+            &csi_records::hold_dir(context, &model.uid, volume),
+            &record,
+        )
+        .await?;
     }
-    drop(guard);
     let publish_context = if !record.needs_attachment() {
         HashMap::new()
     } else {
@@ -85,9 +87,6 @@ pub(super) async fn set_up(
         volume_context.extend(volume.pod_info(model));
     }
     let target = csi_records::target(context, &dir);
-    if let Some(parent) = target.parent() {
-        context.host.create_group_directory(parent).await?;
-    }
     let mut publish_secrets =
         secrets(context, "NodePublishSecretRef", volume.publish_secret.as_ref()).await?;
     if let Some(tokens) = account_tokens(context, model, &driver_spec).await? {
@@ -167,20 +166,20 @@ async fn publish(
     record: &CsiRecord,
     request: NodePublishVolumeRequest,
 ) -> Result<(), MountError> {
-    let is_first = !may_be_published(context, dir).await;
+    let is_first = matches!(csi_records::load(context, dir).await, Ok(None));
+    let target = csi_records::target(context, dir);
     csi_records::save(context, dir, record).await?;
+    if let Some(parent) = target.parent() {
+        context.host.create_group_directory(parent).await?;
+    }
     let published = driver.publish(request).await;
-    if is_first && published.as_ref().is_err_and(|error| error.is_final()) {
-        csi_records::save(context, dir, &record.unpublished()).await?;
+    if is_first
+        && published.as_ref().is_err_and(|error| error.is_final())
+        && matches!(context.host.is_mount_point(&target).await, Ok(false))
+    {
+        csi_records::remove(context, dir, &target).await?;
     }
     Ok(published?)
-}
-
-async fn may_be_published(context: &Context, dir: &Path) -> bool {
-    let loaded = csi_records::load(context, dir).await;
-    loaded.map_or(true, |record| {
-        record.is_some_and(|record| record.may_be_published())
-    })
 }
 
 /// Publishes the volume again if its driver sets `requiresRepublish`, which refreshes the pod's tokens and information.
@@ -200,8 +199,10 @@ pub(super) async fn republish(
     )
     .await?;
     let staged = csi_records::staged_dir(context, &record, volume.is_block).await?;
-    if csi_records::exists(context, &staged).await? {
-        csi_records::save(context, &staged, &record).await?;
+    for dir in [staged, csi_records::hold_dir(context, &model.uid, volume)] {
+        if csi_records::exists(context, &dir).await? {
+            csi_records::save(context, &dir, &record).await?;
+        }
     }
     drop(guard);
     if driver_spec.requires_republish == Some(true) {
@@ -282,7 +283,7 @@ async fn release_in(context: &Context, model: &PodModel, all: &Path) -> Result<(
 async fn tear_down(context: &Context, dir: &Path, record: &CsiRecord) -> Result<(), MountError> {
     let _guard = context.csi_drivers.locks.lock(&record.unique_name()).await;
     let target = csi_records::target(context, dir);
-    if record.may_be_published() {
+    if !csi_records::is_hold(dir) {
         let driver = find(context, &record.driver)?;
         driver.unpublish(&record.handle, &target).await?;
         if let Some(staged_dir) =

@@ -3,12 +3,14 @@
 //!
 //! | record | path for the driver |
 //! |---|---|
+//! | the agent's `pods/UID/volumes/kubernetes.io~csi-hold/NAME` | none |
 //! | `pods/UID/volumes/kubernetes.io~csi/NAME` | `mount` beside it |
 //! | `plugins/kubernetes.io/csi/DRIVER/HASH` | `globalmount` beside it |
 //! | the agent's `pods/UID/volumes/kubernetes.io~csi-block/NAME` | `plugins/kubernetes.io/csi/volumeDevices/publish/NAME/UID` |
 //! | `plugins/kubernetes.io/csi/volumeDevices/NAME/data` | `plugins/kubernetes.io/csi/volumeDevices/staging/NAME` |
 //!
-//! The last two are for block volumes. Earlier releases used the first two for these, and what is there stays there.
+//! The first is a pod's hold. It keeps a volume attached and staged, even while the pod only waits for it.
+//! The last two are for block volumes. Earlier releases used the two above for these, and what is there stays there.
 //! A volume whose record can't be read counts as in use.
 
 use crate::pod::directory;
@@ -25,25 +27,37 @@ use std::time::Duration;
 pub(super) const MOUNT: &str = "mount";
 const STAGING: &str = "globalmount";
 const BLOCK: &str = "csi-block";
+const HOLD: &str = "csi-hold";
 const BLOCK_DATA: &str = "data";
 const STAGED: &str = "plugins/kubernetes.io/csi";
 const RECORD: &str = "vol_data.json";
 const REMEDY: &str = "if the agent doesn't rebuild it from the PersistentVolume, unmount the volume everywhere on this node and remove the file";
 const RETRY: Duration = Duration::from_secs(1);
 
-/// Returns the parents of the directories of a pod's file systems, and of its block volumes.
-pub(super) fn of_pod(context: &Context, uid: &str) -> [PathBuf; 2] {
+/// Returns the parents of the directories of a pod's file systems, block volumes and holds, in the order of their removal.
+pub(super) fn of_pod(context: &Context, uid: &str) -> [PathBuf; 3] {
     [
         directory::kubelet_pods(context)
             .join(uid)
             .join(directory::of_plugin("csi")),
         context.pod_dir(uid).join(directory::of_plugin(BLOCK)),
+        context.pod_dir(uid).join(directory::of_plugin(HOLD)),
     ]
+}
+
+pub(super) fn hold_dir(context: &Context, uid: &str, volume: &CsiVolume) -> PathBuf {
+    let [.., holds] = of_pod(context, uid);
+    holds.join(&volume.name)
+}
+
+pub(super) fn is_hold(dir: &Path) -> bool {
+    dir.parent()
+        .is_some_and(|all| all.ends_with(directory::of_plugin(HOLD)))
 }
 
 /// Returns the directory of a pod's volume.
 pub(super) async fn dir(context: &Context, uid: &str, volume: &CsiVolume) -> io::Result<PathBuf> {
-    let [usual, block] = of_pod(context, uid).map(|all| all.join(&volume.name));
+    let [usual, block, _] = of_pod(context, uid).map(|all| all.join(&volume.name));
     let is_block = volume.is_block && directory::entries(context, &usual).await?.is_empty();
     Ok(if is_block { block } else { usual })
 }
@@ -67,12 +81,13 @@ pub(super) fn target(context: &Context, dir: &Path) -> PathBuf {
     devices(context).join("publish").join(part(0)).join(part(3))
 }
 
-/// Returns the directory of each CSI volume of each pod.
+/// Returns the directory of each CSI volume and hold of each pod.
 pub(super) async fn all_dirs(context: &Context) -> io::Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     for (pods, plugin) in [
         (directory::kubelet_pods(context), "csi"),
         (context.config.pods_dir(), BLOCK),
+        (context.config.pods_dir(), HOLD),
     ] {
         for uid in context.host.list_directory(&pods).await? {
             let all = pods.join(uid).join(directory::of_plugin(plugin));
