@@ -6,6 +6,7 @@ use kubeview::View;
 use kubeview::networking_v1::{Ingress, IngressClass, IngressSpec};
 use serde_json::Value;
 use std::borrow::Cow;
+use std::cmp::Reverse;
 
 const DEFAULT_CLASS: &str = "ingressclass.kubernetes.io/is-default-class";
 
@@ -29,7 +30,7 @@ pub(super) fn ingress_class(
         .iter()
         .map(|class| IngressClass::new(class).metadata())
         .filter(|class| class.annotations().get(DEFAULT_CLASS) == Some("true"))
-        .max_by_key(|class| class.creation_timestamp());
+        .min_by_key(|class| (Reverse(class.creation_timestamp()), class.name()));
     if let Some(class) = newest {
         Ingress::edit(ingress.to_mut())
             .spec()

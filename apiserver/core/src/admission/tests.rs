@@ -323,3 +323,21 @@ fn a_limit_range_checks_the_ratio_of_extreme_amounts() {
         assert_eq!(outcome.is_ok(), admitted, "{request} {limit}: {outcome:?}");
     }
 }
+
+#[test]
+fn an_ingress_gets_the_newest_default_class_and_the_first_name_among_those() {
+    let mut cluster = Cluster::usual();
+    for (name, year) in [("a", 2025), ("b", 2026), ("c", 2026)] {
+        let metadata = json!({"name": name, "creationTimestamp": format!("{year}-01-01T00:00:00Z"),
+            "annotations": {"ingressclass.kubernetes.io/is-default-class": "true"}});
+        cluster = cluster.with("ingressclasses", json!({"metadata": metadata}));
+    }
+    let case = Case {
+        group: "networking.k8s.io",
+        resource: "ingresses",
+        ..CREATE_POD
+    };
+    let mut ingress = json!({"metadata": {"name": "p", "namespace": "ns"}, "spec": {}});
+    run(&case, &mut ingress, &cluster).expect("admitted");
+    assert_eq!(ingress["spec"]["ingressClassName"], "b");
+}
