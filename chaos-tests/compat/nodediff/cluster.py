@@ -101,7 +101,9 @@ def _cgroups() -> Iterator[list[Path]]:
     name = "nodediff-" + secrets.token_hex(4)
     root = Path("/sys/fs/cgroup")
     own = [line.split(":", 2)[1:] for line in Path("/proc/self/cgroup").read_text().splitlines()]
-    version_1 = [root / names / path[1:] / name for names, path in own if names and "=" not in names]
+    version_1 = [root / names.removeprefix("name=") / path[1:] / name for names, path in own if names]
+    if (root / "cgroup.controllers").exists():
+        version_1 = []
     groups = version_1 or [root / name]
     for group in groups:
         group.mkdir()

@@ -22,13 +22,14 @@ ip address add "$ADDRESS/24" dev eth0
 ip route add default via "$GATEWAY"
 
 mount -n -t tmpfs -o mode=755 none /run
+cgroup_type=$(stat -f -c %T /sys/fs/cgroup)
 umount --lazy /sys
 mount -t sysfs none /sys
-controllers=$(cut -d: -f2 /proc/self/cgroup | grep -v =)
-if [ -n "$controllers" ]; then
+if [ "$cgroup_type" != cgroup2fs ]; then
     mount -t tmpfs none /sys/fs/cgroup
-    for names in $controllers; do
-        mount --mkdir -t cgroup -o "$names" none "/sys/fs/cgroup/$names"
+    # Without any one hierarchy, containerd has no statistics.
+    for names in $(cut -d: -f2 /proc/self/cgroup); do
+        mount --mkdir -t cgroup -o "$names" none "/sys/fs/cgroup/${names#name=}"
         case $names in *,*) for name in $(echo "$names" | tr , ' '); do ln -s "$names" "/sys/fs/cgroup/$name"; done ;; esac
     done
 else
