@@ -13,6 +13,7 @@ mod reservations;
 mod routes;
 mod sandbox_trial;
 mod status;
+mod transitions;
 
 pub use certificates::Purpose;
 pub(crate) use certificates::{Certificates, client_identity};

@@ -5,6 +5,7 @@
 //! `Unknown`.
 
 use super::pressure::Pressure;
+use super::transitions;
 use k8s_openapi::api::core::v1::{
     ContainerImage, DaemonEndpoint, Node, NodeAddress, NodeCondition, NodeDaemonEndpoints, NodeFeatures,
     NodeRuntimeHandler, NodeRuntimeHandlerFeatures, NodeStatus, NodeSystemInfo,
@@ -49,7 +50,7 @@ pub(crate) async fn report_status(context: Arc<Context>, nodes: Store<Node>) {
     context.own_node.cache.get_or_init(|| nodes.clone());
     context.rule_states.attempted().await;
     let mut last: Option<(NodeStatus, Instant)> = None;
-    let mut ready = None;
+    let mut is_cordoned = false;
     let mut ending = false;
     let mut wait = Duration::ZERO;
     loop {
@@ -76,6 +77,10 @@ pub(crate) async fn report_status(context: Arc<Context>, nodes: Store<Node>) {
             explain_missing_range(&mut status, node, &context.config.cluster_cidr);
         }
         note_zone(&context, stored.as_deref());
+        announce(
+            &context,
+            transitions::of_cordon(&mut is_cordoned, stored.as_deref()),
+        );
         let changed = last.as_ref().is_none_or(|(old, _)| differs(old, &status))
             || stored
                 .is_some_and(|node| is_contradicted(&node, &status) || has_new_resources(&node, &status));
@@ -88,6 +93,7 @@ pub(crate) async fn report_status(context: Arc<Context>, nodes: Store<Node>) {
         }
         match write(&context, &status).await {
             Ok(()) => {
+                announce(&context, transitions::of_conditions(old, &status));
                 let volumes = status.volumes_in_use.clone();
                 context.volumes_reported.send_replace(volumes.unwrap_or_default());
                 // Spread the reports of nodes that have started together.
@@ -96,15 +102,15 @@ pub(crate) async fn report_status(context: Arc<Context>, nodes: Store<Node>) {
             }
             Err(error) => {
                 tracing::warn!(error = &error as &dyn Error, "failed to update the node's status");
-                continue;
             }
         }
-        if ready != Some(now_ready) {
-            let reason = if now_ready { "NodeReady" } else { "NodeNotReady" };
-            let text = format!("Node {} status is now: {reason}", context.config.node_name);
-            context.node_event(EventKind::Normal, reason, text);
-            ready = Some(now_ready);
-        }
+    }
+}
+
+fn announce(context: &Context, reasons: impl IntoIterator<Item = &'static str>) {
+    for reason in reasons {
+        let text = format!("Node {} status is now: {reason}", context.config.node_name);
+        context.node_event(EventKind::Normal, reason, text);
     }
 }
 
@@ -158,10 +164,18 @@ async fn try_write(context: &Context, status: &NodeStatus) -> kube::Result<()> {
     if context.config.has_cloud_provider && old.addresses.as_ref().is_some_and(|all| !all.is_empty()) {
         next.addresses.clone_from(&old.addresses);
     }
+    let reboot = transitions::reboot(&old, status);
     node.status = Some(merged(next, old));
     nodes
         .replace_status(&context.config.node_name, &PostParams::default(), &node)
         .await?;
+    if let Some(id) = reboot {
+        let text = format!(
+            "Node {} has been rebooted, boot id: {id}",
+            context.config.node_name
+        );
+        context.node_event(EventKind::Warning, "Rebooted", text);
+    }
     Ok(())
 }
 
