@@ -1,15 +1,15 @@
 //! Sends loaded images to nodes that join later, or were down.
 //!
 //! A server has image archives if `trireme image load` was run on it, or if it is also a node. The server asks each new
-//! node which archives the node has, and sends the missing ones. Several servers may do this at the same time: an agent
+//! or changed node which archives it has, and sends the missing ones. Several servers may do this at the same time: an agent
 //! stores an archive only once.
 
 use crate::access::Access;
 use crate::images::{agent_of, kept, send};
 use anyhow::Context as _;
 use k8s_openapi::api::core::v1::Node;
-use kube::api::Api;
-use std::collections::{BTreeMap, BTreeSet};
+use kube::api::{Api, ObjectMeta};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 use support::Env;
@@ -25,11 +25,23 @@ const LOOK: Duration = Duration::from_secs(10);
 /// Jitter staggers the servers' checks, so that usually only one server sends an archive.
 const JITTER: f64 = 0.5;
 
-/// A set of archives, and the UIDs of the nodes that have all of them.
+/// A set of archives, and the nodes that have all of them.
 #[derive(Default)]
 struct Complete {
     archives: BTreeMap<String, PathBuf>,
-    nodes: BTreeSet<String>,
+    /// The version of each Node when it was asked. Its UID wouldn't do, because a machine that leaves and joins again
+    /// keeps its Node and loses its images.
+    nodes: BTreeMap<Option<String>, Option<String>>,
+}
+
+impl Complete {
+    fn contains(&self, node: &ObjectMeta) -> bool {
+        self.nodes.get(&node.name) == Some(&node.resource_version)
+    }
+
+    fn insert(&mut self, node: ObjectMeta) {
+        self.nodes.insert(node.name, node.resource_version);
+    }
 }
 
 /// Sends missing archives to nodes periodically, until dropped.
@@ -57,17 +69,16 @@ async fn look(server: &Server, complete: &mut Complete) -> anyhow::Result<()> {
     let nodes: Api<Node> = Api::all(access.client.clone());
     // List only metadata: Node objects are large, and most nodes already have all archives.
     for node in bounded(nodes.list_metadata(&real_nodes())).await?.items {
-        let uid = node.metadata.uid.unwrap_or_default();
-        if complete.nodes.contains(&uid) {
+        if complete.contains(&node.metadata) {
             continue;
         }
-        let name = node.metadata.name.unwrap_or_default();
+        let name = node.metadata.name.clone().unwrap_or_default();
         match complete_node(&access, &bounded(nodes.get(&name)).await?, &archives).await {
             Ok(sent) => {
                 if sent > 0 {
                     tracing::info!(node = name, archives = sent, "sent the loaded images to the node");
                 }
-                complete.nodes.insert(uid);
+                complete.insert(node.metadata);
             }
             Err(error) => {
                 tracing::debug!(
@@ -113,11 +124,72 @@ async fn complete_node(
 ) -> anyhow::Result<usize> {
     let agent = agent_of(access, node)?;
     let present: Vec<String> = serde_json::from_str(&get(&agent, "/images/archives").await?)?;
-    let mut sent = 0;
-    for (name, path) in archives.iter().filter(|(name, _)| !present.contains(name)) {
+    let agent = &agent;
+    let upload = |archive: Vec<u8>| async move { send(agent, &archive).await.map(drop) };
+    send_in_order(archives, &present, upload).await
+}
+
+/// A name ends up with the image that a node imports last. So the oldest archive goes first, and all newer ones follow
+/// it, even if the node has them. One that the node rejects, such as for another architecture, holds up no other.
+async fn send_in_order<F: Future<Output = anyhow::Result<()>>>(
+    archives: &BTreeMap<String, PathBuf>,
+    present: &[String],
+    mut upload: impl FnMut(Vec<u8>) -> F,
+) -> anyhow::Result<usize> {
+    let mut by_age = Vec::from_iter(archives);
+    by_age.sort_by_cached_key(|(_, path)| path.metadata().and_then(|file| file.modified()).ok());
+    let (mut sent, mut rejection) = (0, None);
+    for (name, path) in by_age {
+        if sent == 0 && present.contains(name) {
+            continue;
+        }
         let archive = std::fs::read(path).with_context(|| format!("failed to read {}", path.display()))?;
-        send(&agent, &archive).await.with_context(|| name.clone())?;
-        sent += 1;
+        match upload(archive).await.with_context(|| name.clone()) {
+            Ok(()) => sent += 1,
+            Err(error) if matches!(error.downcast_ref(), Some(kube::Error::Api(_))) => {
+                rejection = Some(error)
+            }
+            Err(error) => return Err(error),
+        }
     }
-    Ok(sent)
+    rejection.map_or(Ok(sent), Err)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{BTreeMap, Complete, Duration, ObjectMeta, send_in_order};
+
+    #[test]
+    fn a_node_that_has_changed_is_asked_again() {
+        let node = |version: &str| ObjectMeta {
+            resource_version: Some(version.to_owned()),
+            ..ObjectMeta::default()
+        };
+        let mut complete = Complete::default();
+        complete.insert(node("1"));
+        assert!(complete.contains(&node("1")) && !complete.contains(&node("2")));
+    }
+
+    #[tokio::test]
+    async fn archives_go_oldest_first_and_past_a_rejected_one() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let mut archives = BTreeMap::new();
+        for (name, seconds) in ["e", "d", "c", "b", "a"].into_iter().zip(1..) {
+            let path = directory.path().join(name);
+            std::fs::write(&path, name).expect("a file");
+            let file = std::fs::File::open(&path).expect("a file");
+            file.set_modified(std::time::UNIX_EPOCH + Duration::from_secs(seconds))
+                .expect("a time");
+            archives.insert(name.to_owned(), path);
+        }
+        let mut sent: Vec<u8> = Vec::new();
+        let upload = |archive: Vec<u8>| {
+            sent.extend(&archive);
+            let rejection = anyhow::Error::from(kube::Error::Api(Box::default()));
+            std::future::ready(if archive == b"d" { Err(rejection) } else { Ok(()) })
+        };
+        let result = send_in_order(&archives, &["e", "c", "a"].map(str::to_owned), upload).await;
+        assert!(result.is_err());
+        assert_eq!(sent, b"dba");
+    }
 }
