@@ -7,6 +7,7 @@ import os
 import secrets
 import subprocess
 import sys
+import tempfile
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -49,8 +50,10 @@ def _enter_network() -> None:
 def _control_plane(binary: str, out: Path) -> Iterator[None]:
     common = ["--pki", str(out / "pki"), "--address", SERVER]
     subprocess.run([binary, "keys", *common], check=True, stdout=subprocess.DEVNULL)
+    # On a busy disk, the store would hold up the nodes.
+    store = tempfile.TemporaryDirectory(prefix="nodediff-", dir="/dev/shm")
     # A node that restarts slowly must not count as lost.
-    flags = [f"--data={out}/store", "--cni=none", "--node-monitor-grace-period=1h"]
+    flags = [f"--data={store.name}/store", "--cni=none", "--node-monitor-grace-period=1h"]
     with open(out / "server.log", "w") as log:
         server = subprocess.Popen([*ENDS_WITH_PARENT, binary, "server", *common, *flags], stderr=log)
     try:
@@ -71,6 +74,7 @@ def _control_plane(binary: str, out: Path) -> Iterator[None]:
     finally:
         server.kill()
         server.wait()
+        store.cleanup()
 
 
 def _run_node(job: Job) -> bool:

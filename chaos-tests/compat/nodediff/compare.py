@@ -30,10 +30,13 @@ class Rule:
     scenario: str = ""
     kubelet: str = ""
     agent: str = ""
+    phase: str = ""
     apart_from: str = "(?s).*"
 
-    def accepts(self, name: str, key: str, kubelet: str, agent: str) -> bool:
+    def accepts(self, name: str, key: str, expected: Facts, seen: Facts) -> bool:
+        kubelet, agent = expected.get(key, ABSENT), seen.get(key, ABSENT)
         pairs = [(self.key, key), (self.scenario, name), (self.kubelet, kubelet), (self.agent, agent)]
+        pairs.append((self.phase, expected.get(key.partition(".")[0] + ".phase", "")))
         if not all(re.search(pattern, text) for pattern, text in pairs):
             return False
         return re.sub(self.apart_from, "", kubelet) == re.sub(self.apart_from, "", agent)
@@ -43,11 +46,15 @@ def run(name: str, reference: Runs, seen: Facts) -> list[Difference]:
     """A restart must leave no trace, so both runs of a scenario have the same reference."""
     expected = reference[name.removesuffix(RESTARTS)]
     differences = []
-    for key in sorted((expected.keys() | seen.keys()) - {EVENT_STEPS}):
+    keys = sorted((expected.keys() | seen.keys()) - {EVENT_STEPS})
+    for key in keys:
         kubelet, agent = expected.get(key, ABSENT), seen.get(key, ABSENT)
+        # If an object has fields on only one side, they are the difference.
+        if {kubelet, agent} == {ABSENT, "{}"} and any(other.startswith(key + ".") for other in keys):
+            continue
         # A scenario that doesn't do what it says proves nothing, even if both sides agree.
         if kubelet != agent or key.endswith(" unmet"):
-            differences.append(Difference(key, kubelet, agent, _reason(name, key, kubelet, agent)))
+            differences.append(Difference(key, kubelet, agent, _reason(name, key, expected, seen)))
     return differences
 
 
@@ -65,10 +72,10 @@ def verdict(differences: list[Difference]) -> str:
     return "accepted" if all(difference.reason for difference in differences) else "open"
 
 
-def _reason(name: str, key: str, kubelet: str, agent: str) -> str | None:
+def _reason(name: str, key: str, expected: Facts, seen: Facts) -> str | None:
     if key.endswith(" unmet"):
         return None
-    return next((rule.reason for rule in _rules() if rule.accepts(name, key, kubelet, agent)), None)
+    return next((rule.reason for rule in _rules() if rule.accepts(name, key, expected, seen)), None)
 
 
 @functools.cache

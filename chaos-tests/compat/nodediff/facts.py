@@ -32,8 +32,8 @@ MASKS = [
 KEYED = {"conditions": "type", "envs": "key", "mounts": "container_path"}
 # Timers cause these calls, so they have no place in the order.
 PERIODIC = ("ExecSync", "GET", "ReopenContainerLog")
-# A kubelet sometimes reads one of its caches too early or too late, and reports that.
-KUBELET_RACES = r'failed to sync \w+ cache|object "\S+" not registered'
+# A kubelet, or the API server's authorizer, sometimes reads one of its caches too early or too late.
+CACHE_RACES = r'failed to sync \w+ cache|object "\S+" not registered|no relationship found between node'
 # This entry isn't compared. It tells by which step each kind of event had all its messages.
 EVENT_STEPS = "steps of events"
 
@@ -89,7 +89,7 @@ def _events(record: Json) -> Facts:
         # A probe may or may not hit a container that is being stopped.
         if event["reason"] == "Unhealthy" and event["step"] == len(record["states"]) - 1:
             continue
-        if re.search(KUBELET_RACES, event.get("message", "")):
+        if re.search(CACHE_RACES, event.get("message", "")):
             continue
         about = event["involvedObject"]
         words = [about["name"], about.get("fieldPath"), event["source"].get("component"), event["type"]]
@@ -139,4 +139,5 @@ def _order(names: list[str]) -> str:
             done.discard(f"Node{undone[1].upper()}{undone[2]}")
     parallel = re.compile(r"StopContainer\((?!side)")
     runs = itertools.groupby(kept, lambda name: bool(parallel.match(name)))
-    return " ".join(name for is_parallel, run in runs for name in (sorted(run) if is_parallel else run))
+    groups = [sorted(run, key=lambda name: name.rstrip("!")) if together else run for together, run in runs]
+    return " ".join(itertools.chain(*groups))

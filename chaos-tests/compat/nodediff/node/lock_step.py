@@ -25,6 +25,8 @@ def run(node: Node) -> Json:
         active = [play for play in plays if index < len(play.steps)]
         failures = {play.name: _begin(play, index) for play in active}
         met = _settle(node, [play for play in active if not failures[play.name]], expected)
+        if node.job.kubelet:
+            node.await_rejection()
         if node.job.restarts and not node.is_shut_down:
             node.restart()
             met = _settle(node, met, expected)

@@ -1,13 +1,14 @@
 """Starts a node's programs, and follows its pods and events."""
 import os
 import subprocess
+import time
 from pathlib import Path
 
 import grpc
 
 from apidiff.client import Json
 
-from ..api import Api, collection, is_ready, wait
+from ..api import Api, is_ready, wait
 from ..job import SERVER, Job
 from . import configuration, logind, manifests, registry, rpc, web
 from .cri import Runtime
@@ -47,12 +48,16 @@ class Node:
         self.processes[self.job.side].kill()
         self.processes[self.job.side].wait()
         self._start()
-        name = f"{self.job.node}-{self.processes[self.job.side].pid}"
+        self.await_rejection()
+        wait("the node to be ready", self._is_ready)
+
+    def await_rejection(self) -> None:
+        """Creates a pod that doesn't fit, and waits for its event. A kubelet sends its events in order."""
+        name = f"{self.job.node}-{time.monotonic_ns()}"
+        journal = self.journals["default"] = Journal()
         spec = {"nodeSelector": {"no": "node"}, "tolerations": [{"operator": "Exists"}]}
         self.api.create("Pod", "default", name, manifests.pod({"spec": spec}, self.job.node))
-        path = f"{collection('Pod', 'default')}/{name}"
-        wait("the restart", lambda: self.api.must("GET", path)["status"]["phase"] == "Failed")
-        wait("the node to be ready", self._is_ready)
+        wait("a rejection", lambda: any(one["involvedObject"]["name"] == name for one in journal.events), 400)
 
     def shut_down(self) -> None:
         """Tells each side in the way in which systemd would."""

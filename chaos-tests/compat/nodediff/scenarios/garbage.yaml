@@ -5,7 +5,7 @@ one dead container stays:
   then:
   - {sh: kill -USR1 $c, until: &again [restartCount=1, ready]}
   - {sh: kill -USR1 $c, until: [restartCount=2, ready]}
-  - &later {until: seconds 70, patience: 80, show: [runtime, sh find /var/log -path "*$NS*" | sort]}
+  - &later {until: seconds 70, patience: 80, show: [runtime, sh find /var/log -path "*$NS*" -printf '%l %p\n' | sort]}
 a deleted pod leaves nothing: {spec: {}, then: [{}, {delete: {}, until: gone}, *later]}
 an ended pod keeps its log: {spec: {restartPolicy: Never}, then: [{}, {sh: kill -USR1 $c, until: phase=Failed}, *later]}
 an old sandbox stays with its container: {spec: {}, then: [{}, {sh: kill -KILL $sandbox, until: *again}, *later]}

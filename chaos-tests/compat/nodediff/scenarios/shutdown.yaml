@@ -7,4 +7,10 @@ a short grace period:
   container: {command: [sleep, "9999"]}
   spec: {restartPolicy: OnFailure, terminationGracePeriodSeconds: 4}
   then: [*down]
+a volume is released:
+  driver: {can: [STAGE_UNSTAGE_VOLUME]}
+  pv: {csi: {}}
+  container: {command: [victim]}
+  spec: {restartPolicy: Never}
+  then: [{<<: *down, until: [terminated, call NodeUnstageVolume]}]
 the node isn't ready: {until: [], then: [{shutdown: true, show: [Node status.conditions.Ready], until: shown status=False}]}

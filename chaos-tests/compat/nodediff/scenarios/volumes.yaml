@@ -64,6 +64,10 @@ a subPath doesn't change:
   then:
   - {patch: {ConfigMap: {data: {a: new}}}, until: sh grep new /proc/$c/root/mnt/v/a}
   - {sh: kill -USR1 $c, until: *again}
+a volume inside a ConfigMap's:
+  create: *map
+  container: {volumeMounts: [{name: v, mountPath: /mnt/v}, {name: w, mountPath: /mnt/v/x/y}]}
+  spec: {volumes: [{name: v, <<: *mapped}, {name: w, <<: *empty}]}
 own hosts file: {create: *map, volume: *mapped, mount: {mountPath: /etc/hosts, subPath: a}}
 ---
 # pkg/volume: hostpath, local and util/subpath
