@@ -39,14 +39,25 @@ pub async fn end_pods(context: &Context, pods: &Arc<PodManager>) {
             pods.stop_for_shutdown(&view.model.uid, seconds).await;
         }
         let deadline = Instant::now() + grace + MARGIN;
-        while group().any(|view| is_running(&view)) && Instant::now() < deadline {
-            sleep(POLL).await;
-        }
+        wait_while(deadline, || group().any(|view| is_running(&view))).await;
+        // The API servers may be shutting down too.
+        let soon = deadline.min(Instant::now() + MARGIN);
+        wait_while(soon, || group().any(|view| is_unreported(&view))).await;
+        // CSI drivers are usually critical pods, so they still run.
+        wait_while(deadline, || group().any(|view| is_releasing(&view))).await;
     }
-    let deadline = Instant::now() + MARGIN;
-    while pods.views().iter().any(is_unreported) && Instant::now() < deadline {
+    wait_while(Instant::now() + MARGIN, || pods.views().iter().any(is_unreported)).await;
+}
+
+async fn wait_while(deadline: Instant, condition: impl Fn() -> bool) {
+    while condition() && Instant::now() < deadline {
         sleep(POLL).await;
     }
+}
+
+/// Whether the pod has ended for good, and still has volumes that another node may need.
+fn is_releasing(view: &PodView) -> bool {
+    view.model.api_phase_is_terminal() && !view.model.is_deleted() && !view.is_released
 }
 
 /// Whether the shutdown has terminated the pod, and the API server doesn't have its final status yet.

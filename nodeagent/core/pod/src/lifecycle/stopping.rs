@@ -28,12 +28,14 @@ pub(super) fn plan(
     stop_sandboxes(observed, state, actions);
     // The volumes don't wait for the network's teardown, which may need the space that they take.
     let stopped = observed.sandboxes.iter().all(|sandbox| !sandbox.ready);
+    // After a reboot, a pod goes on unless the API server has its end.
+    let may_resume = state.shutdown_grace_seconds.is_some() && !model.api_phase_is_terminal();
     if stopped && (model.is_deleted() || state.removed) {
         // Until the API server has the pod's end, its containers are the only record of their exit codes.
         if state.removed || model.api_phase_is_terminal() {
             remove_all(observed, state, actions);
         }
-    } else if stopped && state.shutdown_grace_seconds.is_none() && !state.released {
+    } else if stopped && !may_resume && !state.released {
         state.released = true;
         actions.push(Action::ReleaseVolumes);
     }

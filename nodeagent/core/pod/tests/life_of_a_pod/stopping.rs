@@ -151,7 +151,9 @@ fn a_pod_that_runs_to_completion_ends_with_its_machine_as_disrupted() {
             ("Running", "True")
         );
         story.exit("c-0", code);
-        story.settle();
+        // The volumes are released only in a plan that sees the stored end.
+        let actions = [story.settle(), story.settle()].concat();
+        assert!(actions.contains(&"release volumes".to_owned()), "{actions:?}");
         assert_eq!(
             (story.phase(), story.status.reason.as_deref()),
             (phase, Some("Terminated"))
