@@ -126,7 +126,10 @@ pub(super) fn conditions(inputs: &Inputs<'_>, api: &[PodCondition], now: Timesta
             .map(|(type_, value)| make(type_, value)),
     );
     if inputs.model.can_restart_all() {
-        result.push(make(RESTARTING_ALL, restarting(inputs)));
+        result.push(PodCondition {
+            observed_generation: None,
+            ..make(RESTARTING_ALL, restarting(inputs))
+        });
     }
     result
 }

@@ -122,3 +122,16 @@ fn an_ephemeral_container_does_not_say_whether_it_has_started() {
     let status = story.reported("/ephemeralContainerStatuses/0");
     assert!(status["state"]["running"].is_object() && status["started"].is_null());
 }
+
+#[test]
+fn the_condition_for_a_restart_of_all_containers_has_no_generation() {
+    let rules = json!([{"action": "RestartAllContainers"}]);
+    let mut story = Story::new(json!({"containers": [{"name": "c", "restartPolicyRules": rules}]}));
+    story.settle();
+    let conditions = story.status.conditions.iter().flatten();
+    let without = conditions.filter(|c| c.observed_generation.is_none());
+    assert_eq!(
+        Vec::from_iter(without.map(|c| c.type_.as_str())),
+        ["AllContainersRestarting"]
+    );
+}
