@@ -175,13 +175,17 @@ impl Step<'_> {
 
     /// Starts regular containers after initialization, and ephemeral ones at any time. Each regular container waits
     /// until the previous one has started and run its postStart hook, so that a proxy listed first is ready for the
-    /// others.
+    /// others. A first start waits for no restart, because that container may be failing for lack of this one.
     fn start_others(&mut self, initialized: bool) {
         let model = self.model;
-        let mut may_start = initialized;
+        let (mut may_start, mut may_restart) = (initialized, initialized);
         for container in &model.containers {
+            let has_exited = self
+                .observed
+                .attempts(container.name())
+                .any(|c| c.sandbox_id == self.sandbox.id && c.state == ContainerState::Exited);
             match container.kind {
-                ContainerKind::Regular if may_start => {}
+                ContainerKind::Regular if may_restart || (may_start && !has_exited) => {}
                 ContainerKind::Ephemeral => {}
                 _ => continue,
             }
@@ -190,7 +194,8 @@ impl Step<'_> {
                 self.start(container, latest);
             }
             if container.kind == ContainerKind::Regular && self.state.starting.contains(container.name()) {
-                may_start = false;
+                may_start &= has_exited;
+                may_restart = false;
             }
         }
     }

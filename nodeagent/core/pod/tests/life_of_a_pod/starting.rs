@@ -25,6 +25,20 @@ fn a_pod_gets_a_sandbox_and_then_its_containers_and_is_ready() {
 }
 
 #[test]
+fn the_restarts_of_a_container_do_not_delay_the_first_start_of_the_next() {
+    let containers = ["a", "b", "c"].map(|name| json!({"name": name, "image": "b"}));
+    let mut story = Story::new(json!({"containers": containers}));
+    let round = |story: &mut Story| -> Vec<String> {
+        let actions = story.step().actions;
+        actions.into_iter().map(|action| story.perform(action)).collect()
+    };
+    assert_eq!(round(&mut story), ["sandbox 0"]);
+    assert_eq!(round(&mut story), ["start a 0"]);
+    story.exit("a-0", 1);
+    assert_eq!(round(&mut story), ["start a 1", "start b 0"]);
+}
+
+#[test]
 fn an_agent_that_lost_its_memory_touches_nothing_that_runs() {
     let mut story = Story::new(one(json!({})));
     story.settle();
