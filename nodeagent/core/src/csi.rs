@@ -173,6 +173,13 @@ impl CsiVolume {
 }
 
 impl CsiRecord {
+    /// A volume that was mounted with an attachment needs it until it is unmounted, whatever its CSIDriver says later.
+    pub fn keep_attachment_of(&mut self, earlier: &Self) {
+        if earlier.needs_attachment() {
+            self.unattached = None;
+        }
+    }
+
     pub fn needs_attachment(&self) -> bool {
         !self.attachment.is_empty() && self.unattached.is_none()
     }

@@ -127,7 +127,13 @@ impl Controller for AttachmentController {
         let driver = source.and_then(|source| self.drivers.get(&Key::cluster(&source.driver)));
         let claim = volume.as_deref().and_then(claim_key);
         plan(&Observed {
-            is_attached: driver.is_none_or(|driver| driver.spec.attach_required != Some(false)),
+            // The field is immutable.
+            unattachable_since: driver
+                .filter(|driver| driver.spec.attach_required == Some(false))
+                .map(|driver| {
+                    let created = driver.metadata.creation_timestamp.as_ref();
+                    created.map(|time| time.0).unwrap_or_default()
+                }),
             pods: claim.map_or_else(Vec::new, |claim| self.pods_by_claim.get(&claim.to_string())),
             nodes: &|name| self.nodes.get(&Key::cluster(name)),
             now: context.now,

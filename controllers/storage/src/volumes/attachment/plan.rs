@@ -23,6 +23,9 @@ use std::time::Duration;
 const FORCE_DETACH_AFTER: SignedDuration = SignedDuration::from_mins(6);
 /// How long an attacher may take before pods get a warning, and how often that is repeated (`csiTimeout`).
 const ATTACH_TIMEOUT: SignedDuration = SignedDuration::from_mins(2);
+/// How long attachments stay once their driver requires none, so that pods that are starting can still mount their volumes
+/// (`DesiredStateOfWorldPopulatorLoopSleepPeriod`).
+const DRIVER_CHANGE_DELAY: SignedDuration = SignedDuration::from_mins(1);
 const RECHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 pub struct Observed<'a> {
@@ -32,8 +35,8 @@ pub struct Observed<'a> {
     /// The pods that use the volume's PVC.
     pub pods: Vec<Arc<Pod>>,
     pub nodes: &'a dyn Fn(&str) -> Option<Arc<Node>>,
-    /// Whether the driver requires volumes to be attached.
-    pub is_attached: bool,
+    /// Set if the driver doesn't require volumes to be attached.
+    pub unattachable_since: Option<Timestamp>,
     pub now: Timestamp,
 }
 
@@ -184,7 +187,7 @@ fn users<'a>(observed: &'a Observed<'_>) -> BTreeMap<&'a str, Vec<&'a Pod>> {
     let spec = observed.volume.as_ref().and_then(|volume| volume.spec.as_ref());
     let source = spec.and_then(|spec| spec.csi.as_ref());
     let claim = spec.and_then(|spec| spec.claim_ref.as_ref()?.name.as_deref());
-    let Some(claim) = claim.filter(|_| source.is_some() && observed.is_attached) else {
+    let Some(claim) = claim.filter(|_| source.is_some() && observed.unattachable_since.is_none()) else {
         return BTreeMap::new();
     };
     let mut users: BTreeMap<&str, Vec<&Pod>> = BTreeMap::new();
@@ -203,6 +206,12 @@ fn held(observed: &Observed<'_>, attachment: &VolumeAttachment) -> Option<Durati
     let silence = not_ready_since(&node).map(|since| observed.now.duration_since(since));
     if is_out_of_service(&node) || silence.is_some_and(|silence| silence >= FORCE_DETACH_AFTER) {
         return None;
+    }
+    if let Some(since) = observed.unattachable_since {
+        let left = DRIVER_CHANGE_DELAY - observed.now.duration_since(since);
+        if left.is_positive() {
+            return Some(left.unsigned_abs());
+        }
     }
     let name = observed.volume.as_ref().and_then(|volume| unique_name(volume));
     let status = node.status.iter();

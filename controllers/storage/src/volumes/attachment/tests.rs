@@ -48,7 +48,7 @@ fn told(
         attachments,
         pods,
         nodes: &|_| Some(Arc::clone(&node)),
-        is_attached: true,
+        unattachable_since: None,
         now: now(),
     }))
 }
@@ -121,7 +121,7 @@ fn attachments_that_others_have_created_stay() {
         attachments: vec![named("mine", "n1"), attached("n1")],
         pods: Vec::new(),
         nodes: &|_| None,
-        is_attached: true,
+        unattachable_since: None,
         now: now(),
     });
     assert_eq!(
@@ -160,4 +160,22 @@ fn pods_learn_how_the_attachment_of_their_volume_ends() {
     }
     let announced = ["n1", "n2"].map(|node| announce(&PersistentVolume::default(), node, &pods).len());
     assert_eq!(announced, [2, 0]);
+}
+
+#[test]
+fn attachments_stay_for_a_minute_after_their_driver_has_stopped_requiring_them() {
+    let after = |seconds: i64| {
+        let volume = json!({"metadata": {"name": "pv"}, "spec": {"claimRef": {"name": "data"},
+            "csi": {"driver": "example.com", "volumeHandle": "v1"}}});
+        story(&plan(&Observed {
+            volume: Some(object(volume)),
+            attachments: vec![attached("n1")],
+            pods: vec![user("a", "n1", json!({})), user("b", "n2", json!({}))],
+            nodes: &|_| Some(node(json!({}))),
+            unattachable_since: Some(now() - jiff::SignedDuration::from_secs(seconds)),
+            now: now(),
+        }))
+    };
+    assert!(after(59).is_empty());
+    assert_eq!(after(60), [format!("delete VolumeAttachment {ON_N1}")]);
 }

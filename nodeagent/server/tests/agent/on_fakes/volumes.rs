@@ -266,6 +266,26 @@ async fn a_volume_that_cannot_be_unstaged_holds_up_no_pod_and_stays_attached_ove
 }
 
 #[tokio::test]
+async fn a_mounted_volume_stays_attached_when_its_driver_stops_requiring_that() {
+    let (mut world, driver, volumes) = with_driver().await;
+    let _agent = world.start();
+    pod(&world, "p", &volumes);
+    runs(&world, "p").await;
+    let object = json!({"spec": {"attachRequired": false, "requiresRepublish": true}});
+    world.api.put("csidrivers", "", "example.com", object);
+    eventually("a second publishing", || {
+        driver.calls().concat().matches("publish").count() > 1
+    })
+    .await;
+    let record = world
+        .config
+        .kubelet_dir
+        .join("pods/p/volumes/kubernetes.io~csi/pv/vol_data.json");
+    let record = world.host.read_file(&record).await.unwrap();
+    assert!(!String::from_utf8_lossy(&record).contains("unattached"));
+}
+
+#[tokio::test]
 async fn a_failing_driver_does_not_keep_a_deleted_pods_files_on_the_disk() {
     let (mut world, driver, [claimed]) = with_driver().await;
     driver.fail(Some(("unpublish", Code::Internal)));

@@ -42,26 +42,9 @@ pub(super) async fn set_up(
     volume: &CsiVolume,
 ) -> Result<PathBuf, MountError> {
     let during = |step: Step, error: MountError| error.during(step, &volume.name, volume.is_block);
-    let driver_spec = driver_spec(context, volume).await?;
+    let (driver_spec, publish_context) = hold(context, model, volume).await?;
     let record = volume.record(&context.config.node_name, &driver_spec);
     let dir = csi_records::dir(context, &model.uid, volume).await?;
-    if record.is_staged() {
-        let _guard = context.csi_drivers.locks.lock(&record.unique_name()).await;
-        csi_records::save(
-            context,
-            &csi_records::hold_dir(context, &model.uid, volume),
-            &record,
-        )
-        .await?;
-    }
-    let publish_context = if !record.needs_attachment() {
-        HashMap::new()
-    } else {
-        // Report the volume as in use first, so that it can't be detached after we have seen it attached.
-        report(context, &record.unique_name()).await?;
-        let attached = attached(context, &record, &driver_spec).await;
-        attached.map_err(|error| during(Step::Attach, error))?
-    };
     let driver = driver_for(context, volume, &driver_spec)?;
     let _guard = context.csi_drivers.locks.lock(&record.unique_name()).await;
     let group = model.fs_group();
@@ -114,6 +97,30 @@ pub(super) async fn set_up(
         context.host.apply_fs_group(&target, ownership).await?;
     }
     Ok(target)
+}
+
+/// Records that the pod wants the volume, and waits until that is attached. Returns the driver's spec and the publish context.
+async fn hold(
+    context: &Context,
+    model: &PodModel,
+    volume: &CsiVolume,
+) -> Result<(CSIDriverSpec, HashMap<String, String>), MountError> {
+    let spec = driver_spec(context, volume).await?;
+    let record = volume.record(&context.config.node_name, &spec);
+    if record.is_staged() {
+        let _guard = context.csi_drivers.locks.lock(&record.unique_name()).await;
+        let dir = csi_records::hold_dir(context, &model.uid, volume);
+        csi_records::save(context, &dir, &record).await?;
+    }
+    if !record.needs_attachment() {
+        return Ok((spec, HashMap::new()));
+    }
+    // Report the volume as in use first, so that it can't be detached after we have seen it attached.
+    report(context, &record.unique_name()).await?;
+    let found = attached(context, &record, &spec).await;
+    let publish_context = found.map_err(|error| error.during(Step::Attach, &volume.name, volume.is_block))?;
+    // The spec may have changed during the wait.
+    Ok((driver_spec(context, volume).await?, publish_context))
 }
 
 /// Returns the volume's driver, if it is registered and supports such volumes.
@@ -183,7 +190,7 @@ async fn publish(
 }
 
 /// Publishes the volume again if its driver sets `requiresRepublish`, which refreshes the pod's tokens and information.
-/// In any case, this repairs the volume's records, and notes whether it still needs to be attached.
+/// In any case, this repairs the volume's records.
 pub(super) async fn republish(
     context: &Context,
     model: &PodModel,

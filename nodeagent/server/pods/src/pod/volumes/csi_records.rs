@@ -173,7 +173,13 @@ pub(super) async fn exists(context: &Context, dir: &Path) -> io::Result<bool> {
 
 pub(super) async fn save(context: &Context, dir: &Path, record: &CsiRecord) -> Result<(), CheckpointError> {
     context.csi_drivers.released.lock().remove(&record.unique_name());
-    context.host.sync_state(&file(dir), record).await?;
+    let mut record = record.clone();
+    if !is_hold(dir)
+        && let Ok(Some(earlier)) = context.host.load_state(&file(dir)).await
+    {
+        record.keep_attachment_of(&earlier);
+    }
+    context.host.sync_state(&file(dir), &record).await?;
     let path = dir.join(RECORD);
     let opened = context.host.set_mode(&path, 0o644).await;
     opened.map_err(|error| CheckpointError::Write { path, error })
