@@ -33,7 +33,7 @@ pub use container::{
 };
 pub use huge_pages::{HugePages, binary_quantity};
 pub use image_name::{ImageNameError, with_default_tag};
-pub use lifecycle::{Action, Plan, PodEvent, ResizeStep, StopCause, plan};
+pub use lifecycle::{Action, Plan, ResizeStep, StopCause, plan};
 pub use limits::{Budget, MAX_GRACE_SECONDS, TooLarge};
 pub use name_resolution::{DnsSettings, ResolvConf, dns_warnings, hostname, hosts_file, resolv_conf};
 pub use observation::{ContainerState, ObservedContainer, ObservedSandbox, PodObservation};
@@ -41,7 +41,9 @@ pub use pod_model::{
     CONFIG_SOURCE, ContainerKind, PodContainer, PodModel, RestartPolicy, has_files, is_critical,
     is_read_only, is_static, priority,
 };
-pub use pod_state::{CrashBackoff, PodState, SHUT_DOWN, TerminationCause, TrackedContainer, Waiting};
+pub use pod_state::{
+    CrashBackoff, PodEvent, PodState, SHUT_DOWN, TerminationCause, TrackedContainer, Waiting,
+};
 pub use probe::{
     HandlerTarget, ProbeKind, ProbeOutcome, ProbeSettings, ProbeTracker, handler_target, probe_settings,
     resolve_port,

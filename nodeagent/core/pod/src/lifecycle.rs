@@ -10,13 +10,11 @@ mod restart_all;
 mod starting;
 mod stopping;
 
-pub use events::PodEvent;
-pub(crate) use events::ResizeReport;
 pub use resizing::ResizeStep;
 
 use crate::observation::PodObservation;
 use crate::pod_model::{ContainerKind, PodContainer, PodModel, RestartPolicy};
-use crate::pod_state::PodState;
+use crate::pod_state::{PodEvent, PodState};
 use crate::status::{StatusInputs, pod_status};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::PodStatus;

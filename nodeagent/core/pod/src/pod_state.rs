@@ -1,12 +1,14 @@
 //! The state of a pod that only the agent has, and not the runtime: actions in flight, failures and probe results.
 
 mod backoff;
+mod events;
 
 pub use backoff::CrashBackoff;
+pub use events::PodEvent;
+pub(crate) use events::ResizeReport;
 
 use crate::admission::{ResizePending, actuated};
 use crate::container::pod_resources;
-use crate::lifecycle::{PodEvent, ResizeReport};
 use crate::observation::{ContainerState, ObservedContainer, PodObservation};
 use crate::pod_model::{ContainerKind, PodContainer, PodModel, RestartPolicy};
 use jiff::{SignedDuration, Timestamp};

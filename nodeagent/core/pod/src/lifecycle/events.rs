@@ -3,47 +3,10 @@
 use crate::go_json::object;
 use crate::observation::PodObservation;
 use crate::pod_model::PodModel;
-use crate::pod_state::PodState;
+use crate::pod_state::{PodEvent, PodState, ResizeReport};
 use crate::status::{RESIZING, resizing};
 use k8s_openapi::api::core::v1::{Container, Pod};
 use serde_json::{Value, json};
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct PodEvent {
-    pub is_warning: bool,
-    pub reason: &'static str,
-    pub message: String,
-    pub container: Option<String>,
-}
-
-impl PodEvent {
-    pub(crate) fn normal(reason: &'static str, message: String) -> Self {
-        Self {
-            is_warning: false,
-            reason,
-            message,
-            container: None,
-        }
-    }
-
-    pub(crate) fn warning(reason: &'static str, message: String) -> Self {
-        Self {
-            is_warning: true,
-            ..Self::normal(reason, message)
-        }
-    }
-}
-
-/// What the events have said about the pod's resize.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct ResizeReport {
-    /// Whether a resize was granted since the last plan.
-    pub(crate) is_granted: bool,
-    /// The generation whose resize has started, and hasn't completed.
-    pub(crate) started: Option<i64>,
-    deferred: Option<i64>,
-    error: Option<String>,
-}
 
 /// Records each new stage of a resize. Follows `pkg/kubelet/events/resize.go` (1.36).
 pub(super) fn follow_resize(model: &PodModel, observed: &PodObservation, state: &mut PodState) {

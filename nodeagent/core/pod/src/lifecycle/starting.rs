@@ -1,10 +1,10 @@
 //! Plans the start of a pod: its sandbox, then init containers and sidecars in order, then the other containers.
 
-use super::{Action, PodEvent, StopCause, Wake, resizing, restart_all};
+use super::{Action, StopCause, Wake, resizing, restart_all};
 use crate::limits::MAX_GRACE_SECONDS;
 use crate::observation::{ContainerState, ObservedContainer, ObservedSandbox, PodObservation};
 use crate::pod_model::{ContainerKind, PodContainer, PodModel, RestartPolicy};
-use crate::pod_state::{KILLED, PodState, is_lost};
+use crate::pod_state::{KILLED, PodEvent, PodState, is_lost};
 use jiff::{SignedDuration, Timestamp};
 
 /// The number of exited attempts that are kept for `kubectl logs --previous` and `lastState`.
