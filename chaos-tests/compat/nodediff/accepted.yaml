@@ -51,7 +51,7 @@
   kubelet: absent
   agent: ^1m$
 - reason: A pod with an unlimited container reports no CPU limit, because none applies.
-  scenario: cgroups/one container without limits
+  scenario: cgroups/one container without limits|resizing/a sidecar
   key: status p \.resources\.limits\.cpu$
   agent: absent
 - reason: A pod's status shows its resized request of memory. The kubelet keeps the first one.
@@ -72,6 +72,10 @@
   scenario: hooks/a second deletion
   key: StopContainer.*timeout$
   agent: ^900 \| 3$
+- reason: A hook that falls back from HTTPS to HTTP causes a warning. The kubelet's source has the same, but it isn't sent.
+  scenario: hooks/HTTPS falls back
+  key: Warning LifecycleHTTPFallback$
+  kubelet: absent
 - reason: The event names the failed probe, also if that ends the whole pod.
   scenario: probes/(liveness ends|startup fails)
   key: Normal Killing$

@@ -139,5 +139,7 @@ def _order(names: list[str]) -> str:
             done.discard(f"Node{undone[1].upper()}{undone[2]}")
     parallel = re.compile(r"StopContainer\((?!side)")
     runs = itertools.groupby(kept, lambda name: bool(parallel.match(name)))
-    groups = [sorted(run, key=lambda name: name.rstrip("!")) if together else run for together, run in runs]
-    return " ".join(itertools.chain(*groups))
+    ordered: list[str] = []
+    for is_parallel, run in runs:
+        ordered += sorted(run, key=lambda name: name.rstrip("!")) if is_parallel else run
+    return " ".join(ordered)
