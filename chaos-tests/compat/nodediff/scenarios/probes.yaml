@@ -40,6 +40,7 @@ a named TCP port:
     command: [serve]
     ports: [{name: web, containerPort: 8080}]
     readinessProbe: {timeoutSeconds: 9, tcpSocket: {port: web}, initialDelaySeconds: 3}
+---
 an unknown port name: {container: {readinessProbe: {httpGet: {port: web}}}, until: event Unhealthy}
 a closed TCP port: {container: {readinessProbe: {timeoutSeconds: 9, tcpSocket: {port: 81}}}, until: event Unhealthy}
 a closed HTTP port: {container: {readinessProbe: {timeoutSeconds: 9, httpGet: {port: 81}}}, until: event Unhealthy}
