@@ -34,7 +34,8 @@ def run(node: Node) -> Json:
             differences = {play.name: _differences(play, expected) for play in active}
             raise TimeoutError(f"step {index} differs from the recording:\n{report.text(differences)}")
         for play in active:
-            state = play.observe()
+            # Another look might catch a retry halfway.
+            state = play.compared if expected else play.observe()
             state["unmet"] += failures[play.name]
             play.states.append(state)
             records[recording.run_name(play.name, node.job.restarts)] = play.record(play.states)
@@ -71,7 +72,8 @@ def _settle(node: Node, plays: list[Play], expected: recording.Runs | None) -> l
 def _differences(play: Play, expected: recording.Runs) -> list[compare.Difference]:
     """With a recording to wait for, the outcome doesn't depend on the machine's speed."""
     name = recording.run_name(play.name, play.node.job.restarts)
-    seen = facts.of(play.record([*play.states, play.observe()]))
+    play.compared = play.observe()
+    seen = facts.of(play.record([*play.states, play.compared]))
     # A restart would lose the events that the agent hasn't sent yet.
     events = json.loads(expected[play.name][facts.EVENT_STEPS])
     due = [key for key, step in events.items() if step <= play.journal.step]

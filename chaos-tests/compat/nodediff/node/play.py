@@ -36,6 +36,7 @@ class Play:
             text = text.replace(variable, value)
         self.steps: list[Json] = json.loads(text)
         self.states: list[Json] = []
+        self.compared: Json = None  # the last state that was compared with the recording
         self.began = 0.0
         self.static: set[str] = set()
 

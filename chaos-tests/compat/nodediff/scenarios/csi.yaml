@@ -19,7 +19,7 @@ secrets:
   create: {Secret/a: {stringData: {a: b}}, Secret/b: {stringData: {c: d}}}
   driver: *stages
   pv: &secrets {csi: {nodeStageSecretRef: {name: a, namespace: $NS}, nodePublishSecretRef: {name: b, namespace: $NS}}}
-a missing secret: {driver: *stages, pv: *secrets, until: event FailedMount}
+a missing secret: {sample: true, driver: *stages, pv: *secrets, until: event FailedMount}
 the pod's information: {driver: {spec: {podInfoOnMount: true}}, pv: *plain}
 a token: {driver: {spec: {tokenRequests: [{audience: a}]}}, pv: *plain}
 inline: {sample: true, driver: {<<: *stages, spec: {podInfoOnMount: true}}, volume: &inline {csi: {driver: $NS, volumeAttributes: {a: b}}}}

@@ -9,7 +9,12 @@ use nodeagent_server_host::locks::NamedLocks;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 use tokio::sync::Notify;
+use tokio_util::sync::CancellationToken;
+
+/// How long a volume waits for the first scan of the plugins' sockets.
+const FIRST_SCAN: Duration = Duration::from_secs(30);
 
 /// The registered CSI drivers.
 #[derive(Default)]
@@ -24,12 +29,27 @@ pub struct CsiDrivers {
     /// Notified when a volume without pods may still be staged.
     pub unstage_due: Notify,
     pub(crate) registered: Notify,
+    /// Cancelled once the drivers that ran before this agent have had the time to register.
+    pub(crate) scanned: CancellationToken,
     has_new_limit: AtomicBool,
 }
 
 impl CsiDrivers {
     pub fn get(&self, name: &str) -> Option<Driver> {
         self.by_name.lock().get(name).cloned()
+    }
+
+    /// Like `get`, but an agent that has just started doesn't take a driver for absent before it has looked.
+    pub fn find<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Option<Driver>> {
+        Box::pin(async move {
+            if let Some(driver) = self.get(name) {
+                return Some(driver);
+            }
+            tokio::time::timeout(FIRST_SCAN, self.scanned.cancelled())
+                .await
+                .ok()?;
+            self.get(name)
+        })
     }
 
     pub fn list(&self) -> Vec<Driver> {

@@ -154,6 +154,7 @@ pub fn watch_plugins(context: Arc<Context>) -> BoxFuture<'static, ()> {
             if !pending.is_empty() && started.elapsed() < TIMEOUT {
                 continue;
             }
+            context.csi_drivers.scanned.cancel();
             let is_registered = |driver: &str| context.device_claims.has(driver);
             cleanup.remove_due(&context, is_registered).await;
             let is_unused = context.csi_drivers.list().is_empty();

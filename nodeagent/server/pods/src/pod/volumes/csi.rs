@@ -45,7 +45,7 @@ pub(super) async fn set_up(
     let (driver_spec, publish_context) = hold(context, model, volume).await?;
     let record = volume.record(&context.config.node_name, &driver_spec);
     let dir = csi_records::dir(context, &model.uid, volume).await?;
-    let driver = driver_for(context, volume, &driver_spec)?;
+    let driver = driver_for(context, volume, &driver_spec).await?;
     let _guard = context.csi_drivers.locks.lock(&record.unique_name()).await;
     let group = model.fs_group();
     let capability = Some(driver.capability(volume, group));
@@ -124,7 +124,11 @@ async fn hold(
 }
 
 /// Returns the volume's driver, if it is registered and supports such volumes.
-fn driver_for(context: &Context, volume: &CsiVolume, spec: &CSIDriverSpec) -> Result<Driver, MountError> {
+async fn driver_for(
+    context: &Context,
+    volume: &CsiVolume,
+    spec: &CSIDriverSpec,
+) -> Result<Driver, MountError> {
     let (step, attempt) = if volume.ephemeral {
         (Step::SetUp, "mounter.SetUpAt failed to get CSI client")
     } else if volume.is_block {
@@ -135,7 +139,7 @@ fn driver_for(context: &Context, volume: &CsiVolume, spec: &CSIDriverSpec) -> Re
             "attacher.MountDevice failed to create newCsiDriverClient",
         )
     };
-    let driver = find(context, &volume.driver).map_err(|error| {
+    let driver = find(context, &volume.driver).await.map_err(|error| {
         MountError::Plugin(attempt, Box::new(error)).during(step, &volume.name, volume.is_block)
     })?;
     if volume.is_supported_by(spec) {
@@ -225,7 +229,7 @@ pub(super) async fn expand(
     volume: &CsiVolume,
     bytes: i64,
 ) -> Result<(), MountError> {
-    let driver = find(context, &volume.driver)?;
+    let driver = find(context, &volume.driver).await?;
     let record = volume.record(&context.config.node_name, &CSIDriverSpec::default());
     let _guard = context.csi_drivers.locks.lock(&record.unique_name()).await;
     let dir = csi_records::dir(context, &model.uid, volume).await?;
@@ -291,7 +295,7 @@ async fn tear_down(context: &Context, dir: &Path, record: &CsiRecord) -> Result<
     let _guard = context.csi_drivers.locks.lock(&record.unique_name()).await;
     let target = csi_records::target(context, dir);
     if !csi_records::is_hold(dir) {
-        let driver = find(context, &record.driver)?;
+        let driver = find(context, &record.driver).await?;
         driver.unpublish(&record.handle, &target).await?;
         if let Some(staged_dir) =
             csi_staging::dir(context, &driver, record, csi_records::is_block(dir)).await?
@@ -319,10 +323,11 @@ pub(super) async fn persistent(context: &Context, name: &str) -> Option<CsiVolum
     CsiVolume::persistent(&found.ok()?)
 }
 
-pub(super) fn find(context: &Context, driver: &str) -> Result<Driver, MountError> {
+pub(super) async fn find(context: &Context, driver: &str) -> Result<Driver, MountError> {
     context
         .csi_drivers
-        .get(driver)
+        .find(driver)
+        .await
         .ok_or_else(|| MountError::NoDriver(driver.to_owned()))
 }
 

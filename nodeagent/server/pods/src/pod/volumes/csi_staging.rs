@@ -72,7 +72,8 @@ pub(super) async fn release(context: &Context, record: &CsiRecord) -> Result<(),
     let path = csi_records::staging_path(context, &dir);
     drivers.staged.lock().remove(&record.unique_name());
     if csi_records::exists(context, &dir).await? {
-        find(context, &record.driver)?
+        find(context, &record.driver)
+            .await?
             .unstage(&record.handle, &path)
             .await?;
         csi_records::remove(context, &dir, &path).await?;
