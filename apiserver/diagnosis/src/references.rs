@@ -236,11 +236,11 @@ impl<'a> Needs<'a> {
             .filter(|subject| subject.kind() == "ServiceAccount")
         {
             let namespace = Some(subject.namespace()).filter(|given| !given.is_empty());
-            self.add(
-                kind::SERVICE_ACCOUNT,
-                namespace.unwrap_or(metadata.namespace()),
-                subject.name(),
-            );
+            let namespace = namespace.unwrap_or(metadata.namespace());
+            // Metrics adapters bind this account of kube-controller-manager. Our autoscaler doesn't need it.
+            if (namespace, subject.name()) != ("kube-system", "horizontal-pod-autoscaler") {
+                self.add(kind::SERVICE_ACCOUNT, namespace, subject.name());
+            }
         }
     }
 

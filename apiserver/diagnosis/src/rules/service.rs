@@ -267,7 +267,11 @@ fn wrong_port(service: &Value, port: ServicePort<'_>, pod: &Value) -> Option<Fin
             let used = Vec::from_iter(
                 ports.filter_map(|one| Some((number(one.target_port()?, pod)?, one.protocol()))),
             );
-            known.iter().find(|one| !used.contains(one))?;
+            if declared(pod).next().is_some() {
+                declared(pod).find(|one| !used.contains(&(one.container_port(), one.protocol())))?;
+            } else {
+                known.iter().find(|one| !used.contains(one))?;
+            }
             let cause = format!(
                 "Its targetPort {target}/{} isn't among the ports of its pods.",
                 port.protocol()

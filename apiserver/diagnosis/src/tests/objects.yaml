@@ -72,6 +72,10 @@ no endpoints, and hidden pods:
 a wrong targetPort:
   Service web: {spec: {ports: [{port: 80, targetPort: 8080, protocol: TCP}]}}
   problems: ["8080/TCP | has 80/TCP"]
+an undeclared port beside one for probes:
+  Pod web-1: {spec: {containers: [{name: app, ports: [{containerPort: 80, protocol: TCP}], readinessProbe: {httpGet: {port: 8081}}}]}}
+  Service web: {spec: {ports: [{port: 80, targetPort: 80, protocol: TCP}, {port: 9666, targetPort: 9666, protocol: TCP}]}}
+  problems: []
 a wrong port name:
   Service web: {spec: {ports: [{port: 80, targetPort: http}]}}
   problems: ["no port named http"]
@@ -121,6 +125,13 @@ a full budget:
 a binding without its role:
   RoleBinding b: {apiVersion: rbac.authorization.k8s.io/v1, roleRef: {kind: Role, name: r}}
   problems: ["the Role r"]
+a binding for the autoscaler's account:
+  Role r: {apiVersion: rbac.authorization.k8s.io/v1}
+  RoleBinding b:
+    apiVersion: rbac.authorization.k8s.io/v1
+    roleRef: {kind: Role, name: r}
+    subjects: [{kind: ServiceAccount, namespace: kube-system, name: horizontal-pod-autoscaler}]
+  problems: []
 a pending request:
   CertificateSigningRequest r: {apiVersion: certificates.k8s.io/v1}
   problems: ["waits for approval"]
