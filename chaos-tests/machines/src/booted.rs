@@ -111,7 +111,7 @@ impl Booted {
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         let said = text(&output.stdout);
         if !output.status.success() {
-            let units = self.output("journalctl --no-pager -n 60");
+            let units = self.output("journalctl --no-pager -n 60 --unit 'trireme*'");
             panic!("{line}: {said}{}\n{}", text(&output.stderr), text(&units.stdout));
         }
         said

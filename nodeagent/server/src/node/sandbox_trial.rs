@@ -123,11 +123,12 @@ async fn start(context: &Context) -> Result<(), TrialError> {
         .await
         .map_err(TrialError::Logs)?;
     // With the weight of one CPU, busy pods can't starve the trial.
-    let weight = LinuxResources {
+    let limits = LinuxResources {
         cpu_shares: cpu_shares(1000),
+        huge_pages: context.own_node.huge_pages.pod_limits(&model.allocated),
         ..LinuxResources::default()
     };
-    host.create_pod_cgroup(&cgroups(context), &weight)
+    host.create_pod_cgroup(&cgroups(context), &limits)
         .await
         .map_err(TrialError::Cgroup)?;
     if host_network {

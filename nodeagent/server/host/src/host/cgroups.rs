@@ -162,7 +162,7 @@ impl Cgroups {
             ("pids", "pids.max", limits.pids),
         ];
         for (controller, file, value) in files {
-            if Path::new(ROOT).join(controller).is_dir() {
+            if has_v1(Path::new(ROOT), controller) {
                 let dir = self.dir(controller, group);
                 fs::create_dir_all(&dir)?;
                 write(&dir, file, value)?;
@@ -214,6 +214,11 @@ fn set_v2(dir: &Path, limits: &Limits) -> io::Result<()> {
     write(dir, "pids.max", limits.pids)
 }
 
+/// Whether a controller of cgroup v1 is mounted. systemd leaves an empty directory for one that it can't mount.
+fn has_v1(root: &Path, controller: &str) -> bool {
+    root.join(controller).join("tasks").exists()
+}
+
 /// Writes the files with either driver, because systemd doesn't manage `hugetlb`. A kernel may lack that controller.
 fn limit_huge_pages(root: &Path, group: &str, limits: &[(String, i64)]) -> io::Result<()> {
     if limits.is_empty() {
@@ -221,7 +226,7 @@ fn limit_huge_pages(root: &Path, group: &str, limits: &[(String, i64)]) -> io::R
     }
     let (dir, suffix) = if is_v2(root) {
         (make_v2(root, group)?, "max")
-    } else if root.join("hugetlb").is_dir() {
+    } else if has_v1(root, "hugetlb") {
         (root.join("hugetlb").join(group), "limit_in_bytes")
     } else {
         return Ok(());
@@ -300,6 +305,15 @@ mod tests {
     use std::fs;
 
     #[test]
+    fn an_empty_mount_point_is_no_controller() {
+        let root = tempfile::tempdir().unwrap();
+        let dir = root.path().join("hugetlb");
+        fs::create_dir(&dir).unwrap();
+        super::limit_huge_pages(root.path(), "pod", &[("2MB".to_owned(), 0)]).unwrap();
+        assert_eq!(fs::read_dir(dir).unwrap().count(), 0);
+    }
+
+    #[test]
     fn huge_pages_are_limited_in_the_files_that_the_kernel_has() {
         for (marker, dir, files) in [
             (
@@ -308,7 +322,7 @@ mod tests {
                 ["hugetlb.2MB.max", "hugetlb.1GB.rsvd.max"],
             ),
             (
-                "tasks",
+                "hugetlb/tasks",
                 "hugetlb/pod",
                 ["hugetlb.2MB.limit_in_bytes", "hugetlb.1GB.limit_in_bytes"],
             ),
