@@ -74,6 +74,8 @@ def _report(logs: list[Path], only: str, record: bool) -> None:
     seen = recording.observed(logs, "agent")
     chosen = {recording.run_name(name, restarts) for name in _names(only) for restarts in (False, True)}
     compared = {name: compare.run(name, reference, seen[name]) for name in chosen & seen.keys()}
+    if not compared:
+        sys.exit("the logs have no finished run of the agent")
     rounds = report.rounds(compared)
     (logs[-1] / "rounds.json").write_text(json.dumps(rounds))
     (logs[-1] / "differences.txt").write_text(report.text(compared))

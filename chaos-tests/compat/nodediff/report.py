@@ -47,6 +47,7 @@ def text(compared: Compared) -> str:
             lines.append("## " + name)
         runs = len({name for name, _ in members})
         lines += [f"{one.key} ({runs} runs)", f"  kubelet: {one.kubelet!r}", f"  agent:   {one.agent!r}"]
+    lines += [f"open: {name}" for name, found in sorted(compared.items()) if verdict(found) == "open"]
     lines += [f"accepted in {count} runs: {reason}" for reason, count in reasons.most_common()]
     return "\n".join(lines) + "\n"
 
