@@ -56,7 +56,10 @@ impl Binder {
     ) -> Result<Arc<ResourceClaim>, BindError> {
         let (namespace, name) = action.claim.split_once('/').unwrap_or(("", &action.claim));
         let api: Api<ResourceClaim> = Api::namespaced(self.client.clone(), namespace);
-        let mut current = self.device_claims.get(&action.claim);
+        // A write that is based on a stale copy conflicts. But only the API server can tell that none is needed: the cache
+        // may still show a reservation that an earlier attempt has released.
+        let cached = self.device_claims.get(&action.claim);
+        let mut current = cached.filter(|claim| !matches!(next(claim), Ok(ClaimWrite::Done)));
         loop {
             let known = match current.take() {
                 Some(known) => known,
