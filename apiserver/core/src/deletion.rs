@@ -26,8 +26,12 @@ const MAX_GRACE_SECONDS: i64 = i64::MAX / 1_000_000_000;
 /// The result of a deletion.
 #[derive(Clone, Debug, PartialEq)]
 pub enum DeletionOutcome {
-    /// Remove the object now. The value is its final state, for watchers.
+    /// Remove the object now. The value is its final state, for the response.
     Remove(Value),
+    /// Store this pod, whose grace period is zero, and remove it at once. A kubelet learns from the first write that it
+    /// must kill the containers. Upstream also writes pods without containers twice, which would double the cost of
+    /// every pod's removal.
+    Force(Value),
     /// Store this object, which is marked for deletion. It is removed later.
     Update(Value),
     /// The object is already being deleted and nothing changes; respond with it as it is.
@@ -70,7 +74,7 @@ pub fn delete(
         let remaining = Object::new(&new).metadata().deletion_grace_period_seconds();
         let waits = style == DeleteStyle::Pod && remaining > Some(0);
         return Ok(if !has_finalizers(&new) && !waits {
-            DeletionOutcome::Remove(new)
+            removal(new, shortened)
         } else if shortened || finalizers_changed {
             DeletionOutcome::Update(new)
         } else {
@@ -83,7 +87,7 @@ pub fn delete(
         mark(&mut new, now, grace);
     }
     if is_free {
-        return Ok(DeletionOutcome::Remove(new));
+        return Ok(removal(new, style == DeleteStyle::Pod));
     }
     if style == DeleteStyle::Namespace || is_crd {
         // Upstream marks these two kinds in their own storage, which sets no grace period.
@@ -97,6 +101,18 @@ pub fn delete(
             .set(NamespaceStatus::PHASE, "Terminating");
     }
     Ok(DeletionOutcome::Update(new))
+}
+
+fn removal(last: Value, has_new_grace: bool) -> DeletionOutcome {
+    if has_new_grace && may_run(Pod::new(&last)) {
+        DeletionOutcome::Force(last)
+    } else {
+        DeletionOutcome::Remove(last)
+    }
+}
+
+fn may_run(pod: Pod<'_>) -> bool {
+    !pod.spec().node_name().is_empty() && !is_terminal_phase(pod.status().phase())
 }
 
 fn has_finalizers(object: &Value) -> bool {
@@ -152,7 +168,7 @@ pub fn rfc3339(time: jiff::Timestamp) -> String {
 
 /// Returns the grace period of the request, or else the pod's own. It is zero for unscheduled and finished pods.
 fn pod_grace(pod: Pod<'_>, options: &DeleteOptions) -> i64 {
-    if pod.spec().node_name().is_empty() || is_terminal_phase(pod.status().phase()) {
+    if !may_run(pod) {
         return 0;
     }
     let own = pod.spec().termination_grace_period_seconds();
@@ -332,14 +348,19 @@ mod tests {
             panic!()
         };
         assert_eq!(sooner["metadata"]["deletionTimestamp"], "2026-01-01T00:00:05Z");
-        assert!(matches!(
-            outcome(&going, "pods", grace(0)),
-            DeletionOutcome::Remove(_)
-        ));
-        assert!(matches!(
-            outcome(&pod, "pods", grace(0)),
-            DeletionOutcome::Remove(_)
-        ));
+        for mut pod in [going, pod] {
+            let DeletionOutcome::Force(marked) = outcome(&pod, "pods", grace(0)) else {
+                panic!()
+            };
+            assert_eq!(marked["metadata"]["deletionGracePeriodSeconds"], 0);
+            pod["status"] = json!({"phase": "Failed"});
+            for last in [marked, pod] {
+                assert!(matches!(
+                    outcome(&last, "pods", grace(0)),
+                    DeletionOutcome::Remove(_)
+                ));
+            }
+        }
         let unscheduled = json!({"metadata": {"name": "p"}, "spec": {}});
         assert!(matches!(
             outcome(&unscheduled, "pods", DeleteOptions::default()),

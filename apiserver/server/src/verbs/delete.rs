@@ -5,9 +5,9 @@ use super::write::pause;
 use crate::admission::{self, Operation};
 use crate::call::{Call, decode_body, object_response};
 use crate::http::Response;
-use crate::objects::{set_resource_version, to_storage};
+use crate::objects::{parse, set_resource_version, to_storage};
 use crate::state::State;
-use crate::store::Put;
+use crate::store::{Put, StoreError};
 use crate::writer::Writer;
 use apiserver_core::deletion::{self, DeletionOutcome};
 use apiserver_core::options::{DeleteOptions, FieldValidation, WriteOptions};
@@ -161,7 +161,9 @@ async fn delete_from(
     admission::validate(state, resource, writer, Operation::Delete, None, Some(old)).await?;
     Ok(match deletion::delete(old, resource, options, writer.now)? {
         DeletionOutcome::AlreadyDeleting => Attempt::Nothing(Ok(Deleted::Waiting(old.clone()))),
-        DeletionOutcome::Remove(last) if writer.dry_run => Attempt::Nothing(Ok(Deleted::Removed(last))),
+        DeletionOutcome::Remove(last) | DeletionOutcome::Force(last) if writer.dry_run => {
+            Attempt::Nothing(Ok(Deleted::Removed(last)))
+        }
         DeletionOutcome::Update(new) if writer.dry_run => Attempt::Nothing(Ok(Deleted::Waiting(new))),
         DeletionOutcome::Remove(mut last) => {
             let deleted = state.store.delete(key, writer.guard(revision)).await;
@@ -175,6 +177,7 @@ async fn delete_from(
                 Err(error) => Attempt::Failed(error.into()),
             }
         }
+        DeletionOutcome::Force(last) => Box::pin(force(state, resource, writer, key, existing, last)).await?,
         DeletionOutcome::Update(mut new) => {
             let bytes = to_storage(state, &new, resource).await?;
             let put = state
@@ -191,4 +194,38 @@ async fn delete_from(
             }
         }
     })
+}
+
+/// Stores a pod's last state, and then removes the pod.
+async fn force(
+    state: &State,
+    resource: &Resource,
+    writer: &Writer,
+    key: &str,
+    existing: &Existing,
+    mut last: Value,
+) -> Result<Attempt<Deleted>, ApiError> {
+    let bytes = to_storage(state, &last, resource).await?;
+    let guard = writer.guard(existing.revision);
+    let marked = match state.store.put(key, &bytes, guard, existing.lease).await {
+        Ok(Put::Done { revision }) => revision,
+        // A full store still accepts deletions.
+        Err(StoreError::Full) => existing.revision,
+        Ok(Put::Conflict(found)) => return Ok(Attempt::Conflict(found)),
+        Err(error) => return Ok(Attempt::Failed(error.into())),
+    };
+    let revision = match state.store.delete(key, writer.guard(marked)).await {
+        Ok(Put::Done { revision }) => revision,
+        Ok(Put::Conflict(found)) => {
+            let current = found.as_ref().map(parse).transpose()?;
+            if marked == existing.revision || current.is_some_and(|pod| tree::uid(&pod) == tree::uid(&last)) {
+                return Ok(Attempt::Conflict(found));
+            }
+            // Any update removes a marked pod. A successor with its name must stay.
+            marked
+        }
+        Err(error) => return Ok(Attempt::Failed(error.into())),
+    };
+    set_resource_version(&mut last, revision);
+    Ok(Attempt::Written(Deleted::Removed(last)))
 }

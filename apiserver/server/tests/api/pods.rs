@@ -103,6 +103,12 @@ async fn a_pod_is_bound_once_and_leaves_with_grace_unless_a_budget_holds_it() {
     assert_eq!(code, 201);
     let (_, leaving) = client.get(&format!("{PODS}/p")).await;
     assert_eq!(leaving["metadata"]["deletionGracePeriodSeconds"], 30);
+    let version = leaving["metadata"]["resourceVersion"]
+        .as_str()
+        .expect("a version");
+    let mut watch = client
+        .watch(&format!("{PODS}?watch=true&resourceVersion={version}"))
+        .await;
     let (code, _) = client
         .json(
             Method::DELETE,
@@ -112,6 +118,11 @@ async fn a_pod_is_bound_once_and_leaves_with_grace_unless_a_budget_holds_it() {
         .await;
     assert_eq!(code, 200);
     assert_eq!(client.get(&format!("{PODS}/p")).await.0, 404);
+    for change in ["MODIFIED", "DELETED"] {
+        let event = watch.next().await.expect("an event");
+        assert_eq!(event["type"], change);
+        assert_eq!(event["object"]["metadata"]["deletionGracePeriodSeconds"], 0);
+    }
 }
 
 async fn set_status(client: &Client, name: &str, phase: &str, ready: &str) {

@@ -193,3 +193,15 @@ fn the_removal_of_a_pods_containers_leaves_its_last_status_alone() {
     story.observed.containers.pop();
     assert_eq!(story.step().status, last);
 }
+
+#[test]
+fn of_the_pods_that_vanish_only_a_static_one_keeps_its_grace_period() {
+    let of_file = json!({"kubernetes.io/config.source": "file"});
+    for (annotations, stop) in [(json!({}), "stop c-0 1"), (of_file, "stop c-0 30")] {
+        let mut story = Story::new(one(json!({})));
+        story.pod["metadata"]["annotations"] = annotations;
+        story.settle();
+        story.state.removed = true;
+        assert_eq!(story.settle()[0], stop);
+    }
+}
