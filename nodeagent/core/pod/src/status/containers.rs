@@ -46,6 +46,9 @@ impl Builder<'_> {
     fn status(&self, container: &PodContainer) -> ContainerStatus {
         let name = container.name();
         let old = self.reported(container);
+        if let Some(old) = old.as_ref().filter(|old| self.gets_new_image(container, old)) {
+            return old.clone();
+        }
         // A container is being created until its postStart hook has ended.
         let is_new = |latest: &ObservedContainer| {
             latest.attempt == 0 && latest.state != Observed::Exited && self.state.starting.contains(name)
@@ -96,6 +99,22 @@ impl Builder<'_> {
             allocated_resources_status: self.state.devices.get(name).cloned(),
             ..ContainerStatus::default()
         }
+    }
+
+    /// Whether the successor of the reported container is being started, because its image has changed. A kubelet stops
+    /// and starts them in one `SyncPod` and reports nothing in between, so only a probe or a failure makes the pod unready.
+    fn gets_new_image(&self, container: &PodContainer, old: &ContainerStatus) -> bool {
+        let name = container.name();
+        let is_outdated = |attempt: &ObservedContainer| {
+            self.state.is_replaced(name, &attempt.id)
+                && attempt.spec_hash != container.hash()
+                && old.container_id == Some(self.container_id(attempt))
+        };
+        self.state.starting.contains(name)
+            && old.ready
+            && container.spec.readiness_probe.is_none()
+            && !self.state.is_terminating(self.model)
+            && self.observed.attempts(name).any(is_outdated)
     }
 
     /// Returns the actual resources of a running container, and the declared ones of any other. As upstream, limits

@@ -334,3 +334,20 @@ fn a_new_image_restarts_a_container_that_otherwise_runs_once() {
     assert_eq!(story.settle(), ["stop c-0 30", "start c 1"]);
     assert_eq!(story.phase(), "Running");
 }
+
+/// The conformance test "should run through the lifecycle of Pods and PodStatus" relies on this.
+#[test]
+fn a_pod_stays_ready_while_its_image_is_replaced_but_not_after_a_crash() {
+    for (image, ready) in [("busybox:2", "True"), ("busybox:1", "False")] {
+        let mut story = Story::new(one(json!({})));
+        story.settle();
+        story.pod["spec"]["containers"][0]["image"] = json!(image);
+        story.step();
+        story.exit("c-0", 143);
+        let start = story.step().actions.remove(0);
+        assert_eq!(story.condition("Ready"), ready);
+        assert_eq!(story.perform(start), "start c 1");
+        story.step();
+        assert_eq!(story.reported("/containerStatuses/0/restartCount"), 1);
+    }
+}
