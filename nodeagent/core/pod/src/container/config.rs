@@ -58,6 +58,15 @@ pub struct VolumePaths {
 }
 
 impl VolumePaths {
+    /// Whether the container gets the pod's hosts file, because no volume takes its place.
+    ///
+    /// # Errors
+    /// When one of its volumes can't be mounted as it asks.
+    pub fn needs_hosts_file(&self, model: &PodModel, container: &PodContainer) -> Result<bool, ConfigError> {
+        let mounts = mounts(model, container, self)?;
+        Ok(mounts.iter().all(|mount| mount.container_path != "/etc/hosts"))
+    }
+
     fn of_volume(&self, volume: &str, container: &PodContainer) -> Result<&String, ConfigError> {
         self.volumes.get(volume).ok_or_else(|| ConfigError::Volume {
             volume: volume.to_owned(),

@@ -155,7 +155,7 @@ async fn create(
     paths.sub_paths = sub_paths(context, &dir, container, &mounted, &variables)
         .await
         .map_err(|error| config_error(&error))?;
-    let termination_log = prepare_files(context, model, &dir, target, &ips, &mut paths)
+    let termination_log = prepare_files(context, model, &dir, container, target.attempt, &ips, &mut paths)
         .await
         .map_err(|error| config_error(&error))?;
     if let Some(target_name) = &container.target {
@@ -219,31 +219,34 @@ async fn prepare_files(
     context: &Context,
     model: &PodModel,
     dir: &PodDirectory,
-    target: &ContainerAttempt,
+    container: &PodContainer,
+    attempt: u32,
     ips: &[String],
     paths: &mut VolumePaths,
-) -> std::io::Result<PathBuf> {
-    let hosts = dir.writable(context, Path::new(directory::HOSTS)).await?;
-    let node_hosts = if model.host_network() {
-        let text = context.host.read_file(Path::new("/etc/hosts")).await;
-        String::from_utf8_lossy(&text.unwrap_or_default()).into_owned()
-    } else {
-        String::new()
-    };
-    let text = hosts_file(
-        model,
-        ips,
-        &context.config.node_name,
-        &context.config.cluster_domain,
-        &node_hosts,
-    );
-    context.host.write_file(&hosts, text.as_bytes(), 0o644).await?;
-    paths.hosts_file = Some(hosts.to_string_lossy().into_owned());
+) -> anyhow::Result<PathBuf> {
+    if paths.needs_hosts_file(model, container)? {
+        let hosts = dir.writable(context, Path::new(directory::HOSTS)).await?;
+        let node_hosts = if model.host_network() {
+            let text = context.host.read_file(Path::new("/etc/hosts")).await;
+            String::from_utf8_lossy(&text.unwrap_or_default()).into_owned()
+        } else {
+            String::new()
+        };
+        let text = hosts_file(
+            model,
+            ips,
+            &context.config.node_name,
+            &context.config.cluster_domain,
+            &node_hosts,
+        );
+        context.host.write_file(&hosts, text.as_bytes(), 0o644).await?;
+        paths.hosts_file = Some(hosts.to_string_lossy().into_owned());
+    }
     let logs = dir.writable(context, Path::new(directory::CONTAINERS)).await?;
-    let log = logs.join(directory::termination_log(&target.name, target.attempt));
+    let log = logs.join(directory::termination_log(container.name(), attempt));
     context
         .host
-        .create_group_directory(&logs.join(&target.name))
+        .create_group_directory(&logs.join(container.name()))
         .await?;
     paths.termination_log = Some(log.to_string_lossy().into_owned());
     Ok(log)
