@@ -109,6 +109,8 @@ pub enum Action {
     },
     /// Unmounts the volumes of a terminated pod and deletes those that it owns. Its logs are kept.
     ReleaseVolumes,
+    /// Gives the persistent CSI volumes back to their drivers before a shutdown. The pod keeps all its data.
+    UnmountClaims,
     /// Removes the pod's volumes, directories and cgroups, then confirms its deletion to the API server. This action is
     /// planned once the runtime has no container or sandbox of the pod.
     Finalize,

@@ -271,6 +271,11 @@ impl PodModel {
             .filter_map(|volume| volume.image.as_ref()?.reference.as_deref())
     }
 
+    pub fn has_volume_claims(&self) -> bool {
+        self.volumes()
+            .any(|volume| volume.persistent_volume_claim.is_some() || volume.ephemeral.is_some())
+    }
+
     pub fn is_deleted(&self) -> bool {
         self.pod.metadata.deletion_timestamp.is_some()
     }

@@ -106,6 +106,8 @@ pub struct PodState {
     pub shutdown_grace_seconds: Option<i64>,
     /// Whether the release of the terminated pod's volumes has been started.
     pub released: bool,
+    /// Whether the unmounting of its claims for a shutdown has been started.
+    pub unmounted: bool,
     /// The pod object is gone from the API server, or was never there.
     pub removed: bool,
     pub terminating_since: Option<Timestamp>,

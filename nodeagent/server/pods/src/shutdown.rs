@@ -55,9 +55,14 @@ async fn wait_while(deadline: Instant, condition: impl Fn() -> bool) {
     }
 }
 
-/// Whether the pod has ended for good, and still has volumes that another node may need.
+/// Whether the pod still has volumes that another node may need.
 fn is_releasing(view: &PodView) -> bool {
-    view.model.api_phase_is_terminal() && !view.model.is_deleted() && !view.is_released
+    let has_volumes = if view.model.api_phase_is_terminal() {
+        !view.is_released
+    } else {
+        view.model.has_volume_claims() && !view.is_unmounted
+    };
+    has_volumes && !view.model.is_deleted()
 }
 
 /// Whether the shutdown has terminated the pod, and the API server doesn't have its final status yet.

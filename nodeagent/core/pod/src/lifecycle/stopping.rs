@@ -38,6 +38,9 @@ pub(super) fn plan(
     } else if stopped && !may_resume && !state.released {
         state.released = true;
         actions.push(Action::ReleaseVolumes);
+    } else if stopped && may_resume && !state.unmounted && model.has_volume_claims() {
+        state.unmounted = true;
+        actions.push(Action::UnmountClaims);
     }
     stopped
 }

@@ -169,6 +169,7 @@ impl Story {
                 format!("remove sandbox {id}")
             }
             Action::ReleaseVolumes => "release volumes".to_owned(),
+            Action::UnmountClaims => "unmount claims".to_owned(),
             Action::Finalize => "finalize".to_owned(),
         }
     }

@@ -120,6 +120,13 @@ impl Step {
             Action::ReleaseVolumes => {
                 ActionResult::Released(steps::release_volumes(&context, &model, &shared).await)
             }
+            Action::UnmountClaims => {
+                // A driver that has stopped doesn't come back before the boot, so there is no second attempt.
+                if let Err(error) = shared.volumes.unmount_claims(&context, &model).await {
+                    tracing::warn!(%error, "failed to unmount a pod's volumes before the shutdown");
+                }
+                ActionResult::Unmounted
+            }
             Action::Finalize => {
                 ActionResult::Finalized(steps::finalize(&context, &model, &shared, &status, removed).await)
             }
@@ -147,6 +154,7 @@ fn span_name(action: &Action) -> &'static str {
         Action::RemoveContainer { .. } => "RemoveContainer",
         Action::RemoveSandbox { .. } => "RemoveSandbox",
         Action::ReleaseVolumes => "ReleaseVolumes",
+        Action::UnmountClaims => "UnmountClaims",
         Action::Finalize => "Finalize",
     }
 }
@@ -157,7 +165,7 @@ fn operation_type(action: &Action) -> &'static str {
         Action::CreateSandbox { attempt: 0 } | Action::StartContainer { attempt: 0, .. } => "create",
         Action::Resize { .. } | Action::ResizePod(_) => "update",
         Action::StopContainer { .. } | Action::PreStop { .. } | Action::StopSandbox { .. } => "kill",
-        Action::ReleaseVolumes | Action::Finalize => "terminated",
+        Action::ReleaseVolumes | Action::UnmountClaims | Action::Finalize => "terminated",
         Action::CreateSandbox { .. }
         | Action::StartContainer { .. }
         | Action::RemoveContainer { .. }

@@ -115,6 +115,7 @@ pub(super) enum ActionResult {
         result: StatusWrite,
     },
     Refreshed,
+    Unmounted,
     Resized {
         /// The container's ID, or `None` for the pod's cgroup.
         id: Option<String>,

@@ -139,13 +139,24 @@ impl PodVolumes {
         for root in dir.roots() {
             device_maps::release(context, &model.uid, root).await?;
         }
-        csi::release(context, model).await?;
+        csi::release(context, model, |_| true).await?;
         for root in dir.roots() {
             local::release(context, &model.uid, root).await?;
         }
         dir.remove_volumes(context).await?;
         *self.table.lock() = VolumeTable::default();
         Ok(())
+    }
+
+    /// Unmounts the persistent CSI volumes of a pod that may go on after a reboot. An inline one would lose its data.
+    pub async fn unmount_claims(&self, context: &Context, model: &PodModel) -> Result<(), MountError> {
+        let _round = self.round.lock().await;
+        let dir = PodDirectory::find(context, &model.uid).await?;
+        dir.remove_sub_paths(context).await?;
+        for root in dir.roots() {
+            device_maps::release(context, &model.uid, root).await?;
+        }
+        csi::release(context, model, nodeagent_core::CsiRecord::is_staged).await
     }
 
     async fn set_up_missing(&self, context: &Context, model: &PodModel, pod_ips: &[String], pulls: &Pulls) {

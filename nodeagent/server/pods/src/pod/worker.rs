@@ -84,6 +84,8 @@ pub struct PodView {
     pub status: PodStatus,
     /// Whether the pod has stopped and its volumes are gone.
     pub is_released: bool,
+    /// Whether the attempt to unmount its claims for a shutdown is over.
+    pub is_unmounted: bool,
 }
 
 impl PodView {
@@ -109,6 +111,7 @@ pub(crate) struct Worker {
     writing: bool,
     refreshing: bool,
     is_released: bool,
+    is_unmounted: bool,
     finalized: bool,
     /// Whether the pod must be observed again before the next plan.
     stale: bool,
@@ -149,6 +152,7 @@ impl Worker {
             writing: false,
             refreshing: false,
             is_released: false,
+            is_unmounted: false,
             finalized: false,
             stale: true,
             retry_at: None,
@@ -352,6 +356,7 @@ impl Worker {
             observed: self.observed.clone(),
             status: plan.status.clone(),
             is_released: self.is_released,
+            is_unmounted: self.is_unmounted,
         }));
         self.probers
             .sync(&self.model, &self.observed, &self.state, plan.finished);
@@ -511,6 +516,7 @@ impl Worker {
                 }
             }
             ActionResult::Refreshed => self.refreshing = false,
+            ActionResult::Unmounted => self.is_unmounted = true,
             ActionResult::Resized { id, result } => {
                 self.state
                     .resized(id, result.map_err(|failure| failure.waiting(now)));

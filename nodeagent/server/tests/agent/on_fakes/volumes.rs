@@ -458,3 +458,22 @@ async fn a_volume_that_is_being_detached_is_not_mounted() {
     runs(&world, "p").await;
     assert_eq!(driver.calls()[1], "stage v1 new");
 }
+
+#[tokio::test]
+async fn a_pod_that_outlasts_a_reboot_unstages_its_claim_and_keeps_its_empty_dir() {
+    let (mut world, driver, [claimed]) = with_driver().await;
+    let agent = world.start();
+    pod(&world, "p", &[json!({"name": "e", "emptyDir": {}}), claimed]);
+    let file = runs(&world, "p").await[0].join("kept");
+    write(&world, &file).await;
+    world.ready("True").await;
+    world.host.shut_down(true);
+    world.cancel.cancel();
+    agent.await.expect("a task").expect("a clean end");
+    assert_eq!(story(&driver), "stage publish unpublish unstage");
+    world.host.shut_down(false);
+    let _agent = world.start();
+    eventually("the pod to run again", || !world.runtime.running().is_empty()).await;
+    assert_eq!(story(&driver), "stage publish unpublish unstage stage publish");
+    assert!(world.host.paths().contains(&file));
+}

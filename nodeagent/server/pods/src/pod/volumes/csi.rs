@@ -253,15 +253,24 @@ pub(super) async fn expand(
 }
 
 /// Unpublishes all CSI volumes of a pod, and unstages those that no other pod uses.
-pub(super) async fn release(context: &Context, model: &PodModel) -> Result<(), MountError> {
+pub(super) async fn release(
+    context: &Context,
+    model: &PodModel,
+    is_due: fn(&CsiRecord) -> bool,
+) -> Result<(), MountError> {
     for all in csi_records::of_pod(context, &model.uid) {
-        release_in(context, model, &all).await?;
+        release_in(context, model, &all, is_due).await?;
         context.host.remove_if_empty(&all).await?;
     }
     Ok(())
 }
 
-async fn release_in(context: &Context, model: &PodModel, all: &Path) -> Result<(), MountError> {
+async fn release_in(
+    context: &Context,
+    model: &PodModel,
+    all: &Path,
+    is_due: fn(&CsiRecord) -> bool,
+) -> Result<(), MountError> {
     for name in directory::entries(context, all).await? {
         let dir = all.join(&name);
         let record = match csi_records::load(context, &dir).await {
@@ -283,7 +292,9 @@ async fn release_in(context: &Context, model: &PodModel, all: &Path) -> Result<(
         match record {
             Some(mut record) => {
                 record.complete(name, &context.config.node_name);
-                tear_down(context, &dir, &record).await?;
+                if is_due(&record) {
+                    tear_down(context, &dir, &record).await?;
+                }
             }
             None => csi_records::remove(context, &dir, &csi_records::target(context, &dir)).await?,
         }
