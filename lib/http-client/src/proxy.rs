@@ -1,7 +1,7 @@
 //! Reaches HTTPS servers through the proxy in `HTTPS_PROXY`, by the rules of Go's `x/net/http/httpproxy`.
 //!
 //! Unlike in Go, a direct connection comes first. Earlier releases have ignored the variable, so a server may have it
-//! for image pulls, and no exception for its webhooks.
+//! for image pulls, and no exception for its webhooks. `TRIREME_REQUIRE_PROXY` forbids the direct connection.
 
 use crate::{HttpError, Url, send, value};
 use base64::Engine as _;
@@ -27,7 +27,18 @@ pub async fn dial_https(net: &dyn Network, address: &str) -> io::Result<BoxedIo>
     if proxy.is_empty() || is_exempt(address, &variable(net, ["NO_PROXY", "no_proxy"])) {
         return net.connect(address).await;
     }
-    prefer_direct(net.connect(address), Box::pin(through(net, &proxy, address))).await
+    let proxied = Box::pin(through(net, &proxy, address));
+    if is_on(net.proxy_variable("TRIREME_REQUIRE_PROXY").as_deref()) {
+        return proxied
+            .await
+            .map_err(|error| io::Error::new(error.kind(), format!("proxyconnect: {error}")));
+    }
+    prefer_direct(net.connect(address), proxied).await
+}
+
+/// A misspelt value must not open the direct way.
+fn is_on(value: Option<&str>) -> bool {
+    !matches!(value, None | Some("" | "0" | "false"))
 }
 
 async fn prefer_direct<T>(
