@@ -11,7 +11,8 @@ use proto::etcdserverpb::{
     DowngradeResponse, HashKvRequest, HashKvResponse, HashRequest, HashResponse, MoveLeaderRequest,
     MoveLeaderResponse, SnapshotRequest, SnapshotResponse, StatusRequest, StatusResponse, maintenance_server,
 };
-use tokio::time::Instant;
+use std::time::Duration;
+use tokio::time::{Instant, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
@@ -25,6 +26,21 @@ impl MaintenanceService {
     pub fn new(shared: Shared) -> Self {
         Self { shared }
     }
+}
+
+/// Reads gRPC's form of a duration, such as `4999870u`.
+fn parse_timeout(text: &str) -> Option<Duration> {
+    let (count, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
+    let unit = match unit {
+        "H" => Duration::from_hours(1),
+        "M" => Duration::from_mins(1),
+        "S" => Duration::from_secs(1),
+        "m" => Duration::from_millis(1),
+        "u" => Duration::from_micros(1),
+        "n" => Duration::from_nanos(1),
+        _ => return None,
+    };
+    unit.checked_mul(count.parse().ok()?)
 }
 
 #[tonic::async_trait]
@@ -97,6 +113,9 @@ impl maintenance_server::Maintenance for MaintenanceService {
     }
 
     /// Returns when the space of all compacted versions is free. Reads and writes continue meanwhile.
+    ///
+    /// After half of the client's timeout, the call succeeds and the work goes on. Earlier releases returned at once,
+    /// so their users' scripts have short timeouts.
     async fn defragment(
         &self,
         request: Request<DefragmentRequest>,
@@ -110,8 +129,15 @@ impl maintenance_server::Maintenance for MaintenanceService {
             let is_compacted = compacted.wait_for(|done| *done >= wanted).await.is_ok();
             is_compacted && self.shared.reclaimer.run().await
         };
-        if self.shared.cancel.run_until_cancelled(work).await != Some(true) {
-            return Err(status::stopped());
+        let header = request.metadata().get("grpc-timeout");
+        let limit = header.and_then(|value| parse_timeout(value.to_str().ok()?));
+        let patience = limit.map_or(Duration::MAX, |limit| limit / 2);
+        match timeout(patience, self.shared.cancel.run_until_cancelled(work)).await {
+            Ok(Some(true)) => {}
+            Ok(_) => return Err(status::stopped()),
+            Err(_) => {
+                self.shared.reclaimer.start();
+            }
         }
         store.maintenance.forget_file_bytes();
         let took = begun.elapsed().as_secs_f64();

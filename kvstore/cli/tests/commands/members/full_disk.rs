@@ -217,7 +217,7 @@ fn the_space_is_free_when_a_defragmentation_returns() {
     seat.ctl(&["del", "large", "--prefix"]);
     assert!(put(&seat, "small", 10));
     seat.ctl(&["compact", &status(&seat, "Revision").to_string()]);
-    seat.ctl(&["defrag"]);
+    seat.ctl(&["defrag", "--command-timeout=5m"]);
     assert!(status(&seat, "DBSize") < 1 << 20);
 }
 
@@ -230,8 +230,14 @@ fn a_flush_that_finds_no_space_at_all_waits_for_it() {
     let member = seat.start();
     assert!(put(&seat, "before", 500));
     disk.fill();
-    let mut defrag = seat.etcdctl().arg("defrag").spawn().expect("etcdctl");
+    let mut defrag = seat
+        .etcdctl()
+        .args(["defrag", "--command-timeout=5m"])
+        .spawn()
+        .expect("etcdctl");
     assert!(wait(|| member.says("the store waits for space")));
+    // A client with less time doesn't fail.
+    seat.ctl(&["defrag", "--command-timeout=8s"]);
     assert_eq!(
         defrag.try_wait().expect("a state"),
         None,
