@@ -79,8 +79,8 @@ fn read_archive(path: &Path) -> anyhow::Result<Vec<u8>> {
         bytes = std::fs::read(path).with_context(|| format!("failed to read {}", path.display()))?;
     }
     if bytes.starts_with(ZSTD) {
-        bytes = trireme_host::command::filter("zstd", &["--decompress", "--stdout"], &bytes)
-            .with_context(|| format!("failed to decompress {} with the program zstd", path.display()))?;
+        bytes = crate::zstd::decompress(&bytes)
+            .with_context(|| format!("failed to decompress {}", path.display()))?;
     }
     ensure!(
         is_archive(&bytes),

@@ -21,3 +21,4 @@ pub mod profile;
 mod service;
 pub mod upgrade;
 mod visitor;
+mod zstd;

@@ -39,7 +39,6 @@ pub const PROGRAMS: &[Program] = &[
     program(Optional, "modprobe", "kmod"),
     program(Optional, "wireguard-go", "wireguard-go"),
     program(Optional, "podman", "podman"),
-    program(Optional, "zstd", "zstd"),
     program(Optional, "tc", "iproute2"),
     program(Optional, "taskset", "util-linux"),
     program(Volumes, "mount", "mount"),
