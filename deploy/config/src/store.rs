@@ -20,7 +20,7 @@ use std::time::Duration;
 use support::Env;
 use tokio::time::timeout;
 use tonic::transport::Channel;
-use tonic::{Response, Status};
+use tonic::{Code, Response, Status};
 
 /// Timeout for one request to one member.
 const ANSWER: Duration = Duration::from_secs(5);
@@ -240,12 +240,13 @@ impl Notes {
                 revision,
                 physical: false,
             };
-            client.compact(request).await
+            match client.compact(request).await {
+                // Somebody else has compacted this revision.
+                Err(status) if status.code() == Code::OutOfRange => Ok(Response::new(())),
+                result => result.map(|response| response.map(drop)),
+            }
         });
-        match compacted.await {
-            Err(error) if !error.to_string().contains("has been compacted") => Err(error),
-            _ => Ok(()),
-        }
+        compacted.await
     }
 
     /// Sends a request to each member in turn until one succeeds. A write may therefore be applied twice.

@@ -77,11 +77,12 @@ async fn podman_load(file: Option<&Path>, input: &[u8]) -> io::Result<Vec<String
     Ok(names_from_podman(&outcome.output))
 }
 
-/// Parses lines such as `Loaded image: docker.io/x:1`.
+/// Each line ends in the names of images, whatever words a version of podman puts before them.
 fn names_from_podman(output: &str) -> Vec<String> {
     let names = output
         .lines()
-        .filter_map(|line| line.strip_prefix("Loaded image: "));
+        .filter_map(|line| line.split_whitespace().next_back())
+        .flat_map(|names| names.split(','));
     names.map(str::to_owned).collect()
 }
 
@@ -94,5 +95,7 @@ mod tests {
         let names = ["docker.io/a/b:1", "localhost:5000/c:2"];
         let output = "Loaded image: docker.io/a/b:1\nLoaded image: localhost:5000/c:2\n";
         assert_eq!(names_from_podman(output), names);
+        let of_podman_3 = "Loaded image(s): docker.io/a/b:1,localhost:5000/c:2\n";
+        assert_eq!(names_from_podman(of_podman_3), names);
     }
 }
