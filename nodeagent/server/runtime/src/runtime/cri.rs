@@ -464,7 +464,7 @@ impl Runtime for CriRuntime {
         };
         let request = match timeout.is_zero() {
             true => support::traces::request(message),
-            false => request(message, timeout + Duration::from_secs(10)),
+            false => request(message, timeout + REQUEST_TIMEOUT),
         };
         let response = self.runtime().exec_sync(request).await?.into_inner();
         Ok(ExecOutput {
