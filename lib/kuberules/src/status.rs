@@ -2,6 +2,9 @@
 
 use k8s_openapi::api::core::v1::{Node, NodeCondition, NodeStatus, Pod, PodCondition, PodStatus};
 
+/// The reason of the condition `Ready` of a node that keeps its pods, but whose network plugin fails for new ones.
+pub const NETWORK_PLUGIN_FAILS: &str = "NetworkPluginFails";
+
 /// Whether a pod in this phase has ended for good (`IsPodPhaseTerminal`).
 pub fn is_terminal_phase(phase: &str) -> bool {
     matches!(phase, "Succeeded" | "Failed")

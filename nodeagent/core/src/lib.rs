@@ -20,6 +20,7 @@ mod kernel_events;
 mod keyring;
 mod port_check;
 mod registries;
+mod sandbox_failures;
 mod settings;
 mod trial;
 mod trim;
@@ -81,6 +82,7 @@ pub use nodeagent_services_core::{
 };
 pub use port_check::{NOT_LISTENING, PortCheck, ServiceTargets, listens_at, proxied_endpoints};
 pub use registries::{Registries, RegistriesError, RegistriesFile, toml_string};
+pub use sandbox_failures::SandboxFailures;
 pub use settings::{
     Headroom, NodeResources, SettingError, Signal, Thresholds, node_labels, node_taints, unsafe_sysctls,
 };

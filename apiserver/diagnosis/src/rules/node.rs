@@ -7,6 +7,7 @@ use crate::kind;
 use crate::report::Reference;
 use crate::source::Attempt;
 use crate::words::{Meaning, explain, list, span};
+use kuberules::status::NETWORK_PLUGIN_FAILS;
 use kubeview::View;
 use kubeview::core_v1::Node;
 use serde_json::Value;
@@ -30,6 +31,7 @@ pub(super) fn examine(context: &Context<'_>, node: &Value) -> Option<Finding> {
     let is_joining = context.age(node) < PATIENCE;
     let finding = match ready.status() {
         "True" => pressure(node, is_joining)
+            .or_else(|| failing_plugin(node))
             .or_else(|| unreachable(context, node))
             .or_else(|| all_cordoned(context, node))?,
         "Unknown" => {
@@ -73,6 +75,18 @@ fn pressure(node: &Value, is_joining: bool) -> Option<Finding> {
         "Repair the machine, or move its pods to other nodes.",
     );
     Some(Finding::failing("node", &cause, remedy).all_evidence(bad.into_iter().map(describe)))
+}
+
+fn failing_plugin(node: &Value) -> Option<Finding> {
+    let ready = condition(node, "Ready");
+    let cause = "New pods don't start on it, probably because a network plugin fails.";
+    let remedy = "Repair or remove the plugin that the Events of these pods name.";
+    (ready.reason() == NETWORK_PLUGIN_FAILS).then(|| {
+        Finding::failing("node", cause, remedy)
+            .evidence(ready.message())
+            .command("kubectl get events -A --field-selector reason=FailedCreatePodSandBox")
+            .explains_nothing()
+    })
 }
 
 fn unreachable(context: &Context<'_>, node: &Value) -> Option<Finding> {

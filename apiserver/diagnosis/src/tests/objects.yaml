@@ -10,6 +10,9 @@ a node without a status:
 a dead runtime:
   Node a: {status: {conditions: [{type: Ready, status: "False", message: container runtime is down}]}}
   problems: ["its container runtime doesn't respond"]
+a failing chained plugin:
+  Node a: {status: {conditions: [{type: Ready, status: "True", reason: NetworkPluginFails, message: new pods get no sandbox}]}}
+  problems: ["Failing node Node a | a network plugin fails"]
 a full disk:
   Node a: {status: {conditions: [{type: Ready, status: "True"}, {type: DiskPressure, status: "True"}]}}
   problems: ["nearly full"]

@@ -14,8 +14,9 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::api::{Api, PostParams};
 use kubeclient::{EventKind, Store};
-use kuberules::status::reports_ready;
+use kuberules::status::{NETWORK_PLUGIN_FAILS, reports_ready};
 use nodeagent_core::admission::PressureCondition;
+use nodeagent_server_host::host::network::cni;
 use nodeagent_server_pods::pod::volumes_in_use;
 use nodeagent_server_runtime::context::Context;
 use nodeagent_server_runtime::runtime::{self, HandlerFeatures, RuntimeError, RuntimeHealth, external};
@@ -346,6 +347,11 @@ pub(super) async fn compute(context: &Context, old: Option<&NodeStatus>) -> Node
         capacity.insert(resource.clone(), Quantity(all.to_string()));
         allocatable.insert(resource, Quantity(healthy.to_string()));
     }
+    let mut conditions = conditions(&pressure, problem.as_deref(), &now);
+    if problem.is_none() && network_plugin_fails(context).await {
+        let message = "new pods get no sandbox in the pod network";
+        conditions[3] = condition(OWNED[3], true, NETWORK_PLUGIN_FAILS, message, &now);
+    }
     NodeStatus {
         addresses: Some(vec![
             address("InternalIP", context.config.node_ip.to_string()),
@@ -354,7 +360,7 @@ pub(super) async fn compute(context: &Context, old: Option<&NodeStatus>) -> Node
         capacity: Some(capacity),
         declared_features: Some(FEATURES.map(str::to_owned).to_vec()),
         allocatable: Some(allocatable),
-        conditions: Some(conditions(&pressure, problem.as_deref(), &now)),
+        conditions: Some(conditions),
         daemon_endpoints: Some(NodeDaemonEndpoints {
             kubelet_endpoint: Some(DaemonEndpoint {
                 port: port.and_then(|p| p.parse().ok()).unwrap_or(10250),
@@ -381,6 +387,12 @@ pub(super) async fn compute(context: &Context, old: Option<&NodeStatus>) -> Node
         }),
         ..NodeStatus::default()
     }
+}
+
+async fn network_plugin_fails(context: &Context) -> bool {
+    let node = &context.own_node;
+    let pods_fail = node.sandbox_failures.lock().are_lasting(node.started.elapsed());
+    pods_fail && cni::has_third_party(&context.config, context.host.as_ref()).await
 }
 
 /// The features of the runtime's handlers, which RuntimeClasses name.

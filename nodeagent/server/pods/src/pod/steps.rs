@@ -319,7 +319,14 @@ pub(super) async fn create_sandbox(
         .trials
         .addresses
         .count(context.runtime.run_sandbox(&config));
-    if let Err(error) = context.trials.watch_start(start).await {
+    let started = context.trials.watch_start(start).await;
+    if !model.host_network() {
+        let node = &context.own_node;
+        node.sandbox_failures
+            .lock()
+            .record(&config, started.is_ok(), node.started.elapsed());
+    }
+    if let Err(error) = started {
         let error = without_ids(&error.with_code());
         let text = format!("Failed to create pod sandbox: {error}");
         return failed("FailedCreatePodSandBox", text);

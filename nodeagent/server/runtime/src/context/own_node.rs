@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::core::v1::Node;
 use kubeclient::Store;
-use nodeagent_core::{HugePages, PressureTracker};
+use nodeagent_core::{HugePages, PressureTracker, SandboxFailures};
 use nodeagent_server_host::host::NodeHost;
 use parking_lot::Mutex;
 use std::io;
@@ -15,6 +15,8 @@ pub struct OwnNode {
     pub cache: OnceLock<Store<Node>>,
     /// Its times count from `started`.
     pub pressure: Mutex<PressureTracker>,
+    /// Its times count from `started`.
+    pub sandbox_failures: Mutex<SandboxFailures>,
     pub started: Instant,
     pub huge_pages: HugePages,
     /// Whether cgroups can limit swap.
@@ -30,6 +32,7 @@ impl OwnNode {
         Self {
             cache: OnceLock::new(),
             pressure: Mutex::default(),
+            sandbox_failures: Mutex::default(),
             started: Instant::now(),
             limits_swap: limits_swap(host).await,
             huge_pages,
