@@ -209,8 +209,8 @@ async fn force(
     let guard = writer.guard(existing.revision);
     let marked = match state.store.put(key, &bytes, guard, existing.lease).await {
         Ok(Put::Done { revision }) => revision,
-        // A full store still accepts deletions.
-        Err(StoreError::Full) => existing.revision,
+        // A lack of room must not prevent a deletion.
+        Err(StoreError::Full | StoreError::TooLarge) => existing.revision,
         Ok(Put::Conflict(found)) => return Ok(Attempt::Conflict(found)),
         Err(error) => return Ok(Attempt::Failed(error.into())),
     };
