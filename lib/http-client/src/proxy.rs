@@ -146,8 +146,49 @@ fn host_and_port(text: &str) -> (&str, &str) {
 
 #[cfg(test)]
 mod tests {
-    use super::{Duration, HttpError, io, is_exempt, parse, prefer_direct, tunnel};
+    use super::{
+        BoxedIo, Duration, HttpError, Network, dial_https, io, is_exempt, parse, prefer_direct, tunnel,
+    };
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
+
+    /// A network whose proxy is down, with the value of `TRIREME_REQUIRE_PROXY`.
+    struct ProxyIsDown(&'static str);
+
+    #[async_trait::async_trait]
+    impl Network for ProxyIsDown {
+        async fn connect(&self, address: &str) -> io::Result<BoxedIo> {
+            if address.starts_with("proxy") {
+                return Err(io::ErrorKind::ConnectionRefused.into());
+            }
+            Ok(Box::new(duplex(1).0))
+        }
+
+        async fn listen(&self, _address: &str) -> io::Result<Box<dyn support::Listener>> {
+            Err(io::ErrorKind::Unsupported.into())
+        }
+
+        fn proxy_variable(&self, name: &str) -> Option<String> {
+            match name {
+                "HTTPS_PROXY" => Some("proxy:3128".to_owned()),
+                "TRIREME_REQUIRE_PROXY" => Some(self.0.to_owned()),
+                _ => None,
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn only_an_exempt_address_gets_past_a_required_proxy() {
+        for (required, address, connects) in [
+            ("false", "a.test:1", true),
+            ("true", "a.test:1", false),
+            ("true", "localhost:1", true),
+        ] {
+            assert_eq!(
+                dial_https(&ProxyIsDown(required), address).await.is_ok(),
+                connects
+            );
+        }
+    }
 
     #[tokio::test(start_paused = true)]
     async fn the_proxy_is_used_only_if_the_direct_way_fails_or_hangs() {

@@ -472,6 +472,9 @@ async fn a_pod_that_outlasts_a_reboot_unstages_its_claim_and_keeps_its_empty_dir
     agent.await.expect("a task").expect("a clean end");
     assert_eq!(story(&driver), "stage publish unpublish unstage");
     world.host.shut_down(false);
+    // The fake host takes every recorded volume for mounted.
+    let record = world.config.pods_dir().join("p/volumes.json");
+    world.host.remove_tree(&record).await.expect("removed");
     let _agent = world.start();
     eventually("the pod to run again", || !world.runtime.running().is_empty()).await;
     assert_eq!(story(&driver), "stage publish unpublish unstage stage publish");

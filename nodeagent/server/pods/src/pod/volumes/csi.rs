@@ -252,7 +252,7 @@ pub(super) async fn expand(
         .map_err(|error| MountError::Expansion { error })
 }
 
-/// Unpublishes all CSI volumes of a pod, and unstages those that no other pod uses.
+/// Unpublishes the CSI volumes of a pod that are due, and unstages those that no other pod uses.
 pub(super) async fn release(
     context: &Context,
     model: &PodModel,
