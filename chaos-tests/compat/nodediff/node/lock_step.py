@@ -20,6 +20,7 @@ LONGEST_STEP = 240
 def run(node: Node) -> Json:
     plays = [Play(node, number, name) for number, name in enumerate(node.job.scenarios)]
     expected = recording.read() if node.job.awaits_recording else None
+    recorded = {} if expected or node.job.kubelet else recording.read()
     records = {}
     for index in range(max(len(play.steps) for play in plays)):
         active = [play for play in plays if index < len(play.steps)]
@@ -27,9 +28,12 @@ def run(node: Node) -> Json:
         met = _settle(node, [play for play in active if not failures[play.name]], expected)
         if node.job.kubelet:
             node.await_rejection()
-        if node.job.restarts and not node.is_shut_down:
+        _catch_up(node, met, recorded)
+        restarts = node.job.restarts and all(play.step.get("restart", True) for play in active)
+        if restarts and not node.is_shut_down:
             node.restart()
             met = _settle(node, met, expected)
+            _catch_up(node, met, recorded)
         if expected and len(met) < len(active):
             differences = {play.name: _differences(play, expected) for play in active}
             raise TimeoutError(f"step {index} differs from the recording:\n{report.text(differences)}")
@@ -67,6 +71,18 @@ def _settle(node: Node, plays: list[Play], expected: recording.Runs | None) -> l
         if quiet >= max(waits, default=0 if expected else REST):
             break
     return [play for play in plays if play not in pending]
+
+
+def _catch_up(node: Node, plays: list[Play], recorded: recording.Runs) -> None:
+    """A slow node only seems to be at rest, so one that differs from the recording gets more time."""
+    late = [play for play in plays if play.name in recorded and not play.has_differed]
+    for _ in range(PATIENCE):
+        if not (late := [play for play in late if _differences(play, recorded)]):
+            return
+        time.sleep(1)
+        node.ping()
+    for play in late:
+        play.has_differed = True
 
 
 def _differences(play: Play, expected: recording.Runs) -> list[compare.Difference]:

@@ -37,6 +37,7 @@ class Play:
         self.steps: list[Json] = json.loads(text)
         self.states: list[Json] = []
         self.compared: Json = None  # the last state that was compared with the recording
+        self.has_differed = False
         self.began = 0.0
         self.static: set[str] = set()
 

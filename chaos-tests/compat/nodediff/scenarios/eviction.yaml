@@ -1,4 +1,5 @@
 # pkg/kubelet/eviction
+# A restarted kubelet forgets the transition period too: `nodeConditionsLastObservedAt` is only in memory.
 the limit of an emptyDir:
   container: {command: [victim]}
   volume: {emptyDir: {sizeLimit: 1Mi}}
@@ -29,6 +30,7 @@ a soft threshold of disk space:
   - sh: fallocate -l 1200M /proc/$c/root/mnt/v/big
     until: [reason=Evicted, shown status=True]
     show: [Node status.conditions.DiskPressure, events EvictionThresholdMet|NodeHasDiskPressure]
+    restart: false
     patience: 80
 ---
 settings: {evictionHard: {nodefs.inodesFree: "40000"}}
@@ -45,6 +47,7 @@ a hard threshold of memory:
   - sh: kill -HUP $c
     until: [reason=Evicted, shown status=True]
     show: [Node status.conditions.MemoryPressure]
+    restart: false
     patience: 80
 ---
 settings: {evictionSoft: {memory.available: 99.99%}, evictionSoftGracePeriod: {memory.available: 1h}}
