@@ -134,6 +134,13 @@ impl<'a> Survey<'a> {
             self.follow(vec![kind::NAMESPACE.named("", namespace)], true)
                 .await?;
         }
+        if self
+            .namespace
+            .as_deref()
+            .is_some_and(|name| name != built_in::NAMESPACE)
+        {
+            self.check_dns_settings().await?;
+        }
         for cached in &others {
             if cached.resource.namespaced || namespace.is_empty() {
                 self.scan(cached, namespace).await?;
@@ -143,6 +150,24 @@ impl<'a> Survey<'a> {
             self.scan_own_namespaces(&others).await?;
         }
         Some(())
+    }
+
+    /// The settings of DNS concern every namespace. It is no gap that a tenant can't read them.
+    async fn check_dns_settings(&mut self) -> Option<()> {
+        let Some(maps) = self.sight.of_kind(kind::CONFIG_MAP).cloned() else {
+            return Some(());
+        };
+        loop {
+            let rights = self.sight.rights.get_mut();
+            if rights.may_read(&maps.resource, built_in::NAMESPACE, "") == Some(true) {
+                break;
+            }
+            if !rights.complete().await {
+                return Some(());
+            }
+        }
+        let settings = kind::CONFIG_MAP.named(built_in::NAMESPACE, built_in::DNS_NAME);
+        self.follow(vec![settings], false).await
     }
 
     /// For a user who may list pods only in some namespaces, scans there what couldn't be listed as a whole.

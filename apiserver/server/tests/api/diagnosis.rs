@@ -88,6 +88,14 @@ async fn a_diagnosis_reveals_only_what_its_reader_may_read_and_outlives_the_stor
         assert_eq!(account.get(&format!("{CORE}/services")).await.0, 403);
     }
     until("the Secret is found", async || !says(&admin, POD, missing).await).await;
+    let dns = json!({"metadata": {"name": "kube-dns"}, "data": {"host": ""}});
+    admin
+        .create("/api/v1/namespaces/kube-system/configmaps", dns)
+        .await;
+    until("the misspelt key is found", async || {
+        says(&admin, NAMESPACE, "host: unknown key").await
+    })
+    .await;
     assert_eq!([viewer.get(POD).await, viewer.get(NAMESPACE).await], before);
 
     let denied = "may not list services in the namespace default";
