@@ -1,6 +1,7 @@
 //! Builds tokio runtimes for commands.
 
 use anyhow::Context as _;
+use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
 
 /// Builds a current-thread runtime, which is enough for commands that mostly wait.
@@ -14,5 +15,16 @@ pub fn single_threaded() -> anyhow::Result<Runtime> {
 /// Builds a multi-threaded runtime, for commands that may bootstrap and run a store.
 pub fn multi_threaded() -> anyhow::Result<Runtime> {
     let runtime = Builder::new_multi_thread().enable_all().build();
+    runtime.context("failed to start the async runtime")
+}
+
+/// Builds the runtime of a node agent, which leaves the machine to its pods. Each thread keeps memory of its own.
+pub fn frugal() -> anyhow::Result<Runtime> {
+    // Blocking threads take turns. With tokio's 10 s, the periodic checks would keep all threads of a burst alive.
+    const IDLE_THREAD: Duration = Duration::from_millis(600);
+    let runtime = Builder::new_multi_thread()
+        .thread_keep_alive(IDLE_THREAD)
+        .enable_all()
+        .build();
     runtime.context("failed to start the async runtime")
 }

@@ -55,7 +55,10 @@ pub fn run(command: Command) -> anyhow::Result<ExitCode> {
             components::controllers(options, Registry::new(), cancel)
         }),
         Command::Agent(options) => {
-            until_stopped(traces::export("agent", None), |cancel| agent(options, cancel))
+            let _pages = nodeagent_server::SmallPages::prefer();
+            until_stopped_on(&runtime::frugal()?, traces::export("agent", None), |cancel| {
+                agent(options, cancel)
+            })
         }
         Command::Balancer(options) => until_stopped(Ok(None), |cancel| balancer::run(options, cancel)),
     };
@@ -103,9 +106,19 @@ fn until_stopped<F>(
 where
     F: Future<Output = anyhow::Result<()>>,
 {
+    until_stopped_on(&runtime::multi_threaded()?, traces, role)
+}
+
+fn until_stopped_on<F>(
+    runtime: &tokio::runtime::Runtime,
+    traces: anyhow::Result<Option<TraceExport>>,
+    role: impl FnOnce(CancellationToken) -> F,
+) -> anyhow::Result<()>
+where
+    F: Future<Output = anyhow::Result<()>>,
+{
     telemetry::init(telemetry::Format::Text);
     support::panics::install_hook();
-    let runtime = runtime::multi_threaded()?;
     let _inside = runtime.enter();
     // This guard must be dropped before the runtime, because sending the last spans to the collector needs the runtime.
     let _traces = traces?

@@ -11,4 +11,5 @@ pub mod locks;
 pub mod metrics;
 pub mod programs;
 pub mod registries;
+pub mod small_pages;
 pub mod tasks;

@@ -21,6 +21,7 @@ use nodeagent_server_host::config::NodeAgentConfig;
 use nodeagent_server_host::foreign_files;
 use nodeagent_server_host::host::network::{cni_directories, tools};
 use nodeagent_server_host::programs::Version;
+use nodeagent_server_host::small_pages;
 use std::fs;
 use std::io;
 use std::path::PathBuf;
@@ -143,7 +144,7 @@ impl Containerd {
         for (name, value) in registries.proxy_variables() {
             command.env(name, value).env_remove(name.to_lowercase());
         }
-        let mut child = command
+        command
             .arg("--config")
             .arg(&self.config_file)
             // Unset this variable, or systemd would mistake containerd's readiness and stop notifications for the
@@ -153,8 +154,8 @@ impl Containerd {
             .stdout(Stdio::null())
             .stderr(Stdio::piped())
             // Use a separate process group, so that a signal to the agent's group doesn't stop containerd first.
-            .process_group(0)
-            .spawn()?;
+            .process_group(0);
+        let mut child = small_pages::as_inherited(|| command.spawn())?;
         let log = child.stderr.take().expect("it is piped");
         let log = support::spawn(panics::contained("containerd log", forward(log)));
         if let Some(pid) = child.id() {
