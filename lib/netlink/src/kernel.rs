@@ -10,6 +10,7 @@ use crate::address::Address;
 use crate::change::Change;
 use crate::conntrack::Flow;
 use crate::link::Link;
+use crate::listener;
 use crate::message::{AF_INET, AF_INET6, Attributes, Request, family, split};
 use crate::neighbour::Neighbour;
 use crate::nftables::table_request;
@@ -18,6 +19,7 @@ use crate::socket::{Outcome, Rejection, Socket};
 use netlink_packet_core::{NLM_F_ACK, NLM_F_DUMP};
 use rustix::io::Errno;
 use std::io;
+use std::net::SocketAddr;
 use std::sync::{Arc, Weak, mpsc};
 use std::time::Duration;
 
@@ -119,6 +121,17 @@ impl Kernel {
             result.map_err(|error| io::Error::new(error.kind(), format!("{change}: {error}")))?;
         }
         Ok(())
+    }
+
+    /// Lists the listening TCP sockets. Unlike `/proc/net/tcp`, this doesn't visit every connection.
+    pub fn tcp_listeners(&self) -> io::Result<Vec<SocketAddr>> {
+        let (socket, mut all) = (Socket::diagnostics()?, Vec::new());
+        for family in [AF_INET, AF_INET6] {
+            all.extend(self.dump(&socket, listener::listing(family), |header, _| {
+                listener::decode(header)
+            })?);
+        }
+        Ok(all)
     }
 
     /// Lists the selected conntrack entries.

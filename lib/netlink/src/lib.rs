@@ -14,6 +14,7 @@ mod event;
 #[cfg(feature = "kernel")]
 mod kernel;
 mod link;
+mod listener;
 mod message;
 mod neighbour;
 pub mod nftables;

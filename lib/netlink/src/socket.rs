@@ -2,7 +2,7 @@
 
 use crate::message::messages;
 use netlink_packet_core::{NLM_F_DUMP_INTR, NetlinkPayload};
-use netlink_sys::protocols::{NETLINK_NETFILTER, NETLINK_ROUTE};
+use netlink_sys::protocols::{NETLINK_NETFILTER, NETLINK_ROUTE, NETLINK_SOCK_DIAG};
 use rustix::io::{Errno, retry_on_intr};
 use rustix::net::sockopt::{Timeout, set_socket_timeout};
 use rustix::net::{RecvFlags, SendFlags, netdevice, recv, send};
@@ -42,6 +42,10 @@ impl Socket {
 
     pub(crate) fn route() -> io::Result<Self> {
         Self::open(NETLINK_ROUTE)
+    }
+
+    pub(crate) fn diagnostics() -> io::Result<Self> {
+        Self::open(NETLINK_SOCK_DIAG)
     }
 
     fn open(protocol: isize) -> io::Result<Self> {

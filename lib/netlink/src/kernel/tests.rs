@@ -472,3 +472,16 @@ async fn a_call_that_has_timed_out_sends_no_further_request() {
     call(Duration::MAX, Kernel::links).await.unwrap();
     Kernel::call_blocking(Duration::MAX, Kernel::links).unwrap();
 }
+
+#[test]
+fn listeners_of_both_families_are_listed_without_connections() {
+    isolated(|kernel| {
+        let listeners =
+            ["10.0.0.1:22", "[::1]:443"].map(|address| std::net::TcpListener::bind(address).unwrap());
+        let addresses = listeners
+            .each_ref()
+            .map(|listener| listener.local_addr().unwrap());
+        let _connection = std::net::TcpStream::connect(addresses[0]).unwrap();
+        assert_eq!(kernel.tcp_listeners().unwrap(), addresses);
+    });
+}

@@ -36,9 +36,14 @@ pub fn reserved_ports(open: &BTreeSet<HostPort>, before: &BTreeSet<HostPort>) ->
     Vec::from_iter(names.take(MAX_RESERVED)).join(",")
 }
 
-/// Returns the listening ports in the socket table `table` that are bound to `node` or to the wildcard address.
-pub fn host_ports(kind: SocketTable, table: &str, node: IpAddr) -> BTreeSet<HostPort> {
-    listeners(kind, table)
+/// Returns the ports of those listening sockets that are bound to `node` or to the wildcard address.
+pub fn host_ports(
+    kind: SocketTable,
+    sockets: impl IntoIterator<Item = SocketAddr>,
+    node: IpAddr,
+) -> BTreeSet<HostPort> {
+    sockets
+        .into_iter()
         .filter(|socket| socket.ip().is_unspecified() || socket.ip() == node)
         .map(|socket| (kind, socket.port()))
         .collect()
@@ -90,7 +95,7 @@ mod tests {
     fn ports(kind: SocketTable, lines: &[&str]) -> Vec<String> {
         let node = "10.0.0.1".parse().expect("an address");
         let table = format!("{HEADER}{}", lines.join("\n"));
-        let open = host_ports(kind, &table, node);
+        let open = host_ports(kind, super::listeners(kind, &table), node);
         reserved_ports(&open, &open)
             .split(',')
             .map(str::to_owned)

@@ -41,7 +41,7 @@ use nodeagent_core::{
 use nodeagent_core::{LocalVolume, Medium};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use support::BoxedIo;
 
@@ -273,6 +273,15 @@ pub trait NodeHost: Send + Sync + 'static {
     }
     /// The names in a directory. Empty if there is no such directory.
     async fn list_directory(&self, path: &Path) -> io::Result<Vec<String>>;
+    /// The size of each file or directory, or why it is unknown. A periodic check of all pods uses it to skip most of
+    /// them, because a call for each would cost more than its work.
+    async fn sizes(&self, paths: &[PathBuf]) -> Vec<Result<u64, io::ErrorKind>> {
+        vec![Err(io::ErrorKind::Unsupported); paths.len()]
+    }
+    /// The machine's listening TCP sockets. It fails on a kernel without the module `tcp_diag`.
+    async fn tcp_listeners(&self) -> io::Result<Vec<SocketAddr>> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
     /// The sockets in a directory, each with a number that changes when the socket is created again.
     async fn sockets(&self, directory: &Path) -> io::Result<BTreeMap<String, u64>>;
     /// Creates a directory for sockets, and removes the sockets in it, or `only` that one. Returns false on a fake host

@@ -7,6 +7,7 @@ mod convert;
 mod cri;
 pub mod external;
 mod fake;
+mod listing;
 mod measured;
 
 pub use cri::{CONTAINERD, CriRuntime};

@@ -2,13 +2,13 @@
 
 use k8s_openapi::api::core::v1::Node;
 use kube::api::{Api, Patch, PatchParams};
-use nodeagent_core::{HostPort, Reservations, SocketTable, host_ports, reserved_ports};
+use nodeagent_core::{HostPort, Reservations, SocketTable, host_ports, listeners, reserved_ports};
 use nodeagent_server_host::host::NodeHost;
 use nodeagent_server_runtime::context::Context;
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::error::Error;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -16,13 +16,6 @@ use tokio::time::{MissedTickBehavior, interval};
 
 /// The annotation that lists the machine's ports for the load balancer controller, such as `tcp/22,tcp/10250`.
 pub(super) const HOST_PORTS: &str = "trireme.io/host-ports";
-
-const TABLES: [(SocketTable, &str); 4] = [
-    (SocketTable::Tcp, "/proc/net/tcp"),
-    (SocketTable::Tcp, "/proc/net/tcp6"),
-    (SocketTable::Udp, "/proc/net/udp"),
-    (SocketTable::Udp, "/proc/net/udp6"),
-];
 
 /// Keeps the node's host ports annotation up to date, until dropped.
 pub(crate) async fn report_host_ports(context: Arc<Context>) {
@@ -72,16 +65,26 @@ pub(super) async fn reserve_listeners(
     address: IpAddr,
     reserved: &watch::Sender<Reservations>,
 ) -> BTreeSet<HostPort> {
-    let mut ports = BTreeSet::new();
-    for (kind, path) in TABLES {
-        // A machine without IPv6 has no `tcp6` and `udp6` tables.
-        if let Ok(table) = host.read_file(Path::new(path)).await {
-            let table = String::from_utf8_lossy(&table);
-            ports.extend(host_ports(kind, &table, address));
-        }
-    }
+    let tcp = match host.tcp_listeners().await {
+        Ok(sockets) => sockets,
+        Err(_) => read_tables(host, SocketTable::Tcp, ["/proc/net/tcp", "/proc/net/tcp6"]).await,
+    };
+    let udp = read_tables(host, SocketTable::Udp, ["/proc/net/udp", "/proc/net/udp6"]).await;
+    let mut ports = host_ports(SocketTable::Tcp, tcp, address);
+    ports.extend(host_ports(SocketTable::Udp, udp, address));
     for (_, port) in ports.iter().filter(|(kind, _)| *kind == SocketTable::Tcp) {
         reserved.send_if_modified(|reserved| reserved.note_listener(*port));
     }
     ports
+}
+
+async fn read_tables(host: &dyn NodeHost, kind: SocketTable, paths: [&str; 2]) -> Vec<SocketAddr> {
+    let mut sockets = Vec::new();
+    for path in paths {
+        // A machine without IPv6 has no `tcp6` and `udp6` tables.
+        if let Ok(table) = host.read_file(Path::new(path)).await {
+            sockets.extend(listeners(kind, &String::from_utf8_lossy(&table)));
+        }
+    }
+    sockets
 }

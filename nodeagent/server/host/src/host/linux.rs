@@ -21,7 +21,7 @@ use rustix::fs::{Mode, OFlags};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::{self, Read as _, Seek as _, SeekFrom};
-use std::net::{IpAddr, UdpSocket};
+use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use support::{BoxedIo, Env};
@@ -421,6 +421,21 @@ impl NodeHost for LinuxHost {
             entries.map(name).collect()
         })
         .await
+    }
+
+    async fn sizes(&self, paths: &[PathBuf]) -> Vec<Result<u64, io::ErrorKind>> {
+        let size = |path: &PathBuf| {
+            path.metadata()
+                .map(|found| found.len())
+                .map_err(|error| error.kind())
+        };
+        let owned = paths.to_vec();
+        let sizes = blocking(move || Ok(owned.iter().map(size).collect())).await;
+        sizes.unwrap_or_else(|_| vec![Err(io::ErrorKind::Other); paths.len()])
+    }
+
+    async fn tcp_listeners(&self) -> io::Result<Vec<SocketAddr>> {
+        netlink::call(network::tools::TIMEOUT, netlink::Kernel::tcp_listeners).await
     }
 
     async fn sockets(&self, directory: &Path) -> io::Result<BTreeMap<String, u64>> {

@@ -19,14 +19,26 @@ pub fn rotate_logs(context: Arc<Context>, pods: Arc<PodManager>) -> BoxFuture<'s
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
+            let (mut ids, mut paths) = (Vec::new(), Vec::new());
             for view in pods.views() {
-                let containers = view.observed.containers.iter();
+                let containers = view.observed.containers.into_iter();
                 for container in containers.filter(|c| c.state == ContainerState::Running) {
-                    let path =
-                        super::log_files::file(&context, &view.model, &container.name, container.attempt);
-                    if let Err(error) = rotate(&context, &container.id, &path).await {
-                        log_limit::warn!(path = %path.display(), %error, "failed to rotate a container's log");
-                    }
+                    paths.push(super::log_files::file(
+                        &context,
+                        &view.model,
+                        &container.name,
+                        container.attempt,
+                    ));
+                    ids.push(container.id);
+                }
+            }
+            let sizes = context.host.sizes(&paths).await;
+            for ((id, path), size) in ids.iter().zip(&paths).zip(sizes) {
+                if size.is_ok_and(|size| size < context.config.log_max_bytes) {
+                    continue;
+                }
+                if let Err(error) = rotate(&context, id, path).await {
+                    log_limit::warn!(path = %path.display(), %error, "failed to rotate a container's log");
                 }
             }
         }

@@ -4,7 +4,7 @@ use super::external::RuntimeSettings;
 use super::measured::MeasuredChannel;
 use super::{
     ContainerUsage, ExecOutput, HandlerFeatures, ImageInfo, PodSummary, RegistryAuth, Result, Runtime,
-    RuntimeError, RuntimeHealth, StreamOptions, convert,
+    RuntimeError, RuntimeHealth, StreamOptions, convert, listing,
 };
 use crate::grpc_client::{self, request, unix_channel};
 use async_trait::async_trait;
@@ -12,6 +12,7 @@ use nodeagent_core::{
     CgroupDriver, ContainerConfig, ContainerState, LinuxResources, MAX_GRACE_SECONDS, PodObservation,
     SandboxConfig, label,
 };
+use prost::Message;
 use proto::cri;
 use proto::cri::image_service_client::ImageServiceClient;
 use proto::cri::runtime_service_client::RuntimeServiceClient;
@@ -42,6 +43,7 @@ pub struct CriRuntime {
     /// Caches the handlers of a runtime that doesn't report them in its status. It is cleared while the runtime is
     /// down.
     configured: Arc<Mutex<Option<Vec<String>>>>,
+    channel: MeasuredChannel,
     runtime: RuntimeServiceClient<MeasuredChannel>,
     images: ImageServiceClient<MeasuredChannel>,
 }
@@ -55,6 +57,7 @@ impl CriRuntime {
             snapshotter: None,
             own: HashMap::new(),
             configured: Arc::default(),
+            channel: channel.clone(),
             runtime: RuntimeServiceClient::new(channel.clone()).max_decoding_message_size(MAX_MESSAGE),
             images: ImageServiceClient::new(channel).max_decoding_message_size(MAX_MESSAGE),
         }
@@ -146,12 +149,30 @@ impl CriRuntime {
         config
     }
 
+    /// Calls a method, and decodes its response as a type of our own.
+    async fn call<T: Message + Default + 'static>(
+        &self,
+        path: &'static str,
+        message: impl Message + 'static,
+    ) -> Result<T> {
+        let mut client =
+            tonic::client::Grpc::new(self.channel.clone()).max_decoding_message_size(MAX_MESSAGE);
+        client
+            .ready()
+            .await
+            .map_err(|error| tonic::Status::from_error(error.into()))?;
+        let (path, codec) = (
+            http::uri::PathAndQuery::from_static(path),
+            tonic_prost::ProstCodec::default(),
+        );
+        Ok(client
+            .unary(with_timeout(message), path, codec)
+            .await?
+            .into_inner())
+    }
+
     async fn sandboxes(&self, label_selector: HashMap<String, String>) -> Result<Vec<cri::PodSandbox>> {
-        let filter = Some(cri::PodSandboxFilter {
-            label_selector,
-            ..Default::default()
-        });
-        let request = with_timeout(cri::ListPodSandboxRequest { filter });
+        let request = with_timeout(sandboxes_with(label_selector));
         Ok(self.runtime().list_pod_sandbox(request).await?.into_inner().items)
     }
 
@@ -190,6 +211,14 @@ impl CriRuntime {
     fn runtime(&self) -> RuntimeServiceClient<MeasuredChannel> {
         self.runtime.clone()
     }
+}
+
+fn sandboxes_with(label_selector: HashMap<String, String>) -> cri::ListPodSandboxRequest {
+    let filter = Some(cri::PodSandboxFilter {
+        label_selector,
+        ..Default::default()
+    });
+    cri::ListPodSandboxRequest { filter }
 }
 
 fn with_labels(label_selector: HashMap<String, String>) -> cri::ContainerFilter {
@@ -275,35 +304,17 @@ impl Runtime for CriRuntime {
     }
 
     async fn list_pods(&self) -> Result<BTreeMap<String, PodSummary>> {
-        let sandboxes = self.sandboxes(self.own.clone()).await?;
-        let containers = self.containers(with_labels(self.own.clone())).await?;
-        let mut pods: BTreeMap<String, PodSummary> = BTreeMap::new();
-        let mut add_to_pod = |labels: &HashMap<String, String>, put: &mut dyn FnMut(&mut PodSummary)| {
-            let get = |key: &str| labels.get(key).cloned().unwrap_or_default();
-            let uid = get(label::POD_UID);
-            if uid.is_empty() {
-                return;
-            }
-            let pod = pods.entry(uid).or_insert_with(|| PodSummary {
-                namespace: get(label::POD_NAMESPACE),
-                name: get(label::POD_NAME),
-                ..PodSummary::default()
-            });
-            put(pod);
+        let request = sandboxes_with(self.own.clone());
+        let sandboxes = self
+            .call("/runtime.v1.RuntimeService/ListPodSandbox", request)
+            .await?;
+        let request = cri::ListContainersRequest {
+            filter: Some(with_labels(self.own.clone())),
         };
-        for sandbox in sandboxes {
-            let ready = sandbox.state == i32::from(cri::PodSandboxState::SandboxReady);
-            add_to_pod(&sandbox.labels, &mut |pod| {
-                pod.sandboxes.insert(sandbox.id.clone(), ready);
-            });
-        }
-        for container in containers {
-            let state = convert::container_state(container.state);
-            add_to_pod(&container.labels, &mut |pod| {
-                pod.containers.insert(container.id.clone(), state);
-            });
-        }
-        Ok(pods)
+        let containers = self
+            .call("/runtime.v1.RuntimeService/ListContainers", request)
+            .await?;
+        Ok(listing::by_pod(sandboxes, containers))
     }
 
     async fn observe(&self, pod_uid: &str) -> Result<PodObservation> {

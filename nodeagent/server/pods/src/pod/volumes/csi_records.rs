@@ -89,10 +89,17 @@ pub(super) async fn all_dirs(context: &Context) -> io::Result<Vec<PathBuf>> {
         (context.config.pods_dir(), BLOCK),
         (context.config.pods_dir(), HOLD),
     ] {
-        for uid in context.host.list_directory(&pods).await? {
-            let all = pods.join(uid).join(directory::of_plugin(plugin));
-            let names = directory::entries(context, &all).await?;
-            found.extend(names.iter().map(|name| all.join(name)));
+        let (uids, plugin) = (
+            context.host.list_directory(&pods).await?,
+            directory::of_plugin(plugin),
+        );
+        let parents = Vec::from_iter(uids.iter().map(|uid| pods.join(uid).join(&plugin)));
+        let sizes = context.host.sizes(&parents).await;
+        for (all, size) in parents.iter().zip(sizes) {
+            if size != Err(io::ErrorKind::NotFound) {
+                let names = directory::entries(context, all).await?;
+                found.extend(names.iter().map(|name| all.join(name)));
+            }
         }
     }
     Ok(found)
