@@ -148,13 +148,17 @@ impl OpenApi {
         Self { parts, ..self }
     }
 
-    /// Returns the index document for `GET /openapi/v3`.
-    pub fn v3_index(&self) -> Document {
+    /// Returns the index document for `GET /openapi/v3`. A URL that `is_proxied` gets no hash, because the aggregated
+    /// server would redirect to its own.
+    pub fn v3_index(&self, is_proxied: &dyn Fn(&str) -> bool) -> Document {
         let paths: Map<String, Value> = self
             .entries
             .iter()
             .map(|(path, entry)| {
-                let url = format!("/openapi/v3/{path}?hash={}", entry.hash);
+                let mut url = format!("/openapi/v3/{path}");
+                if !is_proxied(&url) {
+                    url.extend(["?hash=", &entry.hash]);
+                }
                 (path.clone(), json!({"serverRelativeURL": url}))
             })
             .collect();

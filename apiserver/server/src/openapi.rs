@@ -1,5 +1,6 @@
 //! Serves `/openapi/v2` and `/openapi/v3`. The documents are generated at their first use and cached compressed.
 
+use crate::aggregation::is_aggregated;
 use crate::call::{Call, document_response};
 use crate::http::{Response, bytes_response, redirect};
 use crate::state::State;
@@ -18,7 +19,10 @@ pub(crate) async fn handle(state: &State, call: &Call) -> Result<Response, ApiEr
             }
             Ok(compressed(call, &documents.v2(), "application/json"))
         }
-        "/openapi/v3" => Ok(document_response(call, documents.v3_index(), "application/json")),
+        "/openapi/v3" => {
+            let index = documents.v3_index(&|path| is_aggregated(state, path));
+            Ok(document_response(call, index, "application/json"))
+        }
         path => {
             let name = path
                 .strip_prefix("/openapi/v3/")

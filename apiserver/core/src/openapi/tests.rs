@@ -59,7 +59,7 @@ fn check_references(value: &Value, prefix: &str, definitions: &Value) {
 #[test]
 fn the_index_names_every_group_version_with_its_hash() {
     let documents = documents();
-    let index: Value = serde_json::from_slice(&documents.v3_index().body).unwrap();
+    let index: Value = serde_json::from_slice(&documents.v3_index(&|_| false).body).unwrap();
     let paths = index["paths"].as_object().unwrap();
     assert_eq!(paths.len(), 47);
     let hash = documents.v3_hash("apis/apps/v1").unwrap();

@@ -273,6 +273,12 @@ async fn requests_for_another_api_server_are_passed_on_in_the_name_of_the_user()
         document["paths"][THINGS].is_object() && thing["description"] == "A thing."
     })
     .await;
+    let (_, index) = client.get("/openapi/v3").await;
+    let url = &index["paths"]["apis/things.example.com/v1"]["serverRelativeURL"];
+    assert_eq!(
+        url, "/openapi/v3/apis/things.example.com/v1",
+        "its server doesn't know our hash"
+    );
 
     serving.abort();
     until("the APIService isn't available any more", async || {
