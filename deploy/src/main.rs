@@ -42,7 +42,11 @@ fn main() -> ExitCode {
         Some(kube_apiserver::PROGRAM) => daemon::kube_apiserver(&Vec::from_iter(arguments)),
         _ => foreground::follow_parent()
             .and_then(|()| minikube::accept_leading_profile())
-            .and_then(|()| Cli::read(std::env::args_os()))
+            .and_then(|()| {
+                // The parser leaves a sparse heap behind.
+                let _pages = daemon::SmallPages::prefer();
+                Cli::read(std::env::args_os())
+            })
             .and_then(run),
     };
     match done {

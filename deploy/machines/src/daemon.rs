@@ -3,6 +3,8 @@
 
 mod readiness;
 
+pub use nodeagent_server::SmallPages;
+
 use crate::backup::schedule;
 use crate::cli::Output;
 use crate::overview::AFTER_REMOVAL;
@@ -55,7 +57,7 @@ pub fn run(command: Command) -> anyhow::Result<ExitCode> {
             components::controllers(options, Registry::new(), cancel)
         }),
         Command::Agent(options) => {
-            let _pages = nodeagent_server::SmallPages::prefer();
+            let _pages = SmallPages::prefer();
             until_stopped_on(&runtime::frugal()?, traces::export("agent", None), |cancel| {
                 agent(options, cancel)
             })
