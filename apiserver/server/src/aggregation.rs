@@ -88,24 +88,6 @@ impl Remote {
     }
 }
 
-/// Returns the aggregated server for `path`, which is below `/apis/GROUP/VERSION` or is that version's OpenAPI
-/// document.
-fn remote_of(state: &State, path: &str) -> Option<Remote> {
-    let remotes = Arc::clone(&state.aggregation.remotes.read());
-    if remotes.is_empty() {
-        return None;
-    }
-    let path = path.strip_prefix("/openapi/v3").unwrap_or(path);
-    let mut parts = path.strip_prefix("/apis/")?.split('/');
-    let wanted = (parts.next()?.to_owned(), parts.next()?.to_owned());
-    remotes.get(&wanted).cloned()
-}
-
-/// Whether an aggregated server serves `path`.
-pub(crate) fn is_aggregated(state: &State, path: &str) -> bool {
-    remote_of(state, path).is_some()
-}
-
 /// Proxies a request to the aggregated server for its path.
 pub(crate) async fn proxy(
     state: &State,
@@ -113,7 +95,10 @@ pub(crate) async fn proxy(
     body: Incoming,
     user: &UserInfo,
 ) -> Result<Response, ApiError> {
-    let remote = remote_of(state, parts.uri.path()).ok_or_else(ApiError::path_not_found)?;
+    let remote = state
+        .aggregation
+        .remote_of(parts.uri.path())
+        .ok_or_else(ApiError::path_not_found)?;
     if remote.unavailable.is_some() {
         return Err(ApiError::service_unavailable("service unavailable"));
     }

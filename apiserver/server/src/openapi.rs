@@ -1,6 +1,5 @@
 //! Serves `/openapi/v2` and `/openapi/v3`. The documents are generated at their first use and cached compressed.
 
-use crate::aggregation::is_aggregated;
 use crate::call::{Call, document_response};
 use crate::http::{Response, bytes_response, redirect};
 use crate::state::State;
@@ -20,7 +19,7 @@ pub(crate) async fn handle(state: &State, call: &Call) -> Result<Response, ApiEr
             Ok(compressed(call, &documents.v2(), "application/json"))
         }
         "/openapi/v3" => {
-            let index = documents.v3_index(&|path| is_aggregated(state, path));
+            let index = documents.v3_index(&|path| state.aggregation.remote_of(path).is_some());
             Ok(document_response(call, index, "application/json"))
         }
         path => {

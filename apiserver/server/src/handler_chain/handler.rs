@@ -296,7 +296,7 @@ impl HandlerChain {
         if let Some(response) = self.health_or_metrics(&info, query).await {
             return Ok(response);
         }
-        if crate::aggregation::is_aggregated(state, &info.path) {
+        if state.aggregation.remote_of(&info.path).is_some() {
             return crate::aggregation::proxy(state, parts, body, &user).await;
         }
         if let Some(term) = Box::pin(term_of(state, &user, &parts)).await? {

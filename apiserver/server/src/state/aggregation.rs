@@ -19,6 +19,21 @@ pub(crate) struct Aggregation {
     pub identity: RwLock<Option<Arc<Identity>>>,
 }
 
+impl Aggregation {
+    /// Returns the aggregated server for `path`, which is below `/apis/GROUP/VERSION` or is that version's OpenAPI
+    /// document.
+    pub fn remote_of(&self, path: &str) -> Option<Remote> {
+        let remotes = Arc::clone(&self.remotes.read());
+        if remotes.is_empty() {
+            return None;
+        }
+        let path = path.strip_prefix("/openapi/v3").unwrap_or(path);
+        let mut parts = path.strip_prefix("/apis/")?.split('/');
+        let wanted = (parts.next()?.to_owned(), parts.next()?.to_owned());
+        remotes.get(&wanted).cloned()
+    }
+}
+
 /// A group and a version, such as `metrics.k8s.io` and `v1beta1`.
 pub(crate) type GroupVersion = (String, String);
 
