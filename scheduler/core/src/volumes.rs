@@ -246,7 +246,8 @@ impl Volume {
             })
     }
 
-    fn reaches(&self, name: &str, labels: &Labels) -> bool {
+    /// Whether the volume's node affinity allows this node.
+    pub fn reaches(&self, name: &str, labels: &Labels) -> bool {
         self.nodes
             .as_ref()
             .is_none_or(|terms| terms.matches(name, labels))
@@ -345,7 +346,8 @@ impl Volumes {
                 continue;
             }
             match self.classes.get(&claim.class) {
-                Some(class) if class.waits_for_consumer => {
+                // A claim that names its volume is bound without the scheduler.
+                Some(class) if class.waits_for_consumer && claim.volume.is_empty() => {
                     needs.unbound.push((key, claim, class));
                 }
                 _ => return Err(ClaimError::Unbound),

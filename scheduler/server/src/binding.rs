@@ -6,12 +6,12 @@ mod error;
 pub(crate) use device_claims::{Written, deallocate};
 use error::BindError;
 
-use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::resource::v1::ResourceClaim;
 use kube::api::{Patch, PatchParams, PostParams};
 use kube::{Api, Client};
 use kubeclient::{Leadership, RequestError, Store};
-use scheduler_core::{Claim, ClaimAction, PodInfo, SELECTED_NODE, VolumeAction};
+use scheduler_core::{Claim, ClaimAction, PodInfo, SELECTED_NODE, Volume, VolumeAction};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -178,7 +178,7 @@ impl Binder {
                 tokio::time::sleep(pause).await;
                 pause = (pause * 2).min(VOLUME_POLL_MAX);
             }
-            Ok(())
+            self.check_node_affinity(binding).await
         };
         tokio::time::timeout(VOLUME_TIMEOUT, bound)
             .await
@@ -229,6 +229,27 @@ impl Binder {
             }
         }
         Ok(all)
+    }
+
+    /// A claim may have got another volume than the planned one, or one in another zone.
+    async fn check_node_affinity(&self, binding: &Binding) -> Result<(), BindError> {
+        let nodes: Api<Node> = Api::all(self.client.clone());
+        let volumes: Api<PersistentVolume> = Api::all(self.client.clone());
+        let node = nodes.get(&binding.node).await.map_err(volume_error)?;
+        let labels = node.metadata.labels.unwrap_or_default();
+        for action in &binding.volumes {
+            let (VolumeAction::Provision { claim } | VolumeAction::Reserve { claim, .. }) = action;
+            let name = self
+                .claims
+                .get(claim)
+                .and_then(|claim| claim.spec.as_ref()?.volume_name.clone());
+            let name = name.ok_or_else(|| BindError::ClaimNotFound(claim.clone()))?;
+            let volume = volumes.get(&name).await.map_err(volume_error)?;
+            if !Volume::new(&volume).reaches(&binding.node, &labels) {
+                return Err(BindError::VolumeElsewhere(name));
+            }
+        }
+        Ok(())
     }
 
     /// Requests a volume on `node` and returns the new version of the claim.

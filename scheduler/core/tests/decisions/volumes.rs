@@ -97,6 +97,16 @@ fn with_claim(name: &str, claim: &str) -> Arc<PodInfo> {
 }
 
 #[test]
+fn a_pod_waits_for_a_claim_that_names_its_volume() {
+    for (volume, is_scheduled) in [("", true), ("elsewhere", false)] {
+        let volumes = matched(json!({"spec": {"volumeName": volume}}), json!({}), json!({}));
+        let mut cluster = cluster(vec![node("n1", json!({}))], vec![]);
+        let decision = schedule(&mut cluster, &volumes, &with_claim("p", "c"), None, |_| 0);
+        assert_eq!(decision.is_ok(), is_scheduled);
+    }
+}
+
+#[test]
 fn a_volume_must_be_what_the_claim_asks_for() {
     let nothing = || json!({});
     let provisions = |more: Value| {

@@ -25,6 +25,8 @@ pub(crate) enum BindError {
     NodeRejected(String),
     #[error("binding volumes: persistentvolume \"{0}\" was taken by another claim")]
     VolumeTaken(String),
+    #[error("binding volumes: the node affinity of persistentvolume {0:?} doesn't match the node")]
+    VolumeElsewhere(String),
     #[error("resourceclaim \"{0}\" not found")]
     DeviceClaimNotFound(String),
     #[error("get claim {0}")]

@@ -295,6 +295,20 @@ async fn pods_that_wait_for_volumes_do_not_delay_others() {
         place().and_then(|node| node.as_str().map(str::to_owned)),
         selected(&claim)
     );
+
+    let terms = json!([{"matchExpressions": [{"key": "zone", "operator": "Exists"}]}]);
+    let spec = json!({"nodeAffinity": {"required": {"nodeSelectorTerms": terms}}});
+    api.create(
+        "persistentvolumes",
+        json!({"metadata": {"name": "v2"}, "spec": spec}),
+    );
+    let bind = json!({"spec": {"volumeName": "v2"}, "status": {"phase": "Bound"}});
+    api.change("persistentvolumeclaims", "default", "w2", bind);
+    until("a volume in another zone fails the binding", || {
+        has_event(&api, "FailedScheduling", "w2")
+    })
+    .await;
+    assert_eq!(bound(&api), 2);
 }
 
 /// Panics inside the scheduling loop, when that logs a step for the pod that is named after the step.
