@@ -16,6 +16,11 @@ use tokio::time::{Instant, MissedTickBehavior, interval_at};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::Instrument as _;
 
+/// Our first probe comes before most programs listen. A kubelet probes an unready container whenever it computes the
+/// pod's status, which happens in the first seconds (`manualTriggerCh` in `pkg/kubelet/prober`, 1.36).
+const QUICK_RETRIES: u8 = 2;
+const QUICK_RETRY: std::time::Duration = std::time::Duration::from_secs(1);
+
 pub(super) struct Probers {
     context: Arc<Context>,
     commands: mpsc::Sender<Command>,
@@ -36,6 +41,8 @@ struct Probe {
     delay: std::time::Duration,
     /// The kubelet's first liveness or startup probe comes after one period, so an earlier failure doesn't count.
     fails_from: Instant,
+    /// Whether this is the readiness probe of a new container that isn't ready and has no initial delay.
+    is_awaited: bool,
 }
 
 impl Probers {
@@ -98,7 +105,12 @@ impl Probers {
                 .map(|at| self.context.env.clock.now().duration_since(at))
                 .and_then(|ran| std::time::Duration::try_from(ran).ok())
                 .unwrap_or_default();
+            let (_, ready, _) = state.probes(container.name(), &latest.id);
             let probe = Probe {
+                is_awaited: kind == ProbeKind::Readiness
+                    && ready != Some(true)
+                    && settings.initial_delay.is_zero()
+                    && ran < settings.period,
                 context: Arc::clone(&self.context),
                 commands: self.commands.clone(),
                 model: Arc::clone(model),
@@ -122,6 +134,7 @@ impl Probe {
     async fn run(&self) {
         let mut tracker = ProbeTracker::default();
         let mut reported = None;
+        let mut retries = if self.is_awaited { QUICK_RETRIES } else { 0 };
         let mut ticks = interval_at(Instant::now() + self.delay, self.settings.period);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -138,6 +151,12 @@ impl Probe {
             if is_early && outcome != ProbeOutcome::Success {
                 ticks.reset_at(self.fails_from);
                 continue;
+            }
+            if retries > 0 && matches!(outcome, ProbeOutcome::Failure(_) | ProbeOutcome::Unknown(_)) {
+                retries -= 1;
+                ticks.reset_after(QUICK_RETRY);
+            } else {
+                retries = 0;
             }
             let counts = &self.context.probes;
             counts.count(&self.model.uid, &self.container, self.kind, &outcome);

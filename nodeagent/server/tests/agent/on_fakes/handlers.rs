@@ -37,6 +37,20 @@ async fn a_liveness_probe_does_not_fail_within_its_first_period() {
 }
 
 #[tokio::test]
+async fn a_new_container_need_not_wait_a_period_for_its_second_readiness_probe() {
+    let mut world = World::new().await;
+    let _agent = world.start();
+    world.failing_pod(json!({"readinessProbe": {"exec": {"command": ["a"]}, "periodSeconds": 3600}}));
+    super::eventually("the probe to be repeated", || {
+        let events = world.api.list("events");
+        events
+            .iter()
+            .any(|event| event["reason"] == "Unhealthy" && event["count"].as_i64() > Some(1))
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn a_failed_hooks_command_is_in_no_event() {
     let mut world = World::new().await;
     let _agent = world.start();
