@@ -228,15 +228,25 @@ pub(super) fn deletion(context: &Context<'_>, object: &Value) -> Option<Finding>
         late < 2 * PATIENCE || context.visible(kind::POD, namespace).any(|pod| is_stopping(&pod))
     };
     let finding = match own.kind() {
-        kind::POD if !has_ended(object) && metadata(object).deletion_grace_period_seconds() != Some(0) => {
+        // A node confirms with a grace period of zero. It reports the end of the containers before it releases the
+        // pod's network and volumes, so the phase says nothing.
+        kind::POD if metadata(object).deletion_grace_period_seconds() != Some(0) => {
             let node = Pod::new(object).spec().node_name();
-            stuck(
-                &format!("node {node} hasn't confirmed the pod's end"),
-                "Check the node. If it is gone for good, delete the Node.",
-            )
-            .evidence(&context.reported(object, &["FailedKillPod", "FailedUnMount", "FailedPreStopHook"]))
-            .part(node)
-            .suspect([kind::NODE.named("", node)])
+            let failure = context.reported(object, &["FailedKillPod", "FailedUnMount"]);
+            let finding = if failure.is_empty() {
+                stuck(
+                    &format!("node {node} hasn't confirmed the pod's end"),
+                    "Check the node. If it is gone for good, delete the Node.",
+                )
+                .evidence(&context.reported(object, &["FailedPreStopHook"]))
+            } else {
+                stuck(
+                    &format!("node {node} fails to stop the pod, or to release its network or volumes"),
+                    "Repair the runtime, network plugin or driver that the error names. The node keeps trying.",
+                )
+                .evidence(&failure)
+            };
+            finding.part(node).suspect([kind::NODE.named("", node)])
         }
         kind::NAMESPACE if waits_for_pods(&own.name) => return None,
         kind::NAMESPACE => {

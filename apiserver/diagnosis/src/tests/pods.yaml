@@ -128,6 +128,13 @@ a lost node:
   Pod web-2: {metadata: {deletionTimestamp: 90 ago}}
   EndpointSlice web: null
   problems: ["Failing node Node a | pods=2 affects=Deployment+Service"]
+an ended pod whose network plugin fails:
+  Pod web-2: {metadata: {deletionTimestamp: 90 ago, deletionGracePeriodSeconds: 1}, status: {phase: Failed}}
+  events: [[Pod web-2, FailedKillPod, plugin type="mesh" failed (delete)]]
+  problems: ["fails to stop the pod | failed (delete)"]
+an ended pod with a finalizer:
+  Pod web-2: {metadata: {deletionTimestamp: 90 ago, deletionGracePeriodSeconds: 0, finalizers: [x/y]}, status: {phase: Failed}}
+  problems: ["its finalizers haven't been removed | x/y"]
 a missing pull secret:
   Pod web-1:
     spec: {imagePullSecrets: [{name: key}]}
