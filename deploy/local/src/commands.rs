@@ -4,15 +4,13 @@ use crate::cli::{Command, Image, Node, Profile, Up};
 use crate::cluster::fault::command;
 use crate::cluster::{self, forwarder};
 use crate::load::load_archive;
-use crate::{addons, chaos, health, listings, logs, minikube, service};
+use crate::{addons, chaos, health, listings, logs, minikube, service, zstd};
 use anyhow::{Context as _, bail, ensure};
 use std::path::Path;
 use std::process::ExitCode;
 use trireme_host::output::is_for_person;
 use trireme_host::runtime::single_threaded;
 use trireme_machines::cli::DEFAULT_PROFILE;
-
-const ZSTD: &[u8] = &[0x28, 0xb5, 0x2f, 0xfd];
 
 /// Runs a command for local clusters, and returns its exit code.
 pub fn run(command: Command) -> anyhow::Result<ExitCode> {
@@ -78,9 +76,9 @@ fn read_archive(path: &Path) -> anyhow::Result<Vec<u8>> {
     } else {
         bytes = std::fs::read(path).with_context(|| format!("failed to read {}", path.display()))?;
     }
-    if bytes.starts_with(ZSTD) {
-        bytes = crate::zstd::decompress(&bytes)
-            .with_context(|| format!("failed to decompress {}", path.display()))?;
+    if zstd::is_compressed(&bytes) {
+        bytes =
+            zstd::decompress(&bytes).with_context(|| format!("failed to decompress {}", path.display()))?;
     }
     ensure!(
         is_archive(&bytes),

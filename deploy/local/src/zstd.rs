@@ -1,34 +1,60 @@
 //! Decompresses Zstandard data, which is a series of frames (RFC 8878).
 
-use anyhow::Context as _;
 use ruzstd::decoding::StreamingDecoder;
 use std::io::Read as _;
 
-pub fn decompress(mut packed: &[u8]) -> anyhow::Result<Vec<u8>> {
+const MAGIC: &[u8] = &[0x28, 0xb5, 0x2f, 0xfd];
+
+/// The decoder's own errors are dumps of its types, and tell a user no more than this.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Damaged;
+
+impl std::fmt::Display for Damaged {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str("the zstd data is damaged or incomplete")
+    }
+}
+
+impl std::error::Error for Damaged {}
+
+pub fn is_compressed(bytes: &[u8]) -> bool {
+    // `pzstd` begins with a skippable frame.
+    bytes.starts_with(MAGIC) || skippable(bytes).is_some()
+}
+
+pub fn decompress(mut packed: &[u8]) -> Result<Vec<u8>, Damaged> {
     let mut plain = Vec::new();
     while !packed.is_empty() {
-        // A skippable frame has its length after its magic number.
-        if let [0x50..=0x5f, 0x2a, 0x4d, 0x18, frame @ ..] = packed {
-            let skipped = frame
-                .split_first_chunk::<4>()
-                .and_then(|(length, rest)| rest.get(u32::from_le_bytes(*length) as usize..));
-            packed = skipped.context("the last frame is incomplete")?;
+        if let Some(frame) = skippable(packed) {
+            let (length, rest) = frame.split_first_chunk::<4>().ok_or(Damaged)?;
+            packed = rest.get(u32::from_le_bytes(*length) as usize..).ok_or(Damaged)?;
         } else {
-            StreamingDecoder::new(&mut packed)?.read_to_end(&mut plain)?;
+            let mut frame = StreamingDecoder::new(&mut packed).or(Err(Damaged))?;
+            frame.read_to_end(&mut plain).or(Err(Damaged))?;
         }
     }
     Ok(plain)
 }
 
+/// Returns what follows the magic number of a skippable frame. It begins with the frame's length.
+fn skippable(bytes: &[u8]) -> Option<&[u8]> {
+    match bytes {
+        [0x50..=0x5f, 0x2a, 0x4d, 0x18, rest @ ..] => Some(rest),
+        _ => None,
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use super::decompress;
+    use super::{Damaged, decompress, is_compressed};
 
     #[test]
     fn all_frames_are_read_and_must_be_complete() {
         let frame = trireme_host::command::filter("zstd", &["--stdout"], b"ab").expect("zstd");
-        let packed = [&frame[..], &b"\x50\x2a\x4d\x18\x01\0\0\0x"[..], &frame[..]].concat();
+        let skipped = b"\x50\x2a\x4d\x18\x01\0\0\0x";
+        let packed = [&skipped[..], &frame[..], &skipped[..], &frame[..]].concat();
+        assert!(is_compressed(&frame) && is_compressed(&packed) && !is_compressed(b"ab"));
         assert_eq!(decompress(&packed).expect("valid"), b"abab");
-        assert!(decompress(&packed[..packed.len() - 5]).is_err());
+        assert_eq!(decompress(&packed[..packed.len() - 5]), Err(Damaged));
     }
 }
