@@ -105,11 +105,6 @@ pub fn internal_address(node: &Node) -> Option<&str> {
     Some(&addresses.find(|address| address.type_ == "InternalIP")?.address)
 }
 
-/// Whether the node has joined and reported its state, ready or not.
-pub async fn node_joined(client: &kube::Client, name: &str) -> anyhow::Result<Result<(), String>> {
-    Ok(ready_condition(client, name).await?.map(drop))
-}
-
 /// Returns the node's `Ready` condition, or the reason why it has none.
 pub fn ready_condition<'a>(
     client: &'a kube::Client,

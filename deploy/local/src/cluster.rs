@@ -9,6 +9,7 @@ mod command_line;
 pub mod disk;
 pub mod fault;
 pub mod forwarder;
+mod halt;
 mod images;
 mod launch;
 mod outage;
@@ -24,15 +25,14 @@ use crate::cli::Up;
 use crate::cli::minikube::Network;
 use crate::cluster::command_line::Source;
 use crate::cluster::disk::Disk;
-use crate::cluster::forwarder::FORWARDER;
 use crate::cluster::launch::BALANCER;
+use crate::cluster::outage::Outage;
 use crate::profile::regions::{self, Regions};
 use crate::profile::{self, Machine, Profile, Role, Topology};
 use crate::{machine, network, preflight};
 use anyhow::{Context as _, bail, ensure};
 use clap::ValueEnum as _;
 use kuberules::built_in::Disabled;
-use rustix::process::Signal;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -41,7 +41,7 @@ use trireme_config::flags::{Cni, runtime_handlers};
 use trireme_config::pki::{Holder, Pki};
 use trireme_config::{api, kubeconfig};
 use trireme_host::output::explain;
-use trireme_host::process::{self, Identity, Processes};
+use trireme_host::process::{Identity, Processes};
 use trireme_host::steps::Steps;
 use trireme_host::{command, files, leftovers, sudo};
 use trireme_machines::access::Access;
@@ -51,10 +51,6 @@ use trireme_machines::setup::wait_for_serving_certificate;
 const START_PATIENCE: Duration = Duration::from_secs(180);
 /// The timeout for nodes with a CNI plugin, whose images may have to be pulled first.
 const PLUGIN_PATIENCE: Duration = Duration::from_secs(300);
-/// How long a stopping process gets to release leases, finish requests and sync its data.
-const STOP_PATIENCE: Duration = Duration::from_secs(10);
-/// How long containers get to exit when their cluster stops.
-const CONTAINER_PATIENCE: Duration = Duration::from_secs(5);
 
 /// A handle to a local cluster: its profile and its processes.
 pub struct Cluster {
@@ -196,8 +192,8 @@ impl Cluster {
 
     async fn launch_in(&self, steps: &Steps) -> anyhow::Result<()> {
         pause::resume(self);
-        let outage = outage::Outage::of(self);
-        self.launch_machines(steps).await?;
+        let outage = Outage::of(self);
+        self.launch_machines(steps, &outage).await?;
         trireme_machines::leaders::wait(&self.client()?, START_PATIENCE).await?;
         self.launch_simulators(steps).await?;
         outage.wait_for_pods(steps, &self.client()?).await;
@@ -253,7 +249,12 @@ impl Cluster {
 
     /// Installs the CNI plugin, if one was given, and waits until all nodes are ready. A node without a pod network
     /// can't become ready, so it only has to register.
-    async fn wait_for_nodes(&self, steps: &Steps, client: &kube::Client) -> anyhow::Result<()> {
+    async fn wait_for_nodes(
+        &self,
+        steps: &Steps,
+        client: &kube::Client,
+        outage: &Outage,
+    ) -> anyhow::Result<()> {
         if let Some(manifest) = &self.network_plugin {
             steps
                 .step("installing the network plugin", async { self.install(manifest) })
@@ -266,7 +267,9 @@ impl Cluster {
                 "join"
             };
             let what = format!("waiting for node {} to {state}", node.name);
-            steps.step(&what, self.wait_for_node(steps, client, node)).await?;
+            steps
+                .step(&what, self.wait_for_node(steps, client, node, outage))
+                .await?;
         }
         Ok(())
     }
@@ -296,6 +299,7 @@ impl Cluster {
         steps: &Steps,
         client: &kube::Client,
         node: &Machine,
+        outage: &Outage,
     ) -> anyhow::Result<()> {
         let patience = match self.network_plugin {
             Some(_) => PLUGIN_PATIENCE,
@@ -303,16 +307,22 @@ impl Cluster {
         };
         api::wait_for(patience, || async {
             self.must_run(&node.name)?;
-            let state = if self.has_network(node) {
-                api::node_ready(client, &node.name).await
-            } else {
-                api::node_joined(client, &node.name).await
-            };
-            if let Ok(Err(message)) = &state {
+            let found = api::ready_condition(client, &node.name).await;
+            // Keep waiting if the API server is briefly unavailable.
+            let found = found.unwrap_or_else(|error| Err(explain(&error)));
+            let state = found.and_then(|ready| {
+                if outage.is_outdated(node, &ready) {
+                    Err("its agent hasn't reported since it was started".to_owned())
+                } else if self.has_network(node) {
+                    api::is_true(ready)
+                } else {
+                    Ok(())
+                }
+            });
+            if let Err(message) = &state {
                 trireme_machines::setup::tell_if_no_pod_starts(steps, message);
             }
-            // Keep waiting if the API server is briefly unavailable.
-            Ok(state.unwrap_or_else(|error| Err(explain(&error))))
+            Ok(state)
         })
         .await
         .with_context(|| {
@@ -331,64 +341,6 @@ impl Cluster {
             bail!("the process {name} has ended{}", self.processes.last_words(name));
         }
         Ok(())
-    }
-
-    async fn halt(&self) -> anyhow::Result<()> {
-        pause::resume(self);
-        let steps = Steps::begin(&format!("stopping cluster `{}`:", self.profile.name));
-        // A full or slow disk would keep its store member from shutting down cleanly.
-        let mut machines = self.profile.machines();
-        machines.try_for_each(|machine| fault::heal_disk(&self.profile, &machine.name))?;
-        // Stop the nodes first, because they report to the control plane while they shut down.
-        let roles = [Role::Simulator, Role::Node, Role::Server, Role::Store];
-        let machines: Vec<&Machine> = roles
-            .into_iter()
-            .flat_map(|role| self.profile.all_of(role))
-            .collect();
-        for machine in machines {
-            if machine.role.is_control_plane() {
-                // Signal all servers and store members at once. Otherwise the last ones would wait for a quorum that is
-                // gone.
-                for other in self.profile.servers.iter().chain(&self.profile.stores) {
-                    self.processes.ask_to_stop(&other.name);
-                }
-            }
-            let what = match machine.role {
-                Role::Node => "node ",
-                Role::Server | Role::Store | Role::Simulator => "",
-            };
-            steps
-                .step(
-                    &format!("stopping {what}{}", machine.name),
-                    self.halt_machine(machine),
-                )
-                .await?;
-        }
-        steps
-            .step("removing the network", async {
-                self.processes.stop(BALANCER, STOP_PATIENCE).await?;
-                process::end(
-                    &process::inhabitants(&self.profile.lan_namespace()),
-                    CONTAINER_PATIENCE,
-                )
-                .await?;
-                self.processes.stop(FORWARDER, STOP_PATIENCE).await?;
-                fault::forget(&self.profile)?;
-                network::remove(&self.profile)
-            })
-            .await
-    }
-
-    async fn halt_machine(&self, machine: &Machine) -> anyhow::Result<()> {
-        let namespace = self.profile.namespace_of(machine);
-        // Paused processes don't react to SIGTERM.
-        for process in process::inhabitants(&namespace) {
-            process.signal(Signal::CONT);
-        }
-        // Stop the agent first, or it would restart its containers.
-        self.processes.stop(&machine.name, STOP_PATIENCE).await?;
-        process::end(&process::inhabitants(&namespace), CONTAINER_PATIENCE).await?;
-        machine::remove(&self.profile, machine)
     }
 
     fn forget_machine(&self, machine: &Machine) -> anyhow::Result<()> {
@@ -596,14 +548,14 @@ pub async fn start(name: &str) -> anyhow::Result<()> {
     Cluster::open(name)?.launch().await
 }
 
-/// Stops every process of the cluster and removes its network.
+/// Shuts every machine of the cluster down, and removes its network.
 ///
 /// # Errors
 /// When there is no such cluster, or a process can't be stopped.
 pub async fn stop(name: &str) -> anyhow::Result<()> {
     sudo::require_root()?;
     let _guard = profile::lock(name)?;
-    Cluster::open(name)?.halt().await
+    Cluster::open(name)?.shut_down().await
 }
 
 /// Stops the cluster and removes all of its state, its kubeconfig context included.

@@ -1,7 +1,10 @@
 //! Runs a machine's server and agent as child processes, and supervises them as systemd would.
 
+pub use nodeagent_server::ShutdownNotice;
+
 use anyhow::Context as _;
 use rustix::process::{Pid, Signal, getppid, kill_process, set_parent_process_death_signal};
+use std::path::Path;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 use tokio::process::{Child, Command};
@@ -42,9 +45,9 @@ impl Children {
                 .env(PARENT, std::process::id().to_string())
                 .stdin(Stdio::null());
             let (stop, guard) = (running.stop.clone(), running.ended.clone().drop_guard());
-            let part = *part;
+            let (part, agent_run) = (*part, directories.agent_run.clone());
             support::spawn(async move {
-                supervise(part, command, stop).await;
+                supervise(part, command, &agent_run, stop).await;
                 drop(guard);
             });
             running
@@ -68,12 +71,12 @@ impl Children {
     }
 }
 
-async fn supervise(part: Part, mut command: Command, stop: CancellationToken) {
+async fn supervise(part: Part, mut command: Command, agent_run: &Path, stop: CancellationToken) {
     loop {
         let ended = match command.spawn() {
             Ok(mut child) => tokio::select! {
                 biased;
-                () = stop.cancelled() => return end(&mut child).await,
+                () = stop.cancelled() => return end(&mut child, agent_run).await,
                 ended = child.wait() => ended,
             },
             Err(error) => Err(error),
@@ -97,13 +100,17 @@ async fn supervise(part: Part, mut command: Command, stop: CancellationToken) {
     }
 }
 
-async fn end(child: &mut Child) {
+async fn end(child: &mut Child, agent_run: &Path) {
     if let Some(pid) = child.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?)) {
         // Ignore the error, because the child may have just exited.
         let _gone = kill_process(pid, Signal::TERM);
     }
-    if timeout(STOP, child.wait()).await.is_err() {
-        let _gone = child.kill().await;
+    while timeout(STOP, child.wait()).await.is_err() {
+        // In a shutdown, the agent waits for its pods. Whoever gave the notice limits that time.
+        if !ShutdownNotice::is_given(agent_run) {
+            let _gone = child.kill().await;
+            return;
+        }
     }
 }
 

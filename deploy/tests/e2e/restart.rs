@@ -1,6 +1,6 @@
 //! A cluster outlives its processes.
 
-use crate::world::{World, exists, get, succeed, wait};
+use crate::world::{World, exists, get, succeed, text, wait};
 use std::path::Path;
 use std::process::Command;
 
@@ -53,10 +53,14 @@ fn everything_is_as_it_was_after_all_processes_were_killed_at_once() {
     world.kubectl(&["rollout", "status", "deployment/hw", "--timeout=120s"]);
 
     // The orderly way leaves nothing of it on the machine but files, and brings it back as well.
+    world.kubectl(&["run", "once", "--image=trireme/hello:1", "--restart=Never"]);
+    world.kubectl(&["wait", "--for=condition=Ready", "pod/once", "--timeout=120s"]);
     world.trireme(&["stop"]);
     crate::why::says(&world, "why", 1, &["is stopped"]);
     assert!(!exists(&format!("/run/netns/trireme-{}-lan", world.profile)));
-    world.trireme(&["start"]);
+    a_start_waits_for_the_agent_with_its_new_settings(&world);
+    let ended = world.kubectl(&["get", "pod", "once", "-o=jsonpath={.status.reason}"]);
+    assert_eq!(ended, "Terminated", "the agent ends the pods as in a shutdown");
     assert!(wait(|| get(&url).is_ok_and(|answer| answer.contains("Hello"))));
     assert_eq!(
         [
@@ -66,6 +70,22 @@ fn everything_is_as_it_was_after_all_processes_were_killed_at_once() {
         ],
         before
     );
+}
+
+fn a_start_waits_for_the_agent_with_its_new_settings(world: &World) {
+    let settings = format!("/var/lib/trireme/{0}/nodes/{0}-1/root/etc/trireme", world.profile);
+    let drop_in = Path::new(&settings).join("containerd.d/broken.toml");
+    std::fs::create_dir_all(drop_in.parent().expect("a directory")).expect("created");
+    std::fs::write(&drop_in, "version = 2\n[plugins\n").expect("written");
+    let failed = world.trireme_command(&["start"]).output().expect("trireme");
+    let said = text(&failed.stderr);
+    assert!(!failed.status.success() && said.contains("broken.toml"), "{said}");
+
+    std::fs::remove_file(drop_in).expect("removed");
+    std::fs::write(Path::new(&settings).join("agent.yaml"), "max-pods: 50\n").expect("written");
+    world.trireme(&["start"]);
+    let pods = world.kubectl(&["get", "nodes", "-o=jsonpath={.items[0].status.capacity.pods}"]);
+    assert_eq!(pods, "50");
 }
 
 fn an_upgrade_replaces_the_server_and_the_agent_but_no_container(world: &World, url: &str) {

@@ -7,6 +7,7 @@
 //!   server's certificate.
 
 use super::command_line::{self, Start};
+use super::outage::Outage;
 use super::{Cluster, START_PATIENCE};
 use crate::machine;
 use crate::profile::{Machine, Role};
@@ -32,10 +33,10 @@ use trireme_machines::setup::{CONTROL_PLANE, PENDING};
 /// The name of the load balancer process that listens on the API endpoint.
 pub const BALANCER: &str = "balancer";
 /// How long a machine gets to shut down. It covers the shutdown timeouts of its server and its agent.
-const MACHINE_PATIENCE: Duration = Duration::from_secs(60);
+pub(super) const MACHINE_PATIENCE: Duration = Duration::from_secs(60);
 
 impl Cluster {
-    pub(super) async fn launch_machines(&self, steps: &Steps) -> anyhow::Result<()> {
+    pub(super) async fn launch_machines(&self, steps: &Steps, outage: &Outage) -> anyhow::Result<()> {
         let first = self.first_server()?;
         if !self.profile.is_supervised(first) {
             steps
@@ -136,7 +137,7 @@ impl Cluster {
                 .await?;
         }
         self.join(&joining(Role::Node))?;
-        self.wait_for_nodes(steps, &client).await?;
+        self.wait_for_nodes(steps, &client, outage).await?;
         // Wait until the servers have the control-plane taint. Otherwise the user's first pods could be scheduled to
         // them.
         if first.has_runtime()
@@ -259,6 +260,13 @@ impl Cluster {
         let creates_cluster = machine.is_beside_switch() || matches!(start, Start::Bootstrap(None));
         if creates_cluster && !self.disabled.is_empty() {
             args.push(format!("--disable={}", self.disabled));
+        }
+        // Without a topology, no `trireme join` writes this file, but the user may.
+        if machine.has_runtime() && !profile.is_supervised(machine) {
+            let file = profile.directory_of(machine).join("root/etc/trireme/agent.yaml");
+            if file.exists() {
+                args.push(format!("--config={}", file.display()));
+            }
         }
         self.processes.start(&Launch {
             name: &machine.name,

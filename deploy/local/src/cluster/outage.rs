@@ -1,8 +1,9 @@
-//! Waits for the pods of nodes that were off. At first the API has their old status, and then `Unknown`.
+//! Knows which nodes were off. At first the API has their old status, and that of their pods.
 
 use super::Cluster;
+use crate::profile::Machine;
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{ContainerStatus, NodeCondition, Pod};
 use kube::ResourceExt as _;
 use kube::api::{Api, ListParams};
 use kuberules::status::is_pod_terminal;
@@ -14,9 +15,12 @@ use trireme_host::steps::Steps;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// The nodes that had no process, and so no container, at one time.
+/// What didn't run at one time.
 pub(super) struct Outage {
+    /// The nodes that had no process, and so no container.
     nodes: Vec<String>,
+    /// The nodes that had no agent.
+    agents: Vec<String>,
     seen: Timestamp,
 }
 
@@ -26,10 +30,19 @@ impl Outage {
         let off = profile
             .with_runtime()
             .filter(|node| process::inhabitants(&profile.namespace_of(node)).is_empty());
+        let without_agent = profile
+            .with_runtime()
+            .filter(|node| cluster.processes.find(&node.name).is_none());
         Self {
             nodes: off.map(|node| node.name.clone()).collect(),
+            agents: without_agent.map(|node| node.name.clone()).collect(),
             seen: Timestamp::now(),
         }
+    }
+
+    /// Whether the condition is from before the outage. A Node stays Ready for a while after its agent has ended.
+    pub(super) fn is_outdated(&self, node: &Machine, ready: &NodeCondition) -> bool {
+        self.agents.contains(&node.name) && !api::is_reported(ready, self.seen, Timestamp::now())
     }
 
     /// A pod that doesn't come back gets a warning, because the cluster works without it.
@@ -74,18 +87,37 @@ fn is_interrupted(pod: &Pod, outage: Timestamp) -> bool {
         .filter_map(|container| container.state.as_ref());
     !is_pod_terminal(pod)
         && pod.metadata.deletion_timestamp.is_none()
-        && states.any(|state| {
-            let started = state
-                .running
-                .as_ref()
-                .and_then(|running| running.started_at.as_ref());
-            let ended = state
-                .terminated
-                .as_ref()
-                .and_then(|ended| ended.reason.as_deref());
-            started.is_some_and(|time| time.0.as_second() < outage.as_second())
-                || matches!(ended, Some("Unknown" | "ContainerStatusUnknown"))
-        })
+        && (was_shut_down(pod, outage)
+            || states.any(|state| {
+                let started = state
+                    .running
+                    .as_ref()
+                    .and_then(|running| running.started_at.as_ref());
+                let ended = state
+                    .terminated
+                    .as_ref()
+                    .and_then(|ended| ended.reason.as_deref());
+                started.is_some_and(|time| time.0.as_second() < outage.as_second())
+                    || matches!(ended, Some("Unknown" | "ContainerStatusUnknown"))
+            }))
+}
+
+/// Whether the pod's status shows that all its containers had ended before the outage, as after `trireme stop`.
+fn was_shut_down(pod: &Pod, outage: Timestamp) -> bool {
+    let has_ended = |container: &ContainerStatus| {
+        let ended = container
+            .state
+            .as_ref()
+            .and_then(|state| state.terminated.as_ref());
+        ended
+            .and_then(|ended| ended.finished_at.as_ref())
+            .is_some_and(|time| time.0 <= outage)
+    };
+    let containers = pod
+        .status
+        .as_ref()
+        .and_then(|status| status.container_statuses.as_ref());
+    containers.is_some_and(|containers| containers.iter().all(has_ended))
 }
 
 #[cfg(test)]
@@ -97,6 +129,7 @@ mod tests {
     fn only_containers_that_ended_with_their_node_are_waited_for() {
         let outage: Timestamp = "2026-01-01T00:00:10.5Z".parse().unwrap();
         let unknown = json!({"terminated": {"exitCode": 255, "reason": "Unknown"}});
+        let stopped = |time: &str| json!({"terminated": {"exitCode": 0, "finishedAt": time}});
         for (phase, state, expected) in [
             (
                 "Running",
@@ -108,6 +141,8 @@ mod tests {
                 json!({"running": {"startedAt": "2026-01-01T00:00:10Z"}}),
                 false,
             ),
+            ("Running", stopped("2026-01-01T00:00:10Z"), true),
+            ("Running", stopped("2026-01-01T00:00:11Z"), false),
             ("Running", unknown.clone(), true),
             ("Failed", unknown, false),
             ("Pending", json!({"waiting": {"reason": "ErrImagePull"}}), false),

@@ -1,6 +1,7 @@
 //! Starts, resizes and removes the machines that run simulated nodes.
 
-use super::{Cluster, START_PATIENCE, STOP_PATIENCE};
+use super::halt::STOP_PATIENCE;
+use super::{Cluster, START_PATIENCE};
 use crate::machine;
 use crate::profile::{Machine, Role};
 use futures::{StreamExt as _, TryStreamExt as _, stream};

@@ -11,5 +11,6 @@ pub mod locks;
 pub mod metrics;
 pub mod programs;
 pub mod registries;
+pub mod shutdown_notice;
 pub mod small_pages;
 pub mod tasks;

@@ -11,6 +11,7 @@ use super::{
 use super::{LocalVolume, Medium, PathStatus, block_devices, directories};
 use crate::config::NodeAgentConfig;
 use crate::locks::NamedLocks;
+use crate::shutdown_notice::ShutdownNotice;
 use crate::tasks::blocking;
 use async_trait::async_trait;
 use ipnet::IpNet;
@@ -34,6 +35,7 @@ pub struct LinuxHost {
     pods_dir: PathBuf,
     kubelet_dir: PathBuf,
     data_dir: PathBuf,
+    run_dir: PathBuf,
     routes: KernelRoutes,
     runtime_dir: PathBuf,
     cgroups: Cgroups,
@@ -50,6 +52,7 @@ impl LinuxHost {
             pods_dir: config.pods_dir(),
             kubelet_dir: config.kubelet_dir.clone(),
             data_dir: config.data_dir.clone(),
+            run_dir: config.run_dir.clone(),
             routes: KernelRoutes::new(
                 config
                     .encrypts_pods
@@ -142,7 +145,9 @@ impl NodeHost for LinuxHost {
     }
 
     async fn is_shutting_down(&self) -> bool {
-        // Without systemd, a shutdown can't be detected.
+        if ShutdownNotice::is_given(&self.run_dir) {
+            return true;
+        }
         let state = tokio::process::Command::new("systemctl")
             .arg("is-system-running")
             .kill_on_drop(true)

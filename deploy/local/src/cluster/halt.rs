@@ -1,0 +1,88 @@
+//! Stops the machines of a local cluster.
+
+use super::forwarder::FORWARDER;
+use super::launch::{BALANCER, MACHINE_PATIENCE};
+use super::{Cluster, fault, pause};
+use crate::profile::{Machine, Role};
+use crate::{machine, network};
+use anyhow::Context as _;
+use rustix::process::Signal;
+use std::time::Duration;
+use trireme_host::process;
+use trireme_host::steps::Steps;
+use trireme_machines::foreground::ShutdownNotice;
+
+/// How long a stopping process gets to release leases, finish requests and sync its data.
+pub(super) const STOP_PATIENCE: Duration = Duration::from_secs(10);
+/// How long containers get to exit if no agent has stopped them.
+const CONTAINER_PATIENCE: Duration = Duration::from_secs(5);
+
+impl Cluster {
+    /// Like [`Self::halt`], but the agents first end their pods, as at the shutdown of a real machine.
+    pub(super) async fn shut_down(&self) -> anyhow::Result<()> {
+        let nodes = self.profile.with_runtime();
+        let running = nodes.filter(|node| self.processes.find(&node.name).is_some());
+        let notices = running.map(|node| {
+            ShutdownNotice::give(&self.profile.run_directory_of(node))
+                .with_context(|| format!("failed to announce the shutdown to node {}", node.name))
+        });
+        let _notices = notices.collect::<anyhow::Result<Vec<_>>>()?;
+        self.halt().await
+    }
+
+    /// Stops every process of the cluster and removes its network.
+    pub(super) async fn halt(&self) -> anyhow::Result<()> {
+        pause::resume(self);
+        let steps = Steps::begin(&format!("stopping cluster `{}`:", self.profile.name));
+        // A full or slow disk would keep its store member from shutting down cleanly.
+        let mut machines = self.profile.machines();
+        machines.try_for_each(|machine| fault::heal_disk(&self.profile, &machine.name))?;
+        // Stop the nodes first, because they report to the control plane while they shut down.
+        for roles in [[Role::Simulator, Role::Node], [Role::Server, Role::Store]] {
+            let machines = Vec::from_iter(roles.into_iter().flat_map(|role| self.profile.all_of(role)));
+            // Signal them all at once. Otherwise the grace periods of the nodes would add up, and the last servers
+            // would wait for a quorum that is gone.
+            for machine in &machines {
+                self.processes.ask_to_stop(&machine.name);
+            }
+            for machine in machines {
+                let what = match machine.role {
+                    Role::Node => "node ",
+                    Role::Server | Role::Store | Role::Simulator => "",
+                };
+                let title = format!("stopping {what}{}", machine.name);
+                steps.step(&title, self.halt_machine(machine)).await?;
+            }
+        }
+        steps
+            .step("removing the network", async {
+                self.processes.stop(BALANCER, STOP_PATIENCE).await?;
+                process::end(
+                    &process::inhabitants(&self.profile.lan_namespace()),
+                    CONTAINER_PATIENCE,
+                )
+                .await?;
+                self.processes.stop(FORWARDER, STOP_PATIENCE).await?;
+                fault::forget(&self.profile)?;
+                network::remove(&self.profile)
+            })
+            .await
+    }
+
+    pub(super) async fn halt_machine(&self, machine: &Machine) -> anyhow::Result<()> {
+        let namespace = self.profile.namespace_of(machine);
+        // Paused processes don't react to SIGTERM.
+        for process in process::inhabitants(&namespace) {
+            process.signal(Signal::CONT);
+        }
+        let patience = if ShutdownNotice::is_given(&self.profile.run_directory_of(machine)) {
+            MACHINE_PATIENCE
+        } else {
+            STOP_PATIENCE
+        };
+        // Stop the agent first, or it would restart its containers.
+        self.processes.stop(&machine.name, patience).await?;
+        process::end(&process::inhabitants(&namespace), CONTAINER_PATIENCE).await?;
+        machine::remove(&self.profile, machine)
+    }
+}
