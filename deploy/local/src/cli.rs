@@ -129,9 +129,12 @@ pub struct Up {
     /// Accepted for scripts written for minikube; this release implements Kubernetes 1.36 only
     #[arg(long, value_name = "VERSION", value_parser = minikube::kubernetes_version)]
     pub kubernetes_version: Option<String>,
-    /// Accepted for scripts written for minikube; only `none` exists, nodes run on this machine itself
-    #[arg(long, alias = "vm-driver", value_parser = minikube::driver)]
-    pub driver: Option<String>,
+    /// Where a new cluster runs [default: none]
+    #[arg(long, alias = "vm-driver", value_enum)]
+    pub driver: Option<minikube::Driver>,
+    /// Let `trireme chaos operator` inject faults into the API of a new cluster
+    #[arg(long)]
+    pub api_faults: bool,
     /// Pod network of a new cluster: `bridge`, which is built in, `none`, or the manifest of a network plugin to install
     #[arg(long, value_name = "bridge|none|MANIFEST", value_parser = minikube::cni)]
     pub cni: Option<minikube::Network>,

@@ -7,6 +7,7 @@ mod chaos;
 pub mod cli;
 pub mod cluster;
 pub mod commands;
+pub mod enclosure;
 mod firewall;
 mod health;
 mod image;

@@ -56,6 +56,10 @@ pub struct ApiSettings {
     #[arg(long)]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub kubelet_insecure_tls: bool,
+    /// Let administrators inject faults into the requests of other users; only for test clusters
+    #[arg(long)]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub api_faults: bool,
     #[command(flatten)]
     #[serde(flatten)]
     pub history: HistoryFlags,

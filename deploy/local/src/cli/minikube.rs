@@ -1,6 +1,6 @@
 //! Flags and values that minikube's users expect.
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 use std::path::{Path, PathBuf};
 use trireme_machines::cli::Target;
 
@@ -47,16 +47,18 @@ pub struct Build {
     pub directory: PathBuf,
 }
 
-/// Parses minikube's `--driver`, which selects where nodes run. Here they always run in namespaces of this machine,
-/// which corresponds to the driver `none`.
-pub fn driver(text: &str) -> Result<String, String> {
-    match text {
-        "none" | "native" | "auto" => Ok("none".to_owned()),
-        _ => Err(
-            "nodes run on this machine itself, without virtual machines or Docker; only `none` is accepted"
-                .to_owned(),
-        ),
-    }
+/// Where a local cluster runs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Driver {
+    /// In namespaces of this machine
+    #[value(alias = "native", alias = "auto")]
+    None,
+    /// In a container of Docker
+    Docker,
+    /// In a container of Podman
+    Podman,
+    /// In one process with simulated nodes, without any privilege
+    Simulated,
 }
 
 /// The pod network of a local cluster.
@@ -99,7 +101,8 @@ pub fn kubernetes_version(text: &str) -> Result<String, String> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Network, cni, driver, kubernetes_version};
+    use super::{Driver, Network, cni, kubernetes_version};
+    use clap::ValueEnum as _;
     use std::path::PathBuf;
 
     #[test]
@@ -114,8 +117,8 @@ mod tests {
 
     #[test]
     fn drivers_and_networks_that_do_not_exist_here_are_refused() {
-        assert_eq!(driver("none").as_deref(), Ok("none"));
-        assert!(driver("docker").is_err());
+        assert_eq!(Driver::from_str("native", false), Ok(Driver::None));
+        assert!(Driver::from_str("kvm2", false).is_err());
         assert_eq!(cni("bridge"), Ok(Network::BuiltIn));
         assert_eq!(cni("false"), Ok(Network::None));
         assert_eq!(

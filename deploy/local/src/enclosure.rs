@@ -1,0 +1,1 @@
+//! Runs local clusters inside a user namespace or a container.
