@@ -1,10 +1,9 @@
 //! The invariants that must hold at every revision of the cluster's state. Each one has a file that names its source.
+//! Those that `trireme chaos run` also checks are in `chaos_oracles`.
 //!
 //! The state is read from the store's history, revision by revision.
 
 mod applying;
-mod binding;
-mod capacity;
 mod counting;
 mod cron_jobs;
 mod custom_resources;
@@ -12,59 +11,47 @@ mod daemon_sets;
 mod definitions;
 mod drains;
 mod fencing;
-mod identity;
 mod jobs;
-mod leading;
 mod namespaces;
-pub(crate) mod responses;
 mod rollout;
-mod running;
 mod services;
 mod volumes;
-mod watches;
 mod webhooks;
 
 pub use crate::fields::{conditions, is_terminating, number, text};
+pub(crate) use chaos_oracles::Objects;
+#[cfg(test)]
+pub(crate) use chaos_oracles::history;
+pub(crate) use chaos_oracles::leading::holder;
+pub use chaos_oracles::{CONFIG_MAPS, Change, LEASES, NODES, PODS};
 pub(crate) use fencing::{BOUND_BY, CREATED_BY};
-pub(crate) use leading::holder;
-pub use running::once_each;
 
 use crate::fields::is_available;
-use crate::users::Session;
-use chaos_store::Violation;
+use chaos_oracles::watcher::Session;
+use chaos_oracles::{Breach, binding, capacity, identity, leading, running, watches};
 use chaos_store::revision_history::RevisionHistory;
+use chaos_store::{Violation, patience};
 use proto::mvccpb::event::EventType;
 use serde_json::Value;
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The store's key prefixes for each kind.
-pub const PODS: &str = "/registry/pods/";
-pub const NODES: &str = "/registry/nodes/";
-pub const CONFIG_MAPS: &str = "/registry/configmaps/";
+/// The time within which the scheduler heeds a cordon.
+const CORDON_IS_KNOWN: Duration = Duration::from_millis(500);
+
+/// The store's key prefixes of further kinds.
 pub const DEPLOYMENTS: &str = "/registry/apps/deployments/";
 pub const REPLICA_SETS: &str = "/registry/apps/replicasets/";
-pub const LEASES: &str = "/registry/coordination.k8s.io/leases/";
 
-/// One object at one revision.
-pub struct Change {
-    pub revision: i64,
-    /// When the first recorder received it.
-    pub at: Duration,
-    /// The key in the store, such as `/registry/pods/default/a`.
-    pub key: String,
-    /// `None` if the object was created.
-    pub before: Option<Value>,
-    /// `None` if the object was deleted.
-    pub after: Option<Value>,
+/// What the invariants of tenants ask about a change.
+trait Judged {
+    /// Whether this is the first effect of a request to delete the object.
+    fn begins_deletion(&self) -> bool;
+    fn ends_availability(&self) -> bool;
+    /// Reports this change as a violation of `invariant`, unless that `holds`.
+    fn require(&self, holds: bool, invariant: &str) -> Result<(), Violation>;
 }
 
-impl Change {
-    pub fn is_of(&self, prefix: &str) -> bool {
-        self.key.starts_with(prefix)
-    }
-
-    /// Whether this is the first effect of a request to delete the object.
+impl Judged for Change {
     fn begins_deletion(&self) -> bool {
         self.before.as_ref().is_some_and(|before| !is_terminating(before))
             && self.after.as_ref().is_none_or(is_terminating)
@@ -74,11 +61,6 @@ impl Change {
         self.before.as_ref().is_some_and(is_available) && !self.after.as_ref().is_some_and(is_available)
     }
 
-    fn is_before(&self, time: Option<Duration>) -> bool {
-        time.is_none_or(|time| self.at < time)
-    }
-
-    /// Reports this change as a violation of `invariant`, unless that `holds`.
     fn require(&self, holds: bool, invariant: &str) -> Result<(), Violation> {
         if holds {
             return Ok(());
@@ -132,20 +114,39 @@ pub struct Excuses {
 /// # Errors
 /// Returns the first violated invariant.
 pub fn check(changes: &[Change], sessions: &[Session], excuses: Excuses) -> Result<(), Violation> {
-    identity::check(changes)?;
-    binding::check(changes, excuses.troubled_at)?;
+    identity::check(changes).map_err(violation)?;
+    binding::check(changes, excuses.troubled_at, patience(CORDON_IS_KNOWN, 3)).map_err(violation)?;
     fencing::check(changes)?;
-    capacity::check(changes)?;
+    capacity::check(changes).map_err(violation)?;
     counting::check(changes)?;
     applying::check(changes)?;
     custom_resources::check(changes, excuses.troubled_at)?;
-    watches::check(changes, sessions)?;
+    watches::check(changes, sessions).map_err(violation)?;
     if !excuses.clocks_were_wrong {
-        leading::check(changes)?;
+        leading::check(changes).map_err(violation)?;
     }
     let before = |change: &&Change| excuses.nodes_hit_at.is_none_or(|hit| change.at < hit);
     rollout::check(changes.iter().take_while(before))?;
     Ok(())
+}
+
+pub(crate) fn violation(breach: Breach) -> Violation {
+    Violation::safety(breach.invariant, breach.what)
+}
+
+/// Compares what the nodes' runtimes run at this moment: namespace, pod and container.
+///
+/// # Errors
+/// When a pod runs on two nodes.
+pub fn once_each(
+    nodes: impl IntoIterator<Item = (&'static str, Vec<(String, String, String)>)>,
+    now: Duration,
+) -> Result<(), Violation> {
+    let pods = nodes.into_iter().flat_map(|(node, containers)| {
+        let containers = containers.into_iter();
+        containers.map(move |(namespace, name, _)| (node, format!("{namespace}/{name}")))
+    });
+    running::check(pods, now).map_err(violation)
 }
 
 /// Checks the invariants of all tenants. `seen_slices` are the EndpointSlices that an informer has held.
@@ -165,28 +166,6 @@ pub(crate) fn check_tenants(
     namespaces::check(changes, excuses.troubled_at)
 }
 
-/// The objects under a key prefix, updated change by change.
-#[derive(Default)]
-pub(crate) struct Objects(pub(crate) BTreeMap<String, Value>);
-
-impl Objects {
-    /// The objects under a key prefix after `changes`.
-    pub(crate) fn after<'a>(changes: impl IntoIterator<Item = &'a Change>, prefix: &str) -> Self {
-        let mut objects = Self::default();
-        for change in changes.into_iter().filter(|change| change.is_of(prefix)) {
-            objects.apply(change);
-        }
-        objects
-    }
-
-    pub(crate) fn apply(&mut self, change: &Change) {
-        match &change.after {
-            Some(object) => self.0.insert(change.key.clone(), object.clone()),
-            None => self.0.remove(&change.key),
-        };
-    }
-}
-
 /// The changes until a node, or a pod under the prefix `pods`, stops being ready by itself. Limits on voluntary
 /// disruptions don't cover that.
 fn until_involuntary_disruption<'a>(
@@ -197,24 +176,6 @@ fn until_involuntary_disruption<'a>(
         let is_concerned = change.is_of(NODES) || change.is_of(pods);
         !(is_concerned && change.ends_availability() && !change.begins_deletion())
     })
-}
-
-/// A history with one change a second. `null` removes an object.
-#[cfg(test)]
-pub(crate) fn history(versions: &[(&str, Value)]) -> Vec<Change> {
-    let mut objects = Objects::default();
-    let change = |(second, (key, object)): (u32, &(&str, Value))| {
-        let change = Change {
-            revision: second.into(),
-            at: Duration::from_secs(second.into()),
-            key: (*key).to_owned(),
-            before: objects.0.get(*key).cloned(),
-            after: Some(object.clone()).filter(|object| !object.is_null()),
-        };
-        objects.apply(&change);
-        change
-    };
-    (0..).zip(versions).map(change).collect()
 }
 
 #[cfg(test)]

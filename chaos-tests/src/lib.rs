@@ -11,7 +11,6 @@
 //! Simulated clusters use plain TCP and static tokens, because TLS takes randomness from the operating system.
 
 mod failover;
-mod fields;
 mod final_state;
 mod hosts;
 mod identities;
@@ -31,3 +30,5 @@ pub use options::{LeaderFault, Options, Recovery, Workload};
 pub use tenants::TenantKind;
 pub use topology::{Machine, Role, Topology, with_role};
 pub use world::{Report, run};
+
+use chaos_oracles::fields;

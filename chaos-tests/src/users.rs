@@ -5,23 +5,24 @@ mod boats;
 mod counter;
 mod deployments;
 mod deposer;
-mod editor;
+mod recorded;
 mod sentinel;
 mod stateful;
-mod watcher;
 
 pub(crate) use applier::APPLIED;
 pub use applier::apply;
 pub use boats::create_boats;
 pub(crate) use boats::{BERTHS, FLAG, INSPECTED, PLACES};
+pub(crate) use chaos_oracles::editor::Calls;
+pub use chaos_oracles::watcher::Sessions;
 pub(crate) use counter::COUNTER;
 pub use counter::count;
 pub use deployments::{deploy, leave_alone};
 pub(crate) use deposer::depose;
-pub(crate) use editor::{Call, Calls, Edit, LIST, Reply, TALLY, edit};
+pub(crate) use recorded::edit;
+pub use recorded::watch_everything;
 pub(crate) use sentinel::stand_guard;
 pub use stateful::keep_ordinals;
-pub use watcher::{Session, Sessions, watch_everything};
 
 use anyhow::Context as _;
 use chaos_store::stage::{Board, Stage};

@@ -181,7 +181,8 @@ pub fn run(options: Options) -> Report {
         invariants::check_tenants(&changes, &seen_slices.lock(), excuses)?;
         // If the world was cut short, users may know revisions that no recorder has received.
         if violation.is_none() {
-            invariants::responses::check(&changes, &calls.borrow())?;
+            chaos_oracles::responses::check(&changes, "default", &calls.lock())
+                .map_err(invariants::violation)?;
             stalls::check(&changes, &health)?;
         }
         Ok(())

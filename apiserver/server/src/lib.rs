@@ -2,6 +2,7 @@
 //!
 //! Each layer uses only those below it. From the top:
 //! - `handler_chain` applies `authn`, `flow_control` and `access`, and dispatches the resulting [`call::Call`].
+//!   In a test cluster, `faults` stands between the two.
 //! - `subresources`, `reviews`, `streaming` and `aggregation` handle requests that aren't about a stored object as a
 //!   whole. `custom` serves the resources of CRDs, `console` the web console, and `startup` maintains the objects that
 //!   the server itself needs. `diagnosis` says what is wrong with the cluster.
@@ -39,6 +40,7 @@ mod dangling_schemas;
 mod diagnosis;
 mod discovery;
 mod escalation;
+mod faults;
 mod flow_control;
 mod handler_chain;
 mod health;

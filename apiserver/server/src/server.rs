@@ -8,6 +8,7 @@ use crate::authz::{AuthorizerConfig, Authorizers};
 use crate::background::Background;
 use crate::clients::Clients;
 use crate::config::{AdmissionSettings, ApiServerConfig, Budgets, TokenSettings};
+use crate::faults::Faults;
 use crate::handler_chain::HandlerChain;
 use crate::health::Health;
 use crate::history::{History, HistorySettings};
@@ -40,6 +41,7 @@ pub struct ApiServer {
     budgets: Option<Budgets>,
     disabled: Disabled,
     syncs_members: bool,
+    has_faults: bool,
     store_cluster: Option<u64>,
     more_encryption_keys: Vec<[u8; 32]>,
     encryption_providers: EncryptionProviders,
@@ -81,6 +83,7 @@ impl ApiServer {
             budgets: None,
             disabled: Disabled::default(),
             syncs_members: false,
+            has_faults: false,
             store_cluster: None,
             more_encryption_keys: Vec::new(),
             encryption_providers: EncryptionProviders::default(),
@@ -163,6 +166,12 @@ impl ApiServer {
     #[must_use]
     pub fn with_disabled(self, disabled: Disabled) -> Self {
         Self { disabled, ..self }
+    }
+
+    /// Sets whether administrators can inject faults into the requests of other users.
+    #[must_use]
+    pub fn with_faults(self, has_faults: bool) -> Self {
+        Self { has_faults, ..self }
     }
 
     /// Makes the server also connect to members that join the store later, at the addresses that they advertise.
@@ -341,6 +350,7 @@ impl BoundApiServer {
             server.more_metrics,
             audit.clone(),
             history.clone(),
+            server.has_faults.then(Faults::default),
         ));
         let tasks = TaskTracker::new();
         let background = Background {

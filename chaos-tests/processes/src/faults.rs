@@ -3,7 +3,9 @@
 use crate::places::Places;
 use crate::processes::Processes;
 use anyhow::bail;
-use chaos_engine::{Draw, Effect, Incident, Journal, Kind, Layout, Leaders, Machines, Plan, Tempo, conduct};
+use chaos_engine::{
+    Draw, Effect, Incident, Journal, Kind, Layout, Leaders, Machines, Overlap, Plan, Tempo, conduct,
+};
 use chaos_store::Violation;
 use chaos_store::history::now;
 use rustix::process::Signal;
@@ -39,17 +41,18 @@ impl Trouble {
         let possible = || {
             Kind::ALL
                 .into_iter()
-                .filter(|kind| kind.check(layout).is_ok())
+                .filter(|kind| kind.check(layout, &[]).is_ok())
                 .collect()
         };
         let draw = Draw {
             seed,
             duration: self.duration,
             kinds: self.kinds.clone().unwrap_or_else(possible),
+            targets: Vec::new(),
             tempo: Tempo {
                 lasts: LASTS,
                 between: Duration::ZERO..self.pace * 2,
-                overlap: true,
+                overlap: Overlap::Always,
             },
         };
         Ok(Plan::of_seed(&draw, layout)?)
@@ -61,11 +64,19 @@ pub fn layout(names: &[&str], stores: &[usize], apis: &[usize]) -> Layout {
     let machine = |(place, name): (usize, &&str)| chaos_engine::Machine {
         name: (*name).to_owned(),
         store: stores.contains(&place),
+        disk: stores.contains(&place),
         api: apis.contains(&place),
         ..chaos_engine::Machine::default()
     };
-    let impossible =
-        [Kind::Delay, Kind::SlowDisk].map(|kind| (kind, "it needs `trireme chaos run`".to_owned()));
+    let impossible = [
+        Kind::Delay,
+        Kind::SlowDisk,
+        Kind::PowerCut,
+        Kind::HungDisk,
+        Kind::Clock,
+        Kind::Dns,
+    ]
+    .map(|kind| (kind, "it needs `trireme chaos run`".to_owned()));
     Layout {
         machines: names.iter().enumerate().map(machine).collect(),
         prefix: String::new(),
@@ -150,7 +161,7 @@ impl<'a> Faults<'a> {
             Effect::Wipe(place) => processes.kill(place).and_then(|()| self.places.wipe(place)),
             Effect::FullDisk(place) => self.places.fill(place),
             Effect::Drop(_) | Effect::Loss(..) => Ok(()),
-            Effect::Delay(..) | Effect::SlowDisk(..) => bail!("these machines can't do {effect:?}"),
+            _ => bail!("these machines can't do {effect:?}"),
         }
     }
 
@@ -166,7 +177,7 @@ impl<'a> Faults<'a> {
                 self.cleared.borrow_mut().insert(place, now());
                 processes.boot(place)
             }
-            Effect::Drop(_) | Effect::Loss(..) | Effect::Delay(..) | Effect::SlowDisk(..) => Ok(()),
+            _ => Ok(()),
         }
     }
 }

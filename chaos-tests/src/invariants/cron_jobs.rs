@@ -3,6 +3,7 @@
 //! Source: `docs/concepts/workloads/controllers/cron-jobs` of Kubernetes, "Concurrency policy" and "Jobs history
 //! limits".
 
+use super::Judged as _;
 use super::{Change, Objects, text};
 use crate::fields::outcome;
 use chaos_store::Violation;

@@ -4,6 +4,7 @@
 //! Source: `docs/concepts/workloads/controllers/daemonset` ("How Daemon Pods are scheduled") and
 //! `docs/tasks/manage-daemon/update-daemon-set` of Kubernetes.
 
+use super::Judged as _;
 use super::{Change, Objects, number, text, until_involuntary_disruption};
 use crate::fields::is_available;
 use chaos_store::Violation;

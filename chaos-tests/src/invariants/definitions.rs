@@ -3,6 +3,7 @@
 //! Source: `docs/tasks/extend-kubernetes/custom-resources/custom-resource-definitions` of Kubernetes, "Delete a
 //! CustomResourceDefinition". The tenant deletes no object itself.
 
+use super::Judged as _;
 use super::{Change, is_terminating};
 use chaos_store::Violation;
 use std::collections::BTreeSet;

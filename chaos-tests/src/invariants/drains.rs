@@ -2,6 +2,7 @@
 //!
 //! Source: `docs/concepts/workloads/pods/disruptions` of Kubernetes, "Pod disruption budgets".
 
+use super::Judged as _;
 use super::{Change, Objects, until_involuntary_disruption};
 use crate::fields::{has_condition, is_available};
 use crate::tenants::MIN_AVAILABLE;

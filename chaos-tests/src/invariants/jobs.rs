@@ -4,6 +4,7 @@
 //! tracking with finalizers") and `docs/concepts/workloads/pods/pod-lifecycle` of Kubernetes. After a fault, a Job may
 //! have too many pods for a moment, upstream too: a creation whose response was lost is repeated.
 
+use super::Judged as _;
 use super::{Change, Objects, is_terminating, number, text};
 use crate::fields::{items, outcome, phase, uid};
 use chaos_store::Violation;

@@ -4,6 +4,7 @@
 //! creation that is in progress when the deletion begins has five seconds (`namespaceDeletionGracePeriod` in
 //! `pkg/controller/namespace/namespace_controller.go`). After a fault, the history's times are too vague to check that.
 
+use super::Judged as _;
 use super::{CONFIG_MAPS, Change, PODS};
 use chaos_store::Violation;
 use std::collections::BTreeMap;

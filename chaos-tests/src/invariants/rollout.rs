@@ -5,6 +5,7 @@
 //! responsible for pods that are lost with a node. Scaling down isn't a roll-out either: there, the desired number
 //! falls first.
 
+use super::Judged as _;
 use super::{Change, DEPLOYMENTS, Objects, PODS, REPLICA_SETS, is_terminating, number, text};
 use crate::fields::is_available;
 use chaos_store::Violation;

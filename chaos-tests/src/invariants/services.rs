@@ -4,6 +4,7 @@
 //! Source: `docs/concepts/services-networking/cluster-ip-allocation` and
 //! `docs/concepts/services-networking/endpoint-slices` ("Conditions") of Kubernetes.
 
+use super::Judged as _;
 use super::{Change, Objects, PODS, text};
 use crate::fields::{is_available, items, uid};
 use chaos_store::Violation;

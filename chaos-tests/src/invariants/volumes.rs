@@ -3,6 +3,7 @@
 //! Source: `docs/concepts/storage/persistent-volumes` of Kubernetes, "Binding", "Storage Object in Use Protection" and
 //! "Node Affinity".
 
+use super::Judged as _;
 use super::{Change, Objects, text};
 use crate::fields::{phase, uid};
 use chaos_store::Violation;

@@ -4,6 +4,7 @@
 //! until every API server knows the webhooks, so this also holds for a server that has just restarted.
 
 use super::Change;
+use super::Judged as _;
 use crate::fields::name;
 use crate::tenants::webhook_server::{CONTRABAND, STAMP};
 use chaos_store::Violation;

@@ -1,9 +1,11 @@
 //! Injects the faults of a plan, and ends each one at its scheduled time.
 
 use crate::fault::Effect;
-use crate::journal::{Incident, Journal};
+use crate::journal::{Incident, Journal, Record};
 use crate::layout::{Duty, Layout, Leaders};
 use crate::plan::{Hit, Plan, Start, Step};
+use crate::pods::{Pod, Pods};
+use crate::series::{Series, Source};
 use crate::time::shown;
 use futures::FutureExt as _;
 use std::collections::BTreeSet;
@@ -18,6 +20,9 @@ const POLL: Duration = Duration::from_millis(100);
 const LEADER_PATIENCE: Duration = Duration::from_secs(10);
 /// A fault counts as isolated if no other fault was active for this long before it.
 const QUIET: Duration = Duration::from_secs(2);
+
+/// The application has recovered once no probe or check has failed for this long in a healthy cluster.
+const STEADY: Duration = Duration::from_secs(5);
 
 /// The interface through which faults are injected into a cluster's machines.
 pub trait Machines {
@@ -38,6 +43,21 @@ pub trait Machines {
 
     /// Checks that every part of the cluster works. The error says what doesn't.
     fn health(&self) -> impl Future<Output = Result<(), String>>;
+
+    /// Gives a healthy cluster a task, unless it already has the one with this number. The error says what isn't done yet.
+    fn work(&self, _task: usize) -> impl Future<Output = Result<(), String>> {
+        async { Ok(()) }
+    }
+
+    /// Returns all running pods that match, in a stable order.
+    fn pods(&self, _wanted: &Pods) -> impl Future<Output = Result<Vec<Pod>, String>> {
+        async { Err("these machines run no pods".to_owned()) }
+    }
+
+    /// Says why an active effect has changed nothing so far, if that is so.
+    fn idleness(&self, _effect: Effect) -> Option<String> {
+        None
+    }
 }
 
 /// How a run ended.
@@ -46,6 +66,8 @@ pub enum Ending {
     Finished,
     /// The cluster didn't recover from a fault, so the remaining faults were skipped.
     Unrecovered,
+    /// The application didn't recover, or an invariant has failed. The remaining faults were skipped.
+    Broken,
     Interrupted,
 }
 
@@ -63,6 +85,7 @@ pub async fn conduct<M: Machines>(
     patience: Duration,
     interrupt: impl Future<Output = ()>,
 ) -> Result<Ending, M::Error> {
+    journal.with(|record| record.is_drawn = plan.is_drawn);
     let mut conductor = Conductor {
         layout,
         machines,
@@ -133,8 +156,8 @@ impl<M: Machines> Conductor<'_, M> {
             let (begin, patience) = match step.start {
                 Start::Overlap(offset) => (self.last_begin + offset, Duration::ZERO),
                 Start::Rest(rest) => {
-                    if !self.settle().await? {
-                        return Ok(Ending::Unrecovered);
+                    if let Some(ending) = self.settle().await? {
+                        return Ok(ending);
                     }
                     (self.last_end + rest, LEADER_PATIENCE)
                 }
@@ -154,27 +177,31 @@ impl<M: Machines> Conductor<'_, M> {
                 }
             }
         }
-        if !self.settle().await? {
-            return Ok(Ending::Unrecovered);
+        if let Some(ending) = self.settle().await? {
+            return Ok(ending);
         }
         self.sleep_until(end).await;
         Ok(Ending::Finished)
     }
 
-    /// Resolves the step's targets to machines. A machine that is already down isn't taken down again.
+    /// Resolves the step's targets to machines or pods. What already has such a fault doesn't get another.
     async fn aim(&self, step: &Step, patience: Duration) -> Result<(Hit, Leaders), String> {
         let deadline = self.journal.now() + patience;
         let (mut hit, leaders) = loop {
             let leaders = self.machines.leaders();
-            match step.resolve(self.layout, &leaders) {
+            let pods = match step.pods() {
+                Some(wanted) => self.machines.pods(wanted).await,
+                None => Ok(Vec::new()),
+            };
+            match pods.and_then(|pods| step.resolve(self.layout, &leaders, &pods)) {
                 Ok(hit) => break (hit, leaders),
                 Err(reason) if self.journal.now() >= deadline => return Err(reason),
                 Err(_) => sleep(POLL).await,
             }
         };
-        let down: BTreeSet<usize> = self.effects().into_iter().filter_map(Effect::downs).collect();
+        let active = self.effects();
         hit.effects
-            .retain(|effect| effect.downs().is_none_or(|machine| !down.contains(&machine)));
+            .retain(|effect| !active.iter().any(|active| effect.is_preempted_by(*active)));
         if hit.effects.is_empty() {
             return Err("the fault's target is already down".to_owned());
         }
@@ -201,19 +228,28 @@ impl<M: Machines> Conductor<'_, M> {
             number,
             fault: step.fault,
             target: step.target(),
-            victims: hit.groups.iter().map(names).collect(),
+            victims: hit
+                .groups
+                .iter()
+                .map(names)
+                .chain(Some(hit.pods).filter(|pods| !pods.is_empty()))
+                .collect(),
+            without_effect: None,
             duties: Duty::ALL.into_iter().filter(is_hit).collect(),
+            machines: victims.clone(),
             effects: hit.effects.clone(),
             alone: is_first || (self.active.is_empty() && at >= self.last_end + QUIET),
             at,
             until: None,
             recovered: None,
+            settled: None,
         };
         let (title, lasts) = (incident.title(), shown(step.lasts));
         self.journal
             .tell(&format!("fault {number} of {count}: {title} for {lasts}"));
         let index = self.journal.with(|record| {
             record.incidents.push(incident);
+            record.steps.push(hit.pinned);
             record.incidents.len() - 1
         });
         let before = self.effects();
@@ -238,47 +274,110 @@ impl<M: Machines> Conductor<'_, M> {
             self.sleep_until(due).await;
             let before = self.effects();
             let ended = self.active.remove(0);
+            let idleness = ended.effects.iter().map(|effect| self.machines.idleness(*effect));
+            let without_effect = idleness
+                .collect::<Option<Vec<_>>>()
+                .and_then(|mut reasons| reasons.pop());
             self.machines.change(&before, &self.effects()).await?;
             self.last_end = self.journal.now();
             let number = self.journal.with(|record| {
                 let incident = &mut record.incidents[ended.index];
                 incident.until = Some(self.last_end);
+                incident.without_effect.clone_from(&without_effect);
                 incident.number
             });
-            self.journal.tell(&format!("fault {number} has ended"));
+            let remark = without_effect.map(|reason| format!(" without an effect: {reason}"));
+            self.journal
+                .tell(&format!("fault {number} has ended{}", remark.unwrap_or_default()));
         }
         Ok(())
     }
 
-    /// Waits for all faults to end and for the cluster to become healthy. Returns whether it recovered in time.
-    async fn settle(&mut self) -> Result<bool, M::Error> {
+    /// Waits until all faults have ended, the cluster is healthy and does its work, and the application is steady.
+    /// Returns an ending if no further fault may follow.
+    async fn settle(&mut self) -> Result<Option<Ending>, M::Error> {
         self.end_faults_until(Duration::MAX).await?;
-        let is_waiting = |incident: &Incident| incident.recovered.is_none();
-        if !self
-            .journal
-            .with(|record| record.incidents.iter().any(is_waiting))
-        {
-            return Ok(true);
+        let last = self.journal.with(|record| record.incidents.last().cloned());
+        if let Some(last) = last.filter(|last| last.settled.is_none()) {
+            if !self.await_cluster(|| self.machines.health()).await {
+                return Ok(Some(Ending::Unrecovered));
+            }
+            let healthy_at = self.journal.now();
+            let took = shown(healthy_at.saturating_sub(self.last_end));
+            self.journal
+                .tell(&format!("the cluster is healthy again after {took}"));
+            if !self.await_cluster(|| self.machines.work(last.number)).await {
+                return Ok(Some(Ending::Unrecovered));
+            }
+            self.stamp(|incident| &mut incident.recovered, healthy_at);
+            if !self.await_application(healthy_at).await {
+                self.journal.tell("the application doesn't recover");
+                self.journal.with(|record| record.stays_broken = true);
+                return Ok(Some(Ending::Broken));
+            }
+            self.stamp(|incident| &mut incident.settled, self.journal.now());
         }
-        while let Err(trouble) = self.machines.health().await {
+        let has_failed = |record: &mut Record| {
+            record
+                .of_source(Source::Invariant)
+                .any(|series| series.failed().next().is_some())
+        };
+        Ok(self.journal.with(has_failed).then_some(Ending::Broken))
+    }
+
+    fn stamp(&self, moment: fn(&mut Incident) -> &mut Option<Duration>, time: Duration) {
+        self.journal.with(|record| {
+            for incident in &mut record.incidents {
+                moment(incident).get_or_insert(time);
+            }
+        });
+    }
+
+    /// Returns whether `check` has succeeded in the time for recovery.
+    async fn await_cluster<F: Future<Output = Result<(), String>>>(&self, check: impl Fn() -> F) -> bool {
+        while let Err(trouble) = check().await {
             if self.journal.now() >= self.last_end + self.patience {
                 self.journal
                     .tell(&format!("the cluster doesn't recover: {trouble}"));
                 self.journal.with(|record| record.unrecovered = Some(trouble));
-                return Ok(false);
+                return false;
             }
             sleep(POLL).await;
         }
-        let now = self.journal.now();
-        self.journal.with(|record| {
-            for incident in &mut record.incidents {
-                incident.recovered.get_or_insert(now);
+        true
+    }
+
+    /// Waits until the probes and checks are steady, and each invariant has run since. Returns false if an attempt fails
+    /// after the time for recovery.
+    async fn await_application(&self, healthy_at: Duration) -> bool {
+        let outcome = |record: &mut Record| {
+            let failures = record
+                .of_source(Source::Application)
+                .filter_map(|series| series.failed().next_back());
+            let failed_at = failures.map(|sample| sample.period.to).max().unwrap_or_default();
+            if failed_at > self.last_end + self.patience {
+                return Some(false);
             }
-        });
-        let took = shown(now.saturating_sub(self.last_end));
-        self.journal
-            .tell(&format!("the cluster is healthy again after {took}"));
-        Ok(true)
+            let since = failed_at.max(healthy_at);
+            let is_steady = |series: &Series| {
+                let has_run = series
+                    .samples
+                    .last()
+                    .is_some_and(|last| last.period.from >= since);
+                match series.source {
+                    Source::Writes => true,
+                    Source::Application => has_run && self.journal.now() >= since + STEADY,
+                    Source::Invariant => has_run,
+                }
+            };
+            record.series.iter().all(is_steady).then_some(true)
+        };
+        loop {
+            match self.journal.with(outcome) {
+                Some(has_recovered) => return has_recovered,
+                None => sleep(POLL).await,
+            }
+        }
     }
 
     fn effects(&self) -> BTreeSet<Effect> {

@@ -1,7 +1,8 @@
 //! The faults, and what each of them does to machines and links.
 
 use crate::kind::Kind;
-use crate::layout::Layout;
+use crate::layout::{Layout, Machine};
+use crate::pods::{Pod, PodEffect};
 use crate::target::in_turn;
 use crate::time::shown;
 use std::collections::BTreeSet;
@@ -31,6 +32,13 @@ pub enum Fault {
     /// Limits the disk to this many write operations per second.
     SlowDisk(u32),
     FullDisk,
+    /// Like [`Fault::Kill`], but the machines' own disks also lose what wasn't synced.
+    PowerCut,
+    HungDisk,
+    /// Shifts the wall clock by this many seconds.
+    Clock(i32),
+    /// Drops the DNS queries of pods.
+    Dns,
 }
 
 /// A basic operation that [`Machines`](crate::Machines) implements. Each fault consists of a set of effects.
@@ -51,6 +59,14 @@ pub enum Effect {
     Delay(Link, Duration),
     /// This percentage of the link's packets is dropped.
     Loss(Link, u8),
+    /// Like [`Effect::Kill`], but the machine's own disks also lose what wasn't synced.
+    PowerCut(usize),
+    /// Writes to the machine's own disks wait until the effect ends.
+    HungDisk(usize),
+    /// The machine's wall clock is ahead by this many seconds.
+    Clock(usize, i32),
+    /// Hits the pod with this [`Pod::id`].
+    Pod(usize, PodEffect),
 }
 
 /// One direction of the network path between two endpoints.
@@ -82,7 +98,43 @@ impl Fault {
             Self::Loss(_) => Kind::Loss,
             Self::SlowDisk(_) => Kind::SlowDisk,
             Self::FullDisk => Kind::FullDisk,
+            Self::PowerCut => Kind::PowerCut,
+            Self::HungDisk => Kind::HungDisk,
+            Self::Clock(_) => Kind::Clock,
+            Self::Dns => Kind::Dns,
         }
+    }
+
+    /// Whether the target goes on doing its work, only worse.
+    pub(crate) fn is_mild(self) -> bool {
+        matches!(
+            self,
+            Self::Delay(_) | Self::Loss(_) | Self::SlowDisk(_) | Self::Clock(_)
+        )
+    }
+
+    /// Returns the effects of this fault on pods.
+    ///
+    /// # Errors
+    /// When this is a fault of machines.
+    pub(crate) fn effects_on(self, pods: &[Pod]) -> Result<BTreeSet<Effect>, String> {
+        let effect = match self {
+            Self::Kill => PodEffect::Kill,
+            Self::Restart => PodEffect::Delete,
+            Self::Pause => PodEffect::Pause,
+            Self::Cut => PodEffect::Cut,
+            Self::Partition => PodEffect::Partition,
+            Self::Delay(delay) => PodEffect::Delay(delay),
+            Self::Loss(percent) => PodEffect::Loss(percent),
+            Self::Dns => PodEffect::Dns,
+            _ => {
+                let kind = self.kind();
+                return Err(format!(
+                    "`{kind}` hits machines; put `node-of:` before the target"
+                ));
+            }
+        };
+        Ok(pods.iter().map(|pod| Effect::Pod(pod.id, effect)).collect())
     }
 
     /// Returns the effects of this fault on the given groups of machines. Only a partition has more than one group.
@@ -97,12 +149,9 @@ impl Fault {
     ) -> Result<BTreeSet<Effect>, String> {
         let victims = groups.concat();
         let each = |effect: fn(usize) -> Effect| victims.iter().copied().map(effect).collect();
-        let on_disks = |effect: &dyn Fn(usize) -> Effect| {
-            let stores = victims
-                .iter()
-                .copied()
-                .filter(|victim| layout.machines[*victim].store);
-            stores.map(effect).collect()
+        let on = |is_hit: fn(&Machine) -> bool, effect: &dyn Fn(usize) -> Effect| -> BTreeSet<Effect> {
+            let hit = victims.iter().filter(|victim| is_hit(&layout.machines[**victim]));
+            hit.copied().map(effect).collect()
         };
         let others: Vec<usize> = (0..layout.machines.len())
             .filter(|machine| !victims.contains(machine))
@@ -113,9 +162,18 @@ impl Fault {
             Self::Kill => each(Effect::Kill),
             Self::Restart => each(Effect::Stop),
             Self::Pause => each(Effect::Pause),
-            Self::Wipe => on_disks(&Effect::Wipe),
-            Self::FullDisk => on_disks(&Effect::FullDisk),
-            Self::SlowDisk(iops) => on_disks(&|machine| Effect::SlowDisk(machine, iops)),
+            Self::Wipe => on(|machine| machine.store, &Effect::Wipe),
+            Self::SlowDisk(iops) => on(|machine| machine.store, &|machine| {
+                Effect::SlowDisk(machine, iops)
+            }),
+            Self::FullDisk => on(|machine| machine.disk, &Effect::FullDisk),
+            Self::HungDisk => on(|machine| machine.disk, &Effect::HungDisk),
+            Self::PowerCut => match on(|machine| machine.disk, &Effect::PowerCut) {
+                cut if cut.is_empty() => cut,
+                cut => &cut | &on(|machine| !machine.disk, &Effect::Kill),
+            },
+            Self::Clock(seconds) => on(|_| true, &|machine| Effect::Clock(machine, seconds)),
+            Self::Dns => return Err("`dns` hits pods; give a target such as `pods:app=web`".to_owned()),
             Self::Cut => both_ways(&inside, &world).map(Effect::Drop).collect(),
             Self::Partition if groups.len() > 1 => between(groups).map(Effect::Drop).collect(),
             Self::Partition => both_ways(&inside, &outside).map(Effect::Drop).collect(),
@@ -135,7 +193,10 @@ impl Fault {
         };
         if effects.is_empty() {
             return Err(match self {
-                Self::Wipe | Self::FullDisk | Self::SlowDisk(_) => "the target has no member of the store",
+                Self::Wipe | Self::SlowDisk(_) => "the target has no member of the store",
+                Self::FullDisk | Self::HungDisk | Self::PowerCut => {
+                    "the target has no disk of its own; see `--store-disk` and `--volume-disk` of `trireme up`"
+                }
                 Self::Bridge => "a bridge needs two members of the store beside the target",
                 _ => "no machine is left on the other side",
             }
@@ -173,8 +234,26 @@ impl Effect {
             | Self::Stop(machine)
             | Self::Pause(machine)
             | Self::Wipe(machine)
-            | Self::FullDisk(machine) => Some(machine),
-            Self::SlowDisk(..) | Self::Drop(_) | Self::Delay(..) | Self::Loss(..) => None,
+            | Self::FullDisk(machine)
+            | Self::PowerCut(machine)
+            | Self::HungDisk(machine) => Some(machine),
+            Self::SlowDisk(..)
+            | Self::Drop(_)
+            | Self::Delay(..)
+            | Self::Loss(..)
+            | Self::Clock(..)
+            | Self::Pod(..) => None,
+        }
+    }
+
+    /// Whether this effect can't begin while `active` lasts.
+    pub(crate) fn is_preempted_by(self, active: Self) -> bool {
+        match (self, active) {
+            (Self::Pod(pod, effect), Self::Pod(other, has)) => {
+                pod == other && std::mem::discriminant(&effect) == std::mem::discriminant(&has)
+            }
+            (Self::Clock(machine, _), Self::Clock(other, _)) => machine == other,
+            _ => self.downs().is_some() && self.downs() == active.downs(),
         }
     }
 }
@@ -186,6 +265,7 @@ impl fmt::Display for Fault {
             Self::Delay(delay) => write!(f, " {}", shown(*delay)),
             Self::Loss(percent) => write!(f, " {percent}%"),
             Self::SlowDisk(iops) => write!(f, " {iops} IOPS"),
+            Self::Clock(seconds) => write!(f, " {seconds:+} s"),
             _ => Ok(()),
         }
     }

@@ -2,6 +2,7 @@
 
 use crate::fault::{Effect, Fault};
 use crate::layout::{Duty, Leaders};
+use crate::plan::{Plan, Step};
 use crate::series::{Sample, Series, Source};
 use crate::time::{Period, clock, shown};
 use parking_lot::Mutex;
@@ -14,6 +15,7 @@ use tokio::time::Instant;
 
 /// A run records at most so many problems.
 const MOST_PROBLEMS: usize = 1000;
+const MOST_OBSERVATIONS: usize = 100_000;
 
 /// A fault that was injected.
 #[derive(Debug, Clone)]
@@ -23,8 +25,12 @@ pub struct Incident {
     pub fault: Fault,
     /// The target as it is written in the plan.
     pub target: String,
-    /// The names of the affected machines, by group.
+    /// The names of the affected machines or pods, by group.
     pub victims: Vec<Vec<String>>,
+    /// The affected machines. A fault of pods has none.
+    pub machines: Vec<usize>,
+    /// Why the fault has changed nothing, if so.
+    pub without_effect: Option<String>,
     /// The components (store, scheduler, controllers) whose leader was on an affected machine when the fault began.
     pub duties: Vec<Duty>,
     pub effects: BTreeSet<Effect>,
@@ -34,6 +40,25 @@ pub struct Incident {
     pub until: Option<Duration>,
     /// When the cluster was found healthy again.
     pub recovered: Option<Duration>,
+    /// When the cluster had done its work and the application had been steady. No attempt may fail from then until the
+    /// next fault.
+    pub settled: Option<Duration>,
+}
+
+/// The result of an oracle.
+#[derive(Debug, Clone)]
+pub struct Finding {
+    pub promise: &'static str,
+    pub result: Judgement,
+}
+
+#[derive(Debug, Clone)]
+pub enum Judgement {
+    /// Says what was checked.
+    Kept(String),
+    Broken(String),
+    /// Says why nothing is known.
+    Unchecked(String),
 }
 
 /// A problem that the cluster's diagnosis has reported. The texts are those of its first report.
@@ -53,6 +78,13 @@ pub struct Problem {
 #[derive(Debug, Clone, Default)]
 pub struct Record {
     pub incidents: Vec<Incident>,
+    /// For each incident, a step that repeats it.
+    pub(crate) steps: Vec<Step>,
+    /// As [`Plan::is_drawn`].
+    pub is_drawn: bool,
+    pub findings: Vec<Finding>,
+    /// What happened to the application's pods, endpoints and nodes, and when.
+    pub observations: Vec<(Duration, String)>,
     /// The number of each skipped step, with the reason.
     pub skipped: Vec<(usize, String)>,
     /// The time of each leader change, with all leaders after that change.
@@ -61,6 +93,8 @@ pub struct Record {
     pub problems: Vec<Problem>,
     /// The time of the last diagnosis.
     pub diagnosed: Option<Duration>,
+    /// Whether the application still failed when the recovery timeout expired.
+    pub stays_broken: bool,
     /// What was still unhealthy when the recovery timeout expired.
     pub unrecovered: Option<String>,
     /// The time at which this copy of the record was taken.
@@ -109,8 +143,28 @@ impl Journal {
 
     /// Records one write, probe or check that began at `from` and has just ended.
     pub fn note(&self, series: SeriesId, from: Duration, error: Option<String>) {
-        let period = Period { from, to: self.now() };
-        self.with(|record| record.series[series.0].samples.push(Sample { period, error }));
+        self.note_at(series, from, None, error);
+    }
+
+    /// Like [`Self::note`], for a request that went to the machine `entrance`.
+    pub fn note_at(&self, series: SeriesId, from: Duration, entrance: Option<usize>, error: Option<String>) {
+        self.with(|record| {
+            let period = Period { from, to: self.now() };
+            record.series[series.0].samples.push(Sample {
+                period,
+                error,
+                entrance,
+            });
+        });
+    }
+
+    /// Records something that may explain a failure of the application.
+    pub fn observe(&self, what: String) {
+        self.with(|record| {
+            if record.observations.len() < MOST_OBSERVATIONS {
+                record.observations.push((self.now(), what));
+            }
+        });
     }
 
     /// Records the result of a diagnosis.
@@ -150,6 +204,25 @@ impl Journal {
 }
 
 impl Record {
+    /// Returns a plan that repeats the faults that had an effect, and the number of each.
+    pub fn replay(&self) -> (Plan, Vec<usize>) {
+        let (mut steps, mut numbers) = (Vec::new(), Vec::new());
+        for (incident, step) in self.incidents.iter().zip(&self.steps) {
+            if incident.without_effect.is_none() {
+                steps.push(
+                    step.clone()
+                        .following(numbers.last() == Some(&(incident.number - 1))),
+                );
+                numbers.push(incident.number);
+            }
+        }
+        (Plan::of_steps(steps), numbers)
+    }
+
+    pub(crate) fn of_source(&self, source: Source) -> impl Iterator<Item = &Series> {
+        self.series.iter().filter(move |series| series.source == source)
+    }
+
     pub(crate) fn add_problems(&mut self, now: Duration, problems: Vec<Problem>) {
         let previous = self.diagnosed.replace(now);
         for problem in problems {
@@ -203,12 +276,15 @@ impl Incident {
             fault: Fault::Kill,
             target: "server".to_owned(),
             victims: vec![vec![layout.name(machine).to_owned()]],
+            machines: vec![machine],
+            without_effect: None,
             duties: Vec::new(),
             effects: [Effect::Kill(machine)].into(),
             alone: true,
             at: Duration::from_secs(seconds.start),
             until: Some(Duration::from_secs(seconds.end)),
             recovered: Some(Duration::from_secs(seconds.end + 1)),
+            settled: None,
         }
     }
 }

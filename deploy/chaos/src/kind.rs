@@ -3,7 +3,8 @@
 use std::fmt;
 use std::str::FromStr;
 
-/// A kind of fault, or a pattern of faults, that a seeded plan can contain.
+/// A kind of fault, or a pattern of faults, that a seeded plan can contain. Seeds depend on the order, so a new kind
+/// comes last.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
     Kill,
@@ -22,10 +23,14 @@ pub enum Kind {
     KillAll,
     /// Restarts the machines of the control plane, one after the other.
     Roll,
+    PowerCut,
+    HungDisk,
+    Clock,
+    Dns,
 }
 
 impl Kind {
-    pub const ALL: [Self; 14] = [
+    pub const ALL: [Self; 18] = [
         Self::Kill,
         Self::Restart,
         Self::Pause,
@@ -40,6 +45,10 @@ impl Kind {
         Self::FullDisk,
         Self::KillAll,
         Self::Roll,
+        Self::PowerCut,
+        Self::HungDisk,
+        Self::Clock,
+        Self::Dns,
     ];
 
     fn name(self) -> &'static str {
@@ -58,6 +67,10 @@ impl Kind {
             Self::FullDisk => "full-disk",
             Self::KillAll => "kill-all",
             Self::Roll => "roll",
+            Self::PowerCut => "power-cut",
+            Self::HungDisk => "hung-disk",
+            Self::Clock => "clock",
+            Self::Dns => "dns",
         }
     }
 }

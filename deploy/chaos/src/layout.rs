@@ -17,6 +17,9 @@ pub struct Machine {
     pub api: bool,
     /// Whether the machine is a worker node, which only runs pods.
     pub node: bool,
+    /// Whether the machine has a disk of its own, for its store member or for the volumes of pods.
+    #[serde(skip)]
+    pub disk: bool,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -114,6 +117,7 @@ impl Layout {
             store,
             api,
             node,
+            disk: store,
         }));
         self
     }

@@ -2,7 +2,7 @@
 //!
 //! A [`Plan`] comes from a seed or a scenario. [`conduct`] resolves each step's [`Target`] in a [`Layout`], applies the
 //! [`Effect`]s through [`Machines`], and records everything in a [`Journal`]. A [`Report`] evaluates the journal's
-//! [`Record`].
+//! [`Record`]. [`shrink()`] reduces a failed run. [`operator`] is the pure part of `trireme chaos operator`.
 //!
 //! Invariants:
 //! - A plan names targets such as "the store's leader", not specific machines. A seed gives the same plan for all
@@ -18,21 +18,26 @@ mod fault;
 mod journal;
 mod kind;
 mod layout;
+pub mod operator;
 mod plan;
+mod pods;
 mod quorum;
 mod report;
 mod series;
+mod shrink;
 mod target;
 mod time;
 
 pub use conductor::{Ending, Machines, conduct};
 pub use fault::{Effect, End, Fault, Link};
-pub use journal::{Incident, Journal, Problem, Record, SeriesId};
+pub use journal::{Finding, Incident, Journal, Judgement, Problem, Record, SeriesId};
 pub use kind::Kind;
 pub use layout::{Duty, Layout, Leaders, Machine};
-pub use plan::{Draw, Plan, PlanError, Start, Step, Tempo};
+pub use plan::{Draw, Overlap, Plan, PlanError, Start, Step, Tempo};
+pub use pods::{Choice, Pod, PodEffect, Pods};
 pub use quorum::longest_stall;
 pub use report::{Durability, LostWrite, Report, Rules, Setting, Verdict};
 pub use series::{Sample, Series, Source};
+pub use shrink::shrink;
 pub use target::Target;
 pub use time::{DurationError, Period, clock, parse_duration};

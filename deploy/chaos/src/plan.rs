@@ -3,12 +3,13 @@
 mod scenario;
 mod seed;
 
-pub use seed::{Draw, Tempo};
+pub use seed::{Draw, Overlap, Tempo};
 
 use crate::fault::{Effect, Fault};
 use crate::kind::Kind;
 use crate::layout::{Duty, Layout, Leaders};
-use crate::target::Target;
+use crate::pods::{Choice, Pod, Pods};
+use crate::target::{Target, in_turn};
 use crate::time::{clock, shown};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -19,6 +20,8 @@ pub struct Plan {
     pub steps: Vec<Step>,
     /// The run takes at least this long. It takes longer if the cluster is slow to recover.
     pub duration: Duration,
+    /// Whether a seed has chosen the faults. Some of those may find nothing to hit, unlike those that a user has written.
+    pub is_drawn: bool,
 }
 
 /// One fault of a plan.
@@ -63,7 +66,11 @@ pub enum PlanError {
 /// A step with its targets resolved.
 pub(crate) struct Hit {
     pub groups: Vec<Vec<usize>>,
+    /// The names of the pods, if the fault hits those and not machines.
+    pub pods: Vec<String>,
     pub effects: BTreeSet<Effect>,
+    /// The step with its turn spelt out, so that it hits the same by itself.
+    pub pinned: Step,
 }
 
 impl Plan {
@@ -73,26 +80,93 @@ impl Plan {
         let line = |step: &Step| format!("{} {step}", clock(pace.add(step)));
         self.steps.iter().map(line).collect()
     }
+
+    /// Returns a plan with only the steps at these indexes, which must ascend.
+    pub fn keeping(&self, indexes: &[usize]) -> Self {
+        let kept = |index: &usize| {
+            let follows = index
+                .checked_sub(1)
+                .is_some_and(|previous| indexes.contains(&previous));
+            self.steps[*index].clone().following(follows)
+        };
+        Self::of_steps(indexes.iter().map(kept).collect())
+    }
+
+    /// Returns a plan that lasts as long as a scenario with these steps.
+    pub(crate) fn of_steps(steps: Vec<Step>) -> Self {
+        let mut pace = Pace::default();
+        for step in &steps {
+            pace.add(step);
+        }
+        Self {
+            steps,
+            duration: pace.last_end + scenario::REST,
+            is_drawn: false,
+        }
+    }
 }
 
 impl Step {
-    pub(crate) fn resolve(&self, layout: &Layout, leaders: &Leaders) -> Result<Hit, String> {
+    /// The pods that must be looked up to resolve this step. Only a step with a single target has any.
+    pub fn pods(&self) -> Option<&Pods> {
+        self.groups.iter().flatten().find_map(Target::pods)
+    }
+
+    /// `running` are all pods that [`Self::pods`] matches.
+    pub(crate) fn resolve(&self, layout: &Layout, leaders: &Leaders, running: &[Pod]) -> Result<Hit, String> {
+        let mut pinned = Self {
+            turn: 0,
+            ..self.clone()
+        };
+        let mut pods = running;
+        if let Some(wanted) = self.pods() {
+            let indexes = Vec::from_iter(0..running.len());
+            let first = in_turn(&indexes, self.turn).next();
+            let first = first.ok_or_else(|| format!("no running pod matches {wanted}"))?;
+            if let Choice::One(_) = wanted.choice {
+                (pods, pinned.turn) = (&running[first..=first], first);
+            }
+        }
+        if let Some(Target::Pods(_)) = self.groups.iter().flatten().next() {
+            return Ok(Hit {
+                groups: Vec::new(),
+                pods: pods.iter().map(|pod| pod.name.clone()).collect(),
+                effects: self.fault.effects_on(pods)?,
+                pinned,
+            });
+        }
         let (mut groups, mut taken, mut turn) = (Vec::new(), BTreeSet::new(), self.turn);
-        for targets in &self.groups {
+        for targets in &mut pinned.groups {
             let mut group = Vec::new();
             for target in targets {
                 // If several groups name the same machine, only the first group gets it.
-                let machines = target.resolve(layout, leaders, turn)?;
+                let machines = target.resolve(layout, (leaders, pods), turn)?;
+                if let Some(machine) = machines.first().map(|first| &layout.machines[*first]) {
+                    match target {
+                        Target::Node | Target::Server => {
+                            let short = machine.name.strip_prefix(&layout.prefix);
+                            *target = Target::Machine(short.unwrap_or(&machine.name).to_owned());
+                        }
+                        Target::Region(name) => name.clone_from(&machine.region),
+                        _ => {}
+                    }
+                }
                 group.extend(machines.into_iter().filter(|machine| taken.insert(*machine)));
                 turn += 1;
             }
             groups.push(group);
         }
         let effects = self.fault.effects(&groups, layout, self.turn)?;
-        Ok(Hit { groups, effects })
+        Ok(Hit {
+            groups,
+            pods: Vec::new(),
+            effects,
+            pinned,
+        })
     }
 
-    /// Checks that the step is possible in this cluster. The real leaders aren't known yet, so arbitrary ones are used.
+    /// Checks that the step is possible in this cluster. The real leaders and pods aren't known yet, so arbitrary ones
+    /// are used.
     fn check(&self, layout: &Layout) -> Result<(), String> {
         let kind = self.fault.kind();
         if let Some(reason) = layout.impossible.get(&kind) {
@@ -103,7 +177,26 @@ impl Step {
         if let Some(&server) = layout.apis().first() {
             leaders.extend([(Duty::Scheduler, server), (Duty::Controllers, server)]);
         }
-        self.resolve(layout, &leaders).map(drop)
+        if self.pods().is_some() && self.groups.concat().len() > 1 {
+            return Err("`groups` takes only machines".to_owned());
+        }
+        let machine = layout.nodes().into_iter().chain(layout.apis()).next();
+        let pod = machine.map(|machine| Pod {
+            machine,
+            ..Pod::default()
+        });
+        self.resolve(layout, &leaders, pod.as_slice()).map(drop)
+    }
+
+    /// Returns the step for a plan in which it still follows its predecessor, or not.
+    pub(crate) fn following(self, follows: bool) -> Self {
+        match self.start {
+            Start::Overlap(_) if !follows => Self {
+                start: Start::Rest(scenario::REST),
+                ..self
+            },
+            _ => self,
+        }
     }
 
     /// Formats the targets as users write them.

@@ -1,8 +1,9 @@
 //! The verdict and the measurements of a run. A serialized `Report` is the JSON report, with times in seconds.
 
+mod application;
 mod html;
-mod junit;
-mod promises;
+pub(crate) mod junit;
+pub(crate) mod promises;
 #[cfg(test)]
 mod tests;
 mod text;
@@ -10,6 +11,7 @@ mod timeline;
 
 use crate::journal::{Incident, Problem, Record};
 use crate::layout::{Duty, Layout, Machine};
+use crate::plan::Plan;
 use crate::series::{Series, Source};
 use crate::time::{Period, as_optional_seconds, as_seconds};
 use promises::{Outcome, Promise};
@@ -25,9 +27,13 @@ pub struct Rules {
     /// The longest allowed time without an acknowledged write while the store has a quorum.
     #[serde(serialize_with = "as_seconds")]
     pub max_stall: Duration,
-    /// The longest allowed time from the end of a fault until the whole cluster is healthy.
+    /// The longest allowed time from the end of a fault until the whole cluster is healthy, and no probe or check fails any
+    /// more.
     #[serde(serialize_with = "as_seconds")]
     pub max_recovery: Duration,
+    /// The percentage of a probe's or check's attempts that must succeed during each fault. `None` stands for a lenient
+    /// default.
+    pub min_success: Option<f64>,
 }
 
 /// The parameters that are needed to repeat the run.
@@ -103,6 +109,10 @@ struct FaultFigures {
     outage: Option<Duration>,
     #[serde(serialize_with = "as_optional_seconds")]
     recovery: Option<Duration>,
+    /// The lowest percentage of successes of a probe or check during this fault.
+    successes: Option<f64>,
+    /// Why the fault has changed nothing, if so.
+    without_effect: Option<String>,
     /// Whether the violation of a guarantee is attributed to this fault.
     blamed: bool,
 }
@@ -129,6 +139,17 @@ struct Observer {
     outages: Vec<Period>,
 }
 
+impl Verdict {
+    pub(crate) fn of(promises: &[Promise]) -> Self {
+        let any = |outcome| promises.iter().any(|promise| promise.outcome == outcome);
+        match (any(Outcome::Broken), any(Outcome::Unchecked)) {
+            (true, _) => Self::Failed,
+            (false, true) => Self::Incomplete,
+            (false, false) => Self::Passed,
+        }
+    }
+}
+
 impl Report {
     /// Evaluates a run. If an interruption or an error ended it early, `cut_short` is the reason.
     pub fn new(
@@ -139,12 +160,7 @@ impl Report {
         cut_short: Option<&str>,
     ) -> Self {
         let promises = promises::evaluate(&setting.rules, layout, &record, durability, cut_short);
-        let any = |outcome| promises.iter().any(|promise| promise.outcome == outcome);
-        let verdict = match (any(Outcome::Broken), any(Outcome::Unchecked)) {
-            (true, _) => Verdict::Failed,
-            (false, true) => Verdict::Incomplete,
-            (false, false) => Verdict::Passed,
-        };
+        let verdict = Verdict::of(&promises);
         let observers: Vec<Observer> = record
             .series
             .iter()
@@ -162,6 +178,28 @@ impl Report {
             problems: record.diagnosed.map(|_| record.problems.clone()),
             record,
         }
+    }
+
+    /// The names of the broken promises.
+    pub fn broken(&self) -> Vec<String> {
+        let broken = self
+            .promises
+            .iter()
+            .filter(|promise| promise.outcome == Outcome::Broken);
+        broken.map(|promise| promise.name.clone()).collect()
+    }
+
+    /// Returns a plan that repeats this run's faults, and for each violation the indexes of the steps that it blames.
+    pub fn replay(&self) -> (Plan, Vec<Vec<usize>>) {
+        let (plan, numbers) = self.record.replay();
+        let violations = self.promises.iter().flat_map(|promise| &promise.violations);
+        let blamed = violations.map(|violation| {
+            let indexes = 0..numbers.len();
+            indexes
+                .filter(|index| violation.faults.contains(&numbers[*index]))
+                .collect()
+        });
+        (plan, blamed.collect())
     }
 
     /// Renders the report as JSON.
@@ -192,12 +230,7 @@ fn fault_figures(record: &Record, promises: &[Promise]) -> Vec<FaultFigures> {
         .iter()
         .find(|series| series.source == Source::Writes);
     let gaps = writes.map(|series| series.gaps(record.end)).unwrap_or_default();
-    let of_application = || {
-        record
-            .series
-            .iter()
-            .filter(|series| series.source == Source::Application)
-    };
+    let of_application = || record.of_source(Source::Application);
     let outages = of_application().flat_map(|series| {
         let causes = |outage| promises::causes(series.onset(outage), &record.incidents).1;
         series
@@ -241,6 +274,10 @@ fn fault_figures(record: &Record, promises: &[Promise]) -> Vec<FaultFigures> {
             recovery: incident
                 .recovered
                 .map(|recovered| recovered.saturating_sub(until)),
+            successes: of_application()
+                .filter_map(|series| application::Share::of(series, incident, record, false).percent())
+                .min_by(f64::total_cmp),
+            without_effect: incident.without_effect.clone(),
             blamed: violations.any(|violation| violation.faults.contains(&incident.number)),
         }
     };
@@ -273,7 +310,7 @@ fn terms(layout: &Layout, record: &Record) -> Vec<Term> {
 }
 
 /// Escapes text for XML and HTML, including attribute values.
-fn escaped(text: &str) -> String {
+pub(crate) fn escaped(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for character in text.chars() {
         match character {

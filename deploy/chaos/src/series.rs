@@ -11,6 +11,8 @@ pub enum Source {
     Writes,
     /// Probes and checks of the user's application. They must always succeed.
     Application,
+    /// Runs of a user's command that may never fail.
+    Invariant,
 }
 
 /// The result of one write, probe or check.
@@ -18,6 +20,8 @@ pub enum Source {
 pub struct Sample {
     pub period: Period,
     pub error: Option<String>,
+    /// The machine to which a probe has sent this request, if it takes the nodes in turn.
+    pub entrance: Option<usize>,
 }
 
 #[derive(Debug, Clone)]
@@ -43,7 +47,7 @@ impl Series {
                 gaps.retain(|gap| gap.length() >= SILENCE);
                 gaps
             }
-            Source::Application => self.failures(end),
+            Source::Application | Source::Invariant => self.failures(end),
         }
     }
 
@@ -95,6 +99,10 @@ impl Series {
         self.samples.iter().filter(|sample| sample.error.is_none())
     }
 
+    pub(crate) fn failed(&self) -> impl DoubleEndedIterator<Item = &Sample> {
+        self.samples.iter().filter(|sample| sample.error.is_some())
+    }
+
     /// The first error of an attempt that overlaps the period.
     pub(crate) fn error_in(&self, period: Period) -> Option<&str> {
         let mut inside = self
@@ -128,6 +136,7 @@ impl Series {
                 to: Duration::from_millis(second * 1000 + 10),
             },
             error: (outcome == 'x').then(|| "connection refused".to_owned()),
+            entrance: None,
         };
         Self {
             name: "web".to_owned(),

@@ -1,6 +1,7 @@
-//! Which machines a fault hits. A target is resolved when its fault begins, because leaders change.
+//! Which machines or pods a fault hits. A target is resolved when its fault begins, because leaders change.
 
 use crate::layout::{Duty, Layout, Leaders};
+use crate::pods::{Pod, Pods};
 use std::fmt;
 use std::str::FromStr;
 
@@ -23,21 +24,33 @@ pub enum Target {
     /// All machines of the named region. Without a name, regions are selected round-robin.
     Region(Option<String>),
     Machine(String),
+    Pods(Pods),
+    /// The machines that run these pods.
+    NodeOf(Pods),
 }
 
 const FORMS: &str = "leader, leader:store, leader:scheduler, leader:controllers, follower, minority, majority, \
-                     control-plane, server, node, region, region:NAME, machine:NAME";
+                     control-plane, server, node, region, region:NAME, machine:NAME, pod:SELECTOR, \
+                     pods:SELECTOR, lease:NAME, and the last three after `node-of:`";
 
 impl Target {
+    /// The pods that must be looked up to resolve this target.
+    pub fn pods(&self) -> Option<&Pods> {
+        match self {
+            Self::Pods(pods) | Self::NodeOf(pods) => Some(pods),
+            _ => None,
+        }
+    }
+
     /// Returns the machines that the target currently refers to. Where there are several candidates, `turn` selects
-    /// among them round-robin.
+    /// among them round-robin. `pods` are those that were chosen for [`Self::pods`].
     ///
     /// # Errors
     /// When the cluster has no such machine, or the leader is unknown.
     pub(crate) fn resolve(
         &self,
         layout: &Layout,
-        leaders: &Leaders,
+        (leaders, pods): (&Leaders, &[Pod]),
         turn: usize,
     ) -> Result<Vec<usize>, String> {
         let leader = |duty: Duty| {
@@ -78,6 +91,8 @@ impl Target {
             Self::Node => one(layout.nodes(), "node beside its servers"),
             Self::Region(name) => region(layout, name.as_deref(), turn),
             Self::Machine(name) => machine(layout, name),
+            Self::Pods(_) => Ok(Vec::new()),
+            Self::NodeOf(_) => Ok(pods.iter().map(|pod| pod.machine).collect()),
         }
     }
 }
@@ -117,7 +132,14 @@ impl FromStr for Target {
             Some((word, name)) => (word, Some(name)),
             None => (text, None),
         };
+        if let Some(pods) = name.and_then(|name| Pods::parse(word, name)) {
+            return pods.map(Self::Pods);
+        }
         Ok(match (word, name) {
+            ("node-of", Some(pods)) => match pods.parse()? {
+                Self::Pods(pods) => Self::NodeOf(pods),
+                other => return Err(format!("`node-of:` needs pods, not `{other}`")),
+            },
             ("leader", None | Some("store")) => Self::Leader(Duty::Store),
             ("leader", Some("scheduler")) => Self::Leader(Duty::Scheduler),
             ("leader", Some("controllers")) => Self::Leader(Duty::Controllers),
@@ -147,6 +169,8 @@ impl fmt::Display for Target {
             Self::Region(None) => f.write_str("region"),
             Self::Region(Some(name)) => write!(f, "region:{name}"),
             Self::Machine(name) => write!(f, "machine:{name}"),
+            Self::Pods(pods) => write!(f, "{pods}"),
+            Self::NodeOf(pods) => write!(f, "node-of:{pods}"),
         }
     }
 }
@@ -159,7 +183,7 @@ mod tests {
     /// Resolves a target to machine names, with the last store member as the leader.
     fn names(layout: &Layout, target: &str, turn: usize) -> Result<String, String> {
         let leaders = Leaders::from([(Duty::Store, *layout.stores().last().unwrap())]);
-        let machines = target.parse::<Target>()?.resolve(layout, &leaders, turn)?;
+        let machines = target.parse::<Target>()?.resolve(layout, (&leaders, &[]), turn)?;
         let names: Vec<&str> = machines
             .iter()
             .map(|machine| &layout.name(*machine)[5..])

@@ -62,6 +62,14 @@ pub(crate) fn shown(duration: Duration) -> String {
     }
 }
 
+/// Formats a duration so that [`parse_duration`] reads it: `20s`, `1500ms`.
+pub(crate) fn written(duration: Duration) -> String {
+    match duration.subsec_millis() {
+        0 => format!("{}s", duration.as_secs()),
+        _ => format!("{}ms", duration.as_millis()),
+    }
+}
+
 pub(crate) fn as_seconds<S: Serializer>(duration: &Duration, serializer: S) -> Result<S::Ok, S::Error> {
     serializer.serialize_f64((duration.as_secs_f64() * 1e3).round() / 1e3)
 }

@@ -224,7 +224,8 @@ impl Members {
         bail!(last.unwrap_or_else(|| "no member of the store is known".to_owned()))
     }
 
-    fn channel(&self, endpoint: &str) -> Channel {
+    /// Returns a channel to the member at `endpoint`.
+    pub fn channel(&self, endpoint: &str) -> Channel {
         support::grpc_channel(&self.env, endpoint, Some(self.tls.clone()))
     }
 }

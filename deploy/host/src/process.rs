@@ -55,6 +55,11 @@ impl Identity {
         Stat::read(self.pid).is_some_and(|stat| stat.start_time == self.start_time && stat.stopped)
     }
 
+    pub fn parent(self) -> Option<Self> {
+        let stat = Stat::read(self.pid).filter(|stat| stat.start_time == self.start_time)?;
+        Self::of(stat.parent)
+    }
+
     /// Sends `signal`. Does nothing if the process has exited.
     pub fn signal(self, signal: Signal) {
         if let Some(fd) = self.open() {
@@ -297,9 +302,7 @@ pub fn inhabitants(namespace: &str) -> Vec<Identity> {
     let Ok(inode) = std::fs::metadata(format!("/run/netns/{namespace}")).map(|m| m.ino()) else {
         return Vec::new();
     };
-    let parents: BTreeMap<i32, i32> = pids()
-        .filter_map(|pid| Some((pid, Stat::read(pid)?.parent)))
-        .collect();
+    let parents = parents();
     let inside: BTreeSet<i32> = parents
         .keys()
         .copied()
@@ -311,6 +314,29 @@ pub fn inhabitants(namespace: &str) -> Vec<Identity> {
         .into_iter()
         .filter(|pid| *pid != own)
         .filter_map(Identity::of)
+        .collect()
+}
+
+/// Returns the descendants of each of these processes, at one moment. A process that has exited has none.
+pub fn descendants(ancestors: &[Identity]) -> Vec<Vec<Identity>> {
+    let parents = parents();
+    let of = |ancestor: &Identity| {
+        let family = with_descendants(
+            BTreeSet::from_iter(ancestor.is_alive().then_some(ancestor.pid)),
+            &parents,
+        );
+        family
+            .into_iter()
+            .filter(|pid| *pid != ancestor.pid)
+            .filter_map(Identity::of)
+            .collect()
+    };
+    ancestors.iter().map(of).collect()
+}
+
+fn parents() -> BTreeMap<i32, i32> {
+    pids()
+        .filter_map(|pid| Some((pid, Stat::read(pid)?.parent)))
         .collect()
 }
 

@@ -47,7 +47,7 @@ pub enum Command {
     /// Inject faults into a local cluster, to see how it copes
     #[command(subcommand)]
     Fault(Fault),
-    /// Test a local cluster and your application under a series of faults
+    /// Test a local cluster and your application or operator under a series of faults
     #[command(subcommand)]
     Chaos(chaos::Command),
     /// Delay the packets of a local cluster; `up` and `fault` start it
@@ -120,6 +120,9 @@ pub struct Up {
     /// Give each store member of a new cluster with a topology its own disk, which faults can fill and slow down; such as 2Gi
     #[arg(long, value_name = "SIZE", value_parser = disk_size)]
     pub store_disk: Option<u32>,
+    /// Give each node of a new cluster a disk for its persistent volumes, which faults can hit; such as 2Gi
+    #[arg(long, value_name = "SIZE", value_parser = disk_size)]
+    pub volume_disk: Option<u32>,
     /// Create the cluster from a backup made by `trireme backup save`
     #[arg(long, value_name = "FILE", requires = "key_file", requires = "topology")]
     pub restore: Option<PathBuf>,
@@ -259,8 +262,12 @@ pub enum Fault {
     Loss(Loss),
     /// Slow down the disk of a store member; needs `up --store-disk`
     SlowDisk(SlowDisk),
-    /// Fill the disk of a store member; needs `up --store-disk`
+    /// Fill the disks of a machine; needs `up --store-disk` or `--volume-disk`
     FullDisk(Machines),
+    /// Make writes to the disks of a machine wait; needs `up --store-disk` or `--volume-disk`
+    HungDisk(Machines),
+    /// Kill a machine, and discard what it hasn't synced; needs `up --store-disk` or `--volume-disk`
+    PowerCut(Machines),
     /// End the faults of the given machines, or all faults, and start what was killed
     Heal(Healed),
 }

@@ -227,7 +227,7 @@ impl Cluster {
         let mut disks = self
             .profile
             .machines()
-            .filter_map(|machine| Disk::of(&self.profile, machine));
+            .flat_map(|machine| Disk::all_of(&self.profile, machine));
         disks.try_for_each(|disk| disk.mount())?;
         let mut machines = self.profile.machines();
         machines.try_for_each(|machine| machine::make(&self.profile, machine))
@@ -464,6 +464,18 @@ fn plan_places(profile: &mut Profile, options: &Up) -> anyhow::Result<()> {
             profile.ways_out()
         );
         ensure!(!is_new || profile.topology.is_some(), "{flag} needs a --topology");
+    }
+    if let Some(size) = options
+        .volume_disk
+        .filter(|size| profile.volume_disk_mib != Some(*size))
+    {
+        ensure!(
+            profile.machines().next().is_none(),
+            "cluster `{}` exists, and --volume-disk can't change; {}",
+            profile.name,
+            profile.ways_out()
+        );
+        profile.volume_disk_mib = Some(size);
     }
     let milliseconds = |round_trip: Duration| u64::try_from(round_trip.as_millis());
     profile.store_disk_mib = new_disks.or(profile.store_disk_mib);

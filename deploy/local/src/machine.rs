@@ -49,7 +49,7 @@ const SET_UP: &str = "\
     umount --lazy --quiet /run/netns || true\n\
     for name in netns calico cilium flannel istio-cni nri ztunnel; do\n\
     mkdir -p /run/$name; mount -t tmpfs -o mode=755 tmpfs /run/$name; done\n\
-    while [ $# -gt 0 ]; do mount --bind \"$1\" \"$2\"; shift 2; done";
+    while [ $# -gt 0 ]; do mount --rbind \"$1\" \"$2\"; shift 2; done";
 
 /// Creates the node's mount and UTS namespaces unless they exist.
 pub fn make(profile: &Profile, node: &Machine) -> anyhow::Result<()> {

@@ -83,6 +83,9 @@ pub struct Profile {
     /// The size of each store member's dedicated disk. With `None`, the members use the host's disk.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub store_disk_mib: Option<u32>,
+    /// The size of each node's disk for persistent volumes. With `None`, they are on the host's disk.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub volume_disk_mib: Option<u32>,
     /// Machines that each run the simulated nodes of one zone.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub simulators: Vec<Machine>,
@@ -239,6 +242,7 @@ impl Profile {
             cni: Cni::default(),
             regions: None,
             store_disk_mib: None,
+            volume_disk_mib: None,
             simulators: Vec::new(),
             simulated_nodes: None,
             large_pod_range: false,
@@ -633,6 +637,7 @@ mod tests {
             cni: Cni::default(),
             regions: None,
             store_disk_mib: None,
+            volume_disk_mib: None,
             simulators: Vec::new(),
             simulated_nodes: None,
             large_pod_range: false,

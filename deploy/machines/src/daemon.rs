@@ -28,7 +28,7 @@ use trireme_host::runtime;
 use trireme_roles::components;
 use trireme_roles::member::{self, REMOVED};
 use trireme_roles::supervisor::Supervisor;
-use trireme_roles::{balancer, server_label, threads, traces};
+use trireme_roles::{balancer, clock, server_label, threads, traces};
 
 /// Runs the component that `command` selects, until it exits.
 pub fn run(command: Command) -> anyhow::Result<ExitCode> {
@@ -147,7 +147,7 @@ pub async fn server(mut options: Server, cancel: CancellationToken) -> anyhow::R
     let known = members::known(&options.keys.pki)?;
     let mut store = None;
     if options.external.urls.is_empty() {
-        let member = Member::new(configuration::member(&options)?, Env::production());
+        let member = Member::new(configuration::member(&options)?, clock::env());
         store = member.as_ref().ok().and_then(Member::cluster).map(|id| id.0);
         if member.is_err() && !machine::moving(&options.keys.pki).exists() {
             // The store member failed to open, so start no other component. The API server would connect to the saved
@@ -278,7 +278,7 @@ pub async fn agent(options: Agent, cancel: CancellationToken) -> anyhow::Result<
             .labels
             .insert(server_label::SERVER_LABEL.to_owned(), String::new());
     }
-    let (env, stop) = (Env::production(), cancel.child_token());
+    let (env, stop) = (clock::env(), cancel.child_token());
     let (agent, since) = (options.clone(), env.clock.now());
     support::spawn(supervise("readiness check", move || {
         readiness::of_agent(agent.clone(), since)

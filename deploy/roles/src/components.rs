@@ -1,6 +1,6 @@
 //! Runs an API server, a scheduler or the controllers until they are cancelled.
 
-use crate::{certificate, threads};
+use crate::{certificate, clock, threads};
 use anyhow::Context as _;
 use apiserver_server::MoreMetrics;
 use controllers::ControllerManager;
@@ -60,7 +60,7 @@ pub async fn apiserver(
 /// Builds an API server from its flags and keys. No socket is opened yet.
 fn configured(options: &ApiServer) -> anyhow::Result<apiserver_server::ApiServer> {
     let pki = Pki::new(&options.keys.pki);
-    let server = apiserver_server::ApiServer::new(configuration::apiserver(options)?, Env::production())?
+    let server = apiserver_server::ApiServer::new(configuration::apiserver(options)?, clock::env())?
         .with_tolerations(options.tolerations.defaults())
         .with_budgets(crate::budgets::of_process(&options.api.budgets)?)
         .with_encryption_keys(&pki.encryption_keys()?)
@@ -126,7 +126,7 @@ pub async fn scheduler(
     metrics: Registry,
     cancel: CancellationToken,
 ) -> anyhow::Result<()> {
-    let env = Env::production();
+    let env = clock::env();
     let (mut config, client) = configuration::scheduler(&options, &env)?;
     config.lease_lane = Some(threads::lease_lane(&env, &client)?);
     Scheduler::new(config, env)
@@ -143,7 +143,7 @@ pub async fn controllers(
     cancel: CancellationToken,
 ) -> anyhow::Result<()> {
     let config = configuration::controllers(&options)?;
-    let env = Env::production();
+    let env = clock::env();
     let lane = threads::lease_lane(&env, &config.client)?;
     ControllerManager::new(config, env)?
         .with_lease_lane(lane)

@@ -6,6 +6,7 @@ mod after_restore;
 pub mod balancer;
 mod budgets;
 mod certificate;
+pub mod clock;
 pub mod components;
 pub mod member;
 pub mod server_label;

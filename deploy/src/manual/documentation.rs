@@ -40,10 +40,26 @@ fn commands(block: &str) -> Vec<Vec<String>> {
             let line = line.split("  #").next()?;
             let (_, typed) = line.split_once("# ").or_else(|| line.split_once("$ "))?;
             let start = typed.find("trireme ").filter(|at| !typed[..*at].contains('/'))?;
-            let command = typed[start..].split([')', '>', '|']).next()?;
-            Some(command.split_whitespace().map(str::to_owned).collect())
+            Some(words(&typed[start..]))
         })
         .collect()
+}
+
+/// Splits the first command of a line into words. What stands in single quotes is one word.
+fn words(line: &str) -> Vec<String> {
+    let mut words = Vec::new();
+    for (index, part) in line.split('\'').enumerate() {
+        if index % 2 == 1 {
+            words.push(part.to_owned());
+            continue;
+        }
+        let command = part.split([')', '>', '|']).next().unwrap_or_default();
+        words.extend(command.split_whitespace().map(str::to_owned));
+        if command != part {
+            break;
+        }
+    }
+    words
 }
 
 /// Returns the inline code spans of a page.

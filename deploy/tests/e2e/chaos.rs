@@ -1,5 +1,8 @@
 //! `trireme chaos run` on a cluster in three regions. One cluster serves all checks, because starting it takes longest.
 
+mod fleets;
+mod workloads;
+
 use crate::world::{World, succeed, text, wait};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
@@ -65,8 +68,24 @@ fn a_chaos_test_passes_with_three_replicas_and_names_the_fault_that_breaks_one()
     let report = report(&world);
     assert_eq!(report["verdict"], "passed");
     assert_eq!(report["faults"].as_array().map(Vec::len), Some(5));
+    workloads::a_fault_without_an_effect_gives_no_verdict(&world);
+    workloads::a_broken_invariant_is_shrunk_to_its_fault(&world);
     an_interrupted_run_heals(&world);
     regions_are_apart(&world);
+}
+
+/// `cargo xtask verdicts` does this for each kind of fault.
+#[test]
+fn bugs_of_an_operator_are_found_and_shrunk() {
+    let (fleets, flags) = (
+        fleets::Fleets::new("fleets"),
+        ["--max-recovery", "10s", "--settle", "2s"],
+    );
+    let said = fleets.finds("needs-event", "expired-watch", &flags);
+    assert!(
+        said.contains("blue-1: expected absent, found present") && said.contains("it gets 410"),
+        "{said}"
+    );
 }
 
 fn a_single_replica_fails(world: &World) {
@@ -125,7 +144,7 @@ fn a_single_replica_fails(world: &World) {
 }
 
 fn an_interrupted_run_heals(world: &World) {
-    let scenario = "{rest: 0s, faults: [{fault: cut, target: node, for: 1h}, {fault: pause, target: node, overlap: 0s, for: 1h}]}";
+    let scenario = "{rest: 0s, faults: [{fault: cut, target: node, for: 1h}, {fault: cut, target: 'pod:app=web', overlap: 0s, for: 1h}, {fault: pause, target: node, overlap: 0s, for: 1h}]}";
     let mut run = chaos(world, scenario, &[])
         .stdout(Stdio::null())
         .spawn()

@@ -96,39 +96,43 @@ impl Image {
 
     /// An archive for `trireme image load`.
     pub fn pack(self, name: &str, target: &Path) {
-        let layer = self.layer.into_inner().expect("a layer");
-        let config = json!({
-            "architecture": if cfg!(target_arch = "x86_64") { "amd64" } else { "arm64" },
-            "os": "linux",
-            "config": {"Env": ["PATH=/usr/sbin:/usr/bin:/sbin:/bin"]},
-            "rootfs": {"type": "layers", "diff_ids": [digest(&layer)]},
-        });
-        let config = config.to_string().into_bytes();
-        let manifest = json!({
-            "schemaVersion": 2,
-            "mediaType": "application/vnd.oci.image.manifest.v1+json",
-            "config": descriptor("application/vnd.oci.image.config.v1+json", &config),
-            "layers": [descriptor("application/vnd.oci.image.layer.v1.tar", &layer)],
-        });
-        let manifest = manifest.to_string().into_bytes();
-        let mut entry = descriptor("application/vnd.oci.image.manifest.v1+json", &manifest);
-        entry["annotations"] = json!({"io.containerd.image.name": name});
-        let index = json!({"schemaVersion": 2, "manifests": [entry]}).to_string();
-        let file = std::fs::File::create(target).expect("an archive");
-        let mut archive = tar::Builder::new(file);
-        let mut add = |path: &str, content: &[u8]| {
-            let mut header = tar::Header::new_gnu();
-            header.set_size(content.len() as u64);
-            header.set_mode(0o644);
-            archive.append_data(&mut header, path, content).expect("an entry");
-        };
-        add("oci-layout", br#"{"imageLayoutVersion":"1.0.0"}"#);
-        add("index.json", index.as_bytes());
-        for blob in [&layer, &config, &manifest] {
-            add(&format!("blobs/sha256/{}", &digest(blob)[7..]), blob);
-        }
-        archive.finish().expect("an archive");
+        pack_layer(&self.layer.into_inner().expect("a layer"), name, target);
     }
+}
+
+/// Writes an image archive whose only layer is this tar archive.
+pub fn pack_layer(layer: &[u8], name: &str, target: &Path) {
+    let config = json!({
+        "architecture": if cfg!(target_arch = "x86_64") { "amd64" } else { "arm64" },
+        "os": "linux",
+        "config": {"Env": ["PATH=/usr/sbin:/usr/bin:/sbin:/bin"]},
+        "rootfs": {"type": "layers", "diff_ids": [digest(layer)]},
+    });
+    let config = config.to_string().into_bytes();
+    let manifest = json!({
+        "schemaVersion": 2,
+        "mediaType": "application/vnd.oci.image.manifest.v1+json",
+        "config": descriptor("application/vnd.oci.image.config.v1+json", &config),
+        "layers": [descriptor("application/vnd.oci.image.layer.v1.tar", layer)],
+    });
+    let manifest = manifest.to_string().into_bytes();
+    let mut entry = descriptor("application/vnd.oci.image.manifest.v1+json", &manifest);
+    entry["annotations"] = json!({"io.containerd.image.name": name});
+    let index = json!({"schemaVersion": 2, "manifests": [entry]}).to_string();
+    let file = std::fs::File::create(target).expect("an archive");
+    let mut archive = tar::Builder::new(file);
+    let mut add = |path: &str, content: &[u8]| {
+        let mut header = tar::Header::new_gnu();
+        header.set_size(content.len() as u64);
+        header.set_mode(0o644);
+        archive.append_data(&mut header, path, content).expect("an entry");
+    };
+    add("oci-layout", br#"{"imageLayoutVersion":"1.0.0"}"#);
+    add("index.json", index.as_bytes());
+    for blob in [layer, &config, &manifest] {
+        add(&format!("blobs/sha256/{}", &digest(blob)[7..]), blob);
+    }
+    archive.finish().expect("an archive");
 }
 
 fn descriptor(media_type: &str, content: &[u8]) -> Value {

@@ -46,6 +46,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("quantity", &[]),
     ("kuberules", &["quantity"]),
     ("apiserver-definitions", &[]),
+    ("api-faults", &[]),
     ("delta", &[]),
     ("disk", &[]),
     ("duration", &[]),
@@ -147,6 +148,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "apiserver-server",
         &[
+            "api-faults",
             "http-client",
             "kuberules",
             "disk",
@@ -337,8 +339,12 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "support",
         ],
     ),
-    ("chaos-engine", &["duration", "support", "yaml"]),
-    ("tap", &[]),
+    (
+        "chaos-engine",
+        &["api-faults", "duration", "kuberules", "support", "yaml"],
+    ),
+    ("chaos-oracles", &["quantity", "support"]),
+    ("ioctls", &[]),
     ("results", &[]),
     ("xtask", &["disk", "results"]),
 ];
@@ -525,7 +531,7 @@ mod tests {
             ("scheduler/scheduler-core", "lib/quantity"),
             ("deploy/trireme-roles", "kvstore/kvstore-server"),
             ("deploy/trireme-machines", "deploy/trireme-roles"),
-            ("deploy/trireme-local", "deploy/tap"),
+            ("deploy/trireme-local", "deploy/ioctls"),
         ] {
             assert!(is_allowed(upper, lower, false), "{upper} -> {lower}");
             assert!(!is_allowed(lower, upper, true), "{lower} -> {upper}");

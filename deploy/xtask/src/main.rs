@@ -24,6 +24,7 @@ mod tables;
 mod test;
 mod tools;
 mod up;
+mod verdicts;
 mod verify;
 mod vm;
 
@@ -47,6 +48,7 @@ tasks:
   fuzz [--seconds N] [TARGET...]  fuzz the parsers, for 600 seconds each by default
   vm [SCENARIO...] test the package on Debian machines under QEMU; [--binary FILE] [--previous FILE] [--containers]; needs root
   addons [--binary FILE]  run the four add-ons from images of their real programs; needs root and micromamba
+  verdicts [TEST...]  check that chaos tests fail what is broken on purpose, and pass its repaired twin; needs root
   apidiff --binary FILE  compare the API's responses with kube-apiserver's; --help lists the options; needs root
   nodediff --binary FILE  compare the node agent with a kubelet; --help lists the options; needs root
   e2e conformance|beyond-conformance|slow-and-storage|csi-mock --binary FILE  run upstream's end-to-end tests;
@@ -94,6 +96,7 @@ fn run() -> anyhow::Result<()> {
         ["vm", rest @ ..] => vm::run(root, rest),
         ["addons"] => addons::run(root, None),
         ["addons", "--binary", file] => addons::run(root, Some(Path::new(file))),
+        ["verdicts", names @ ..] => verdicts::run(root, names),
         ["bench", rest @ ..] => bench::run(root, rest),
         ["tables"] => tables::run(root),
         ["package", options @ ..] => package::run(root, options),

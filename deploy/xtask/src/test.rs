@@ -89,12 +89,17 @@ pub fn quick(root: &Path) -> anyhow::Result<()> {
 
 /// Runs the tests with nextest. It gives each test its own process, so it can kill a test at its time limit.
 fn nextest(root: &Path, options: &[&str]) -> anyhow::Result<()> {
+    shell::run(command(root)?.args(options))
+}
+
+/// Returns the command that runs the workspace's tests.
+///
+/// # Errors
+/// When nextest can't be installed.
+pub fn command(root: &Path) -> anyhow::Result<Command> {
     let mut nextest = shell::in_workspace(tools::NEXTEST.find()?, root);
-    shell::run(
-        nextest
-            .args(["nextest", "run", "--locked", "--workspace"])
-            .args(options),
-    )
+    nextest.args(["nextest", "run", "--locked", "--workspace"]);
+    Ok(nextest)
 }
 
 /// Injects every known bug into the simulations, which must find it.

@@ -9,6 +9,7 @@ use crate::authn::{authenticate, impersonated};
 use crate::call::{Call, PLAIN, api_error_response, error_response};
 use crate::clients::{Claim, Load};
 use crate::diagnosis::{self, Diagnosis};
+use crate::faults::Faults;
 use crate::flow_control::{FlowController, Seat};
 use crate::health::{Health, is_health_check};
 use crate::heartbeats::Heartbeats;
@@ -24,6 +25,7 @@ use crate::user::UserInfo;
 use apiserver_core::routes::Route;
 use apiserver_core::{ApiError, RequestInfo};
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderName};
 use http::{HeaderValue, Method, Request, StatusCode};
 use hyper::body::Incoming;
@@ -77,6 +79,7 @@ pub(crate) struct HandlerChain {
     flow_controller: Arc<FlowController>,
     in_flight: InFlight,
     heartbeats: Heartbeats,
+    faults: Option<Faults>,
 }
 
 impl HandlerChain {
@@ -86,6 +89,7 @@ impl HandlerChain {
         more_metrics: Option<MoreMetrics>,
         audit: Option<Arc<AuditLog>>,
         history: Option<Arc<History>>,
+        faults: Option<Faults>,
     ) -> Self {
         Self {
             flow_controller: Arc::new(FlowController::new(&state.config.limits)),
@@ -95,6 +99,7 @@ impl HandlerChain {
             more_metrics,
             audit,
             history,
+            faults,
             metrics: Metrics::default(),
             health,
             state,
@@ -333,9 +338,17 @@ impl HandlerChain {
             user,
             peer,
         };
+        let faults = self.faults.as_ref();
         match target {
-            Some((resource, verb)) => within(timeout, Box::pin(dispatch(self, resource, verb, call))).await,
-            None => match self.health.page(&call) {
+            Some((resource, verb)) => {
+                let handle = |call| -> BoxFuture<'_, _> { Box::pin(dispatch(self, resource, verb, call)) };
+                let handling = match faults.and_then(|faults| faults.intercept(&call)) {
+                    Some(intercepted) => Box::pin(intercepted.serve(call, handle)),
+                    None => handle(call),
+                };
+                within(timeout, handling).await
+            }
+            None => match (self.health.page(&call)).or_else(|| faults?.control(&call, &state.cancel)) {
                 Some(page) => page,
                 None => within(timeout, crate::discovery::handle(state, &call)).await,
             },

@@ -1,4 +1,4 @@
-use crate::{Duty, Effect, Ending, Journal, Layout, Leaders, Machines, Plan, conduct};
+use crate::{Duty, Effect, Ending, Journal, Layout, Leaders, Machines, Plan, Record, Source, conduct};
 use futures::FutureExt as _;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -138,4 +138,41 @@ async fn every_way_out_heals() {
     fake.on_pause = || panic!("a bug");
     assert!(AssertUnwindSafe(fake.run(1000)).catch_unwind().await.is_err());
     assert_eq!(fake.last_call(), "7 heal");
+}
+
+/// Runs the scenario beside an observer whose attempt with this number fails, ten times a second.
+async fn observed(source: Source, fails: fn(u64) -> bool) -> (Ending, Record) {
+    let fake = Fake::new();
+    let series = fake.journal.add_series("web", source);
+    let observing = async {
+        for attempt in 0.. {
+            let from = fake.journal.now();
+            sleep(Duration::from_millis(100)).await;
+            fake.journal
+                .note(series, from, fails(attempt).then(|| "500".to_owned()));
+        }
+    };
+    tokio::select! {
+        ending = fake.run(1000) => (ending.unwrap(), fake.journal.record()),
+        () = observing => unreachable!(),
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_next_fault_waits_until_the_application_is_steady() {
+    let (ending, record) = observed(Source::Application, |attempt| attempt < 300 && attempt % 4 > 0).await;
+    assert_eq!((ending, record.incidents[2].at.as_secs()), (Ending::Finished, 35));
+    let (ending, record) = observed(Source::Application, |attempt| attempt % 40 == 0).await;
+    assert_eq!(
+        (ending, record.stays_broken, record.incidents.len()),
+        (Ending::Broken, true, 2)
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_fault_follows_a_failed_invariant_and_the_run_can_be_replayed() {
+    let (ending, record) = observed(Source::Invariant, |attempt| attempt == 80).await;
+    let (plan, numbers) = record.replay();
+    assert_eq!((ending, numbers), (Ending::Broken, vec![1, 2]));
+    assert_eq!(plan.lines()[1], "00:07.0 pause of leader:store for 3.0 s");
 }

@@ -1,21 +1,25 @@
-//! Plans that users write in YAML.
+//! Plans that users write in YAML, and that a failed run leaves behind.
 
 use super::{Pace, Plan, PlanError, Start, Step};
 use crate::fault::Fault;
 use crate::kind::Kind;
 use crate::layout::Layout;
+use crate::pods::Choice;
 use crate::target::Target;
-use crate::time::{LONGEST, parse_duration};
+use crate::time::{LONGEST, parse_duration, written};
 use serde::Deserialize;
+use serde_json::json;
 use std::time::Duration;
 
 /// The default pause before each fault and after the last one.
-const REST: Duration = Duration::from_secs(10);
+pub(super) const REST: Duration = Duration::from_secs(10);
 const DELAY: Duration = Duration::from_millis(100);
 /// The delay is limited because delayed packets are buffered in memory.
 const LONGEST_DELAY: Duration = Duration::from_secs(10);
 const LOSS_PERCENT: u8 = 10;
 const IOPS: u32 = 20;
+const SHIFT_SECONDS: i32 = 600;
+const SHORTEST: Duration = Duration::from_millis(100);
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -38,10 +42,19 @@ struct Entry {
     /// A number, with or without `%`.
     percent: Option<String>,
     iops: Option<u32>,
+    /// A duration that may be negative.
+    shift: Option<String>,
+    turn: Option<u16>,
 }
 
 fn percentage(text: &str) -> Option<u8> {
     yaml::from_slice(text.strip_suffix('%').unwrap_or(text).as_bytes()).ok()
+}
+
+fn seconds(text: &str) -> Option<i32> {
+    let (sign, amount) = text.strip_prefix('-').map_or((1, text), |amount| (-1, amount));
+    let seconds = i32::try_from(parse_duration(amount).ok()?.as_secs()).ok()?;
+    (seconds > 0).then_some(sign * seconds)
 }
 
 impl Plan {
@@ -81,21 +94,63 @@ impl Plan {
             return Err(PlanError::TooShort(once));
         }
         let rounds = (duration - rest).as_nanos() / pace.last_end.as_nanos();
-        let steps = (0..rounds).flat_map(|_| round.iter().cloned());
+        let turns = scenario.faults.iter().map(|entry| entry.turn);
+        let steps = (0..rounds).flat_map(|_| round.iter().cloned().zip(turns.clone()));
         Ok(Self {
             steps: in_turns(steps),
             duration,
+            is_drawn: false,
         })
+    }
+
+    /// Writes the plan as a scenario.
+    pub fn scenario(&self) -> String {
+        let lines = self
+            .steps
+            .iter()
+            .map(|step| format!("- {{{}}}\n", keys(step).join(", ")));
+        format!("faults:\n{}", lines.collect::<String>())
     }
 }
 
+fn keys(step: &Step) -> Vec<String> {
+    // JSON is also YAML.
+    let groups = step
+        .groups
+        .iter()
+        .map(|group| Vec::from_iter(group.iter().map(Target::to_string)));
+    let target = match &Vec::from_iter(groups)[..] {
+        [group] if group.len() == 1 => format!("target: {}", json!(group[0])),
+        groups => format!("groups: {}", json!(groups)),
+    };
+    let mut keys = vec![format!("fault: {}", step.fault.kind()), target];
+    let is_one_of_many = step
+        .pods()
+        .is_some_and(|pods| matches!(pods.choice, Choice::One(_)));
+    keys.extend(is_one_of_many.then(|| format!("turn: {}", step.turn)));
+    keys.extend(match step.fault {
+        Fault::Delay(delay) => Some(format!("delay: {}", written(delay))),
+        Fault::Loss(percent) => Some(format!("percent: {percent}")),
+        Fault::SlowDisk(iops) => Some(format!("iops: {iops}")),
+        Fault::Clock(seconds) => Some(format!("shift: {seconds}s")),
+        _ => None,
+    });
+    keys.push(format!("for: {}", written(step.lasts.max(SHORTEST))));
+    keys.push(match step.start {
+        Start::Rest(rest) => format!("rest: {}", written(rest)),
+        Start::Overlap(offset) => format!("overlap: {}", written(offset)),
+    });
+    keys
+}
+
 /// Gives steps with the same targets consecutive round-robin positions, so that three faults that target `node` hit
-/// three different nodes.
-fn in_turns(steps: impl Iterator<Item = Step>) -> Vec<Step> {
+/// three different nodes. A step may state its position instead.
+fn in_turns(steps: impl Iterator<Item = (Step, Option<u16>)>) -> Vec<Step> {
     let mut turns = std::collections::BTreeMap::new();
-    let with_turn = |step: Step| {
+    let with_turn = |(step, given): (Step, Option<u16>)| {
         let next = turns.entry(step.target()).or_insert(0);
-        let turn = std::mem::replace(next, *next + 1);
+        let turn = given.map_or(*next, usize::from);
+        *next = turn + 1;
         Step { turn, ..step }
     };
     steps.map(with_turn).collect()
@@ -112,7 +167,7 @@ impl Entry {
             (rest, None) => Start::Rest(rest.unwrap_or(usual_rest)),
         };
         let lasts = parse_duration(&self.lasts).map_err(|error| error.to_string())?;
-        if lasts < Duration::from_millis(100) {
+        if lasts < SHORTEST {
             return Err("`for` must be at least 100ms".to_owned());
         }
         let fault = self.fault()?;
@@ -131,6 +186,7 @@ impl Entry {
             ("delay", self.delay.is_some(), Kind::Delay),
             ("percent", self.percent.is_some(), Kind::Loss),
             ("iops", self.iops.is_some(), Kind::SlowDisk),
+            ("shift", self.shift.is_some(), Kind::Clock),
             ("groups", self.groups.is_some(), Kind::Partition),
         ] {
             if is_given && kind != owner {
@@ -148,6 +204,13 @@ impl Entry {
             Kind::OneWay => Ok(Fault::OneWay),
             Kind::Bridge => Ok(Fault::Bridge),
             Kind::FullDisk => Ok(Fault::FullDisk),
+            Kind::PowerCut => Ok(Fault::PowerCut),
+            Kind::HungDisk => Ok(Fault::HungDisk),
+            Kind::Dns => Ok(Fault::Dns),
+            Kind::Clock => match self.shift.as_deref().map_or(Some(SHIFT_SECONDS), seconds) {
+                Some(seconds) => Ok(Fault::Clock(seconds)),
+                None => refuse("`shift` must be between 1s and 24h, with `-` for a clock that is behind"),
+            },
             Kind::Delay => match optional(self.delay.as_deref())?.unwrap_or(DELAY) {
                 delay if delay.as_millis() > 0 && delay <= LONGEST_DELAY => Ok(Fault::Delay(delay)),
                 _ => refuse("`delay` must be between 1ms and 10s"),
@@ -233,6 +296,22 @@ faults:
     }
 
     #[test]
+    fn a_written_scenario_is_read_as_the_same_plan() {
+        let text = r#"
+faults:
+- {fault: delay, target: 'pod:shop/tier in (a, b)', turn: 2, delay: 250ms, for: 1500ms}
+- {fault: clock, target: leader, shift: -90s, overlap: 1s, for: 20s}
+- {fault: partition, groups: [[machine:server-1, node], [follower]], rest: 1s, for: 4s}
+- {fault: loss, target: 'node-of:lease:shop/leader', percent: 7, for: 4s}
+"#;
+        let plan = read(text, None).unwrap();
+        assert_eq!(read(&plan.scenario(), None).unwrap(), plan);
+        let alone = plan.keeping(&[1]);
+        assert_eq!(alone.lines(), ["00:10.0 clock -90 s of leader:store for 20.0 s"]);
+        assert_eq!(read(&alone.scenario(), None).unwrap(), alone);
+    }
+
+    #[test]
     fn a_percentage_may_have_its_sign() {
         let lines = |percent: &str| {
             let text = format!("faults: [{{fault: loss, target: node, for: 1s, percent: {percent}}}]");
@@ -268,6 +347,17 @@ faults:
             (
                 "fault: loss, target: node, for: 1s, percent: 100",
                 "between 1 and 99",
+            ),
+            ("fault: dns, target: node, for: 1s", "`dns` hits pods"),
+            ("fault: clock, target: 'pod:a=b', for: 1s", "node-of:"),
+            (
+                "fault: clock, target: node, shift: 0s, for: 1s",
+                "`shift` must be",
+            ),
+            ("fault: power-cut, target: node, for: 1s", "no disk of its own"),
+            (
+                "fault: partition, groups: [['pod:a=b'], [node]], for: 1s",
+                "only machines",
             ),
             ("fault: partition, groups: [[node], []], for: 1s", "each group"),
             (

@@ -18,6 +18,7 @@ const NODE_EVERY: usize = 3;
 const DELAY_MS: Range<u64> = 50..201;
 const LOSS_PERCENT: Range<u64> = 2..16;
 const IOPS: Range<u64> = 10..41;
+const SHIFT_SECONDS: Range<u64> = 5..601;
 /// The pause before a fault that must run alone. Such a fault runs alone even in a plan that allows overlaps.
 const ALONE: Duration = Duration::from_secs(2);
 
@@ -27,6 +28,8 @@ pub struct Draw {
     pub seed: u64,
     pub duration: Duration,
     pub kinds: Vec<Kind>,
+    /// What the faults hit. Without any, they hit the machines of the cluster.
+    pub targets: Vec<Target>,
     pub tempo: Tempo,
 }
 
@@ -34,19 +37,27 @@ pub struct Draw {
 pub struct Tempo {
     /// How long a fault lasts.
     pub lasts: Range<Duration>,
-    /// The time from the end of a fault to the start of the next one. If faults may overlap, it is measured from the
+    /// The time from the end of a fault to the start of the next one. With [`Overlap::Always`], it is measured from the
     /// start of the earlier fault instead.
     pub between: Range<Duration>,
-    pub overlap: bool,
+    pub overlap: Overlap,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Overlap {
+    Never,
+    /// Half of the faults that can begin during the previous one do so. They are the same faults as with `Never`.
+    Pairs,
+    Always,
 }
 
 impl Tempo {
-    /// Injects one fault at a time. The durations vary, so that only some faults last long enough for a failed node's
-    /// pods to be replaced.
-    pub const ONE_BY_ONE: Self = Self {
+    /// The tempo for users. The durations vary, so that only some faults last long enough for a failed node's pods to
+    /// be replaced.
+    pub const USUAL: Self = Self {
         lasts: Duration::from_secs(10)..Duration::from_secs(35),
         between: Duration::from_secs(5)..Duration::from_secs(10),
-        overlap: false,
+        overlap: Overlap::Pairs,
     };
 }
 
@@ -55,19 +66,62 @@ impl Kind {
     ///
     /// # Errors
     /// Fails with the reason if this kind of fault isn't possible in the cluster.
-    pub fn check(self, layout: &Layout) -> Result<(), PlanError> {
+    pub fn check(self, layout: &Layout, targets: &[Target]) -> Result<(), PlanError> {
+        let impossible = |reason: &str| PlanError::Impossible {
+            kind: self,
+            reason: reason.to_owned(),
+        };
         let reason = match (layout.impossible.get(&self), self) {
             (Some(reason), _) => reason,
+            (None, Self::KillAll | Self::Roll) if !targets.is_empty() => "it has its own targets",
+            (None, _) if !targets.is_empty() => {
+                let checked = targets.iter().map(|target| self.check_target(layout, target));
+                return checked
+                    .fold(Err(String::new()), Result::or)
+                    .map_err(|reason| impossible(&reason));
+            }
             (None, Self::Bridge | Self::Wipe) if layout.stores().len() < 3 => {
                 "it needs a store of three or more members"
             }
             (None, Self::Partition | Self::OneWay) if layout.machines.len() < 2 => "it needs two machines",
+            (None, Self::Dns) => "it needs a --target with pods",
             _ => return Ok(()),
         };
-        Err(PlanError::Impossible {
-            kind: self,
-            reason: reason.to_owned(),
-        })
+        Err(impossible(reason))
+    }
+
+    fn check_target(self, layout: &Layout, target: &Target) -> Result<(), String> {
+        let step = Step {
+            start: Start::Rest(Duration::ZERO),
+            fault: self.fault(&Random::seeded(0)),
+            groups: vec![vec![target.clone()]],
+            turn: 0,
+            lasts: Duration::ZERO,
+        };
+        step.check(layout)
+    }
+
+    fn fault(self, random: &Random) -> Fault {
+        match self {
+            Self::Kill | Self::KillAll => Fault::Kill,
+            Self::Restart | Self::Roll => Fault::Restart,
+            Self::Pause => Fault::Pause,
+            Self::Wipe => Fault::Wipe,
+            Self::Cut => Fault::Cut,
+            Self::Partition => Fault::Partition,
+            Self::OneWay => Fault::OneWay,
+            Self::Bridge => Fault::Bridge,
+            Self::Delay => Fault::Delay(Duration::from_millis(random.below(DELAY_MS))),
+            Self::Loss => Fault::Loss(random.below(LOSS_PERCENT) as u8),
+            Self::SlowDisk => Fault::SlowDisk(random.below(IOPS) as u32),
+            Self::FullDisk => Fault::FullDisk,
+            Self::PowerCut => Fault::PowerCut,
+            Self::HungDisk => Fault::HungDisk,
+            Self::Clock => {
+                Fault::Clock(random.below(SHIFT_SECONDS) as i32 * [-1, 1][random.below(0..2) as usize])
+            }
+            Self::Dns => Fault::Dns,
+        }
     }
 }
 
@@ -77,12 +131,22 @@ impl Plan {
     /// # Errors
     /// Fails if a kind of fault isn't possible in this cluster, or the run is too short for even one fault.
     pub fn of_seed(draw: &Draw, layout: &Layout) -> Result<Self, PlanError> {
-        draw.kinds.iter().try_for_each(|kind| kind.check(layout))?;
+        draw.kinds
+            .iter()
+            .try_for_each(|kind| kind.check(layout, &draw.targets))?;
         let (mut dealer, mut pace, mut steps) = (Dealer::new(draw, layout), Pace::default(), Vec::new());
+        let pairing = Random::seeded(!draw.seed);
         // The cluster is watched for a while after the last fault.
         let tail = draw.tempo.between.start;
         'dealing: while let Some(next) = dealer.next(steps.len()) {
-            for step in next {
+            for mut step in next {
+                if let Some(previous) = steps.last()
+                    && draw.tempo.overlap == Overlap::Pairs
+                    && may_overlap(previous, &step)
+                    && pairing.below(0..2) == 0
+                {
+                    step.start = Start::Overlap(within(&pairing, &(Duration::ZERO..previous.lasts / 2)));
+                }
                 pace.add(&step);
                 if pace.last_end + tail <= draw.duration {
                     steps.push(step);
@@ -96,8 +160,31 @@ impl Plan {
         Ok(Self {
             steps,
             duration: draw.duration,
+            is_drawn: true,
         })
     }
+}
+
+/// Whether an application that survives the loss of one node or pod has to survive both faults at once.
+fn may_overlap(first: &Step, second: &Step) -> bool {
+    let hits = |step: &Step, is_such: fn(&Target) -> bool| step.groups.iter().flatten().all(is_such);
+    let of_plane = |step| {
+        hits(step, |target| {
+            matches!(
+                target,
+                Target::Leader(_) | Target::Follower | Target::Minority | Target::Server
+            )
+        })
+    };
+    let of_node = |step| hits(step, |target| *target == Target::Node);
+    let is_harmless = |step: &Step| step.fault.is_mild() && !matches!(step.fault, Fault::Loss(_));
+    let are_apart = (of_plane(first) && of_node(second)) || (of_node(first) && of_plane(second));
+    matches!(first.start, Start::Rest(_))
+        && [first, second]
+            .iter()
+            .all(|step| !step.lasts.is_zero() && step.fault != Fault::Wipe)
+        && first.fault.kind() != second.fault.kind()
+        && (are_apart || is_harmless(first) || is_harmless(second))
 }
 
 struct Deck<T> {
@@ -130,6 +217,8 @@ struct Dealer<'a> {
     kinds_for_nodes: Deck<Kind>,
     targets: Deck<Target>,
     targets_with_disks: Deck<Target>,
+    /// Each target that the user gave, with each kind that can hit it.
+    given: Deck<(Kind, Target)>,
     /// The round-robin position of each target. Faults that take down all pods of a machine use a separate counter, so
     /// that every node gets such a fault early in the run.
     turns: BTreeMap<(String, bool), usize>,
@@ -140,6 +229,11 @@ impl<'a> Dealer<'a> {
         let mut kinds = draw.kinds.clone();
         kinds.sort_unstable();
         kinds.dedup();
+        let pairs = draw
+            .targets
+            .iter()
+            .flat_map(|target| kinds.iter().map(|kind| (*kind, target.clone())));
+        let given = Deck::of(pairs.filter(|(kind, target)| kind.check_target(layout, target).is_ok()));
         let members = layout.stores().len();
         let mut with_disks = vec![Target::Leader(Duty::Store)];
         with_disks.extend((members > 1).then_some(Target::Follower));
@@ -151,12 +245,8 @@ impl<'a> Dealer<'a> {
         }
         targets.extend((layout.regions().len() > 1).then_some(Target::Region(None)));
         let for_nodes = kinds.iter().copied().filter(|kind| {
-            use Kind::{Cut, Delay, Kill, Loss, OneWay, Partition, Pause, Restart};
-            !layout.nodes().is_empty()
-                && matches!(
-                    kind,
-                    Kill | Restart | Pause | Cut | Partition | OneWay | Delay | Loss
-                )
+            use Kind::{Bridge, KillAll, Roll};
+            !matches!(kind, Bridge | KillAll | Roll) && kind.check_target(layout, &Target::Node).is_ok()
         });
         Self {
             random: Random::seeded(draw.seed),
@@ -166,6 +256,7 @@ impl<'a> Dealer<'a> {
             kinds: Deck::of(kinds),
             targets: Deck::of(targets),
             targets_with_disks: Deck::of(with_disks),
+            given,
             turns: BTreeMap::new(),
         }
     }
@@ -173,6 +264,10 @@ impl<'a> Dealer<'a> {
     /// Picks the plan's next steps at random. `dealt` is the number of steps so far. Returns `None` if there is no kind
     /// of fault left to pick.
     fn next(&mut self, dealt: usize) -> Option<Vec<Step>> {
+        if !self.given.all.is_empty() {
+            let (kind, target) = self.given.deal(&self.random)?;
+            return Some(vec![self.step(kind, target)]);
+        }
         if dealt % NODE_EVERY == 1
             && let Some(kind) = self.kinds_for_nodes.deal(&self.random)
         {
@@ -183,7 +278,12 @@ impl<'a> Dealer<'a> {
             Kind::Roll => return Some(self.roll()),
             Kind::KillAll => Target::ControlPlane,
             Kind::Bridge => Target::Leader(Duty::Store),
-            Kind::Wipe | Kind::SlowDisk | Kind::FullDisk => self.targets_with_disks.deal(&self.random)?,
+            Kind::Wipe | Kind::SlowDisk | Kind::FullDisk | Kind::HungDisk | Kind::PowerCut => {
+                // Only the nodes may have disks of their own.
+                let member = self.targets_with_disks.deal(&self.random)?;
+                let has_disk = kind.check_target(self.layout, &member).is_ok();
+                if has_disk { member } else { Target::Node }
+            }
             _ => self.targets.deal(&self.random)?,
         };
         let mut step = self.step(kind, target);
@@ -210,27 +310,14 @@ impl<'a> Dealer<'a> {
 
     fn step(&mut self, kind: Kind, target: Target) -> Step {
         let random = &self.random;
-        let fault = match kind {
-            Kind::Kill | Kind::KillAll => Fault::Kill,
-            Kind::Restart | Kind::Roll => Fault::Restart,
-            Kind::Pause => Fault::Pause,
-            Kind::Wipe => Fault::Wipe,
-            Kind::Cut => Fault::Cut,
-            Kind::Partition => Fault::Partition,
-            Kind::OneWay => Fault::OneWay,
-            Kind::Bridge => Fault::Bridge,
-            Kind::Delay => Fault::Delay(Duration::from_millis(random.below(DELAY_MS))),
-            Kind::Loss => Fault::Loss(random.below(LOSS_PERCENT) as u8),
-            Kind::SlowDisk => Fault::SlowDisk(random.below(IOPS) as u32),
-            Kind::FullDisk => Fault::FullDisk,
-        };
-        let takes_pods = matches!(fault, Fault::Kill | Fault::Pause | Fault::Cut);
+        let fault = kind.fault(random);
+        let takes_pods = matches!(fault, Fault::Kill | Fault::Pause | Fault::Cut | Fault::PowerCut);
         let turn = self.turns.entry((target.to_string(), takes_pods));
         let turn = turn.or_insert_with(|| random.below(0..1 << 16) as usize);
         *turn += 1;
         let between = within(random, &self.tempo.between);
         Step {
-            start: if self.tempo.overlap {
+            start: if self.tempo.overlap == Overlap::Always {
                 Start::Overlap(between)
             } else {
                 Start::Rest(between)
@@ -251,7 +338,7 @@ fn within(random: &Random, range: &Range<Duration>) -> Duration {
 
 #[cfg(test)]
 mod tests {
-    use crate::{Draw, Fault, Kind, Layout, Plan, Start, Target, Tempo};
+    use crate::{Draw, Fault, Kind, Layout, Overlap, Plan, Start, Step, Target, Tempo};
     use std::collections::BTreeSet;
     use std::time::Duration;
 
@@ -259,8 +346,12 @@ mod tests {
         Draw {
             seed,
             duration: Duration::from_secs(60 * minutes),
-            kinds: Kind::ALL.into_iter().filter(|kind| *kind != Kind::Roll).collect(),
-            tempo: Tempo::ONE_BY_ONE,
+            kinds: Kind::ALL
+                .into_iter()
+                .filter(|kind| !matches!(kind, Kind::Roll | Kind::Dns))
+                .collect(),
+            targets: Vec::new(),
+            tempo: Tempo::USUAL,
         }
     }
 
@@ -279,7 +370,7 @@ mod tests {
             let steps = Plan::of_seed(&draw(seed, 20), layout).unwrap().steps;
             assert!(steps.iter().all(|step| step.check(layout).is_ok()), "seed {seed}");
             let kinds: BTreeSet<Kind> = steps.iter().map(|step| step.fault.kind()).collect();
-            assert_eq!(kinds.len(), 12, "seed {seed}");
+            assert_eq!(kinds.len(), 15, "seed {seed}");
             let lost = steps.iter().filter(|step| {
                 step.groups == [[Target::Node]]
                     && matches!(step.fault, Fault::Kill | Fault::Pause | Fault::Cut)
@@ -290,9 +381,55 @@ mod tests {
     }
 
     #[test]
+    fn overlaps_change_only_when_faults_begin_and_never_take_two_nodes_away() {
+        let layout = Layout::stacked(3);
+        for seed in 0..50 {
+            let (paired, mut single) = (
+                Plan::of_seed(&draw(seed, 20), &layout).unwrap().steps,
+                draw(seed, 20),
+            );
+            single.tempo.overlap = Overlap::Never;
+            let single = Plan::of_seed(&single, &layout).unwrap().steps;
+            assert!(
+                paired
+                    .iter()
+                    .zip(&single)
+                    .all(|(a, b)| a.to_string() == b.to_string())
+            );
+            let pairs = Vec::from_iter(
+                paired
+                    .windows(2)
+                    .filter(|pair| matches!(pair[1].start, Start::Overlap(_))),
+            );
+            let takes_node = |step: &Step| {
+                matches!(step.groups[0][0], Target::Node | Target::Region(_)) && !step.fault.is_mild()
+            };
+            assert!(
+                !pairs.is_empty() && !pairs.iter().any(|pair| pair.iter().all(takes_node)),
+                "seed {seed}"
+            );
+        }
+    }
+
+    #[test]
+    fn given_targets_get_the_kinds_that_can_hit_them() {
+        let mut draw = draw(1, 10);
+        draw.targets = ["pod:app=db", "node-of:pod:app=db"]
+            .map(|target| target.parse().unwrap())
+            .into();
+        draw.kinds = vec![Kind::Dns, Kind::Clock, Kind::Kill];
+        let steps = Plan::of_seed(&draw, &Layout::stacked(3)).unwrap().steps;
+        let pairs = steps
+            .iter()
+            .map(|step| format!("{} {}", step.fault.kind(), &step.target()[..3]));
+        let pairs = Vec::from_iter(BTreeSet::from_iter(pairs));
+        assert_eq!(pairs, ["clock nod", "dns pod", "kill nod", "kill pod"]);
+    }
+
+    #[test]
     fn a_disk_is_wiped_once_and_alone() {
         let mut draw = draw(1, 60);
-        draw.tempo.overlap = true;
+        draw.tempo.overlap = Overlap::Always;
         let mut steps = Plan::of_seed(&draw, &Layout::stacked(3)).unwrap().steps;
         steps.retain(|step| step.fault == Fault::Wipe);
         assert!(matches!(&steps[..], [step] if matches!(step.start, Start::Rest(_))));

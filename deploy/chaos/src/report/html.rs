@@ -1,5 +1,6 @@
 //! The HTML report: a self-contained page without scripts.
 
+use super::promises::Violation;
 use super::text::COLUMNS;
 use super::{Report, escaped, timeline};
 use crate::time::{clock, shown};
@@ -58,13 +59,8 @@ check, in its full length. Both count for a fault until the next one begins.</p>
 
     fn promise_table(&self) -> String {
         let rows = self.promises.iter().map(|promise| {
-            let mut detail = promise.detail.clone();
-            detail.extend(
-                promise
-                    .violations
-                    .iter()
-                    .map(|violation| format!("\n{}", violation.message)),
-            );
+            let lines = promise.violations.iter().flat_map(Violation::lines);
+            let detail = Vec::from_iter(std::iter::once(promise.detail.clone()).chain(lines)).join("\n");
             let outcome = promise.outcome.word();
             row(outcome, &[outcome.to_owned(), promise.name.clone(), detail])
         });

@@ -1,41 +1,47 @@
 //! The report for CI systems: one test case for each guarantee that a run checks. A guarantee that couldn't be checked
 //! is reported as an error, so that CI doesn't count it as passed.
 
-use super::promises::{Outcome, Promise};
+use super::promises::{Outcome, Promise, Violation};
 use super::{Report, escaped};
+use std::time::Duration;
 
 impl Report {
     /// The report as JUnit XML.
     pub fn junit(&self) -> String {
-        let count = |outcome| {
-            self.promises
-                .iter()
-                .filter(|promise| promise.outcome == outcome)
-                .count()
-        };
-        let totals = format!(
-            r#"tests="{}" failures="{}" errors="{}" time="{:.3}""#,
-            self.promises.len(),
-            count(Outcome::Broken),
-            count(Outcome::Unchecked),
-            self.duration.as_secs_f64()
-        );
-        let class = format!("chaos.{}", escaped(&self.setting.cluster));
-        let cases: String = self
-            .promises
+        let setting = &self.setting;
+        suite(
+            [&setting.cluster, &setting.plan, &setting.started],
+            self.duration,
+            &self.promises,
+        )
+    }
+}
+
+pub(crate) fn suite([cluster, plan, started]: [&str; 3], duration: Duration, promises: &[Promise]) -> String {
+    let count = |outcome| {
+        promises
             .iter()
-            .map(|promise| case(&class, promise))
-            .collect();
-        let (plan, started) = (escaped(&self.setting.plan), escaped(&self.setting.started));
-        format!(
-            r#"<?xml version="1.0" encoding="UTF-8"?>
+            .filter(|promise| promise.outcome == outcome)
+            .count()
+    };
+    let totals = format!(
+        r#"tests="{}" failures="{}" errors="{}" time="{:.3}""#,
+        promises.len(),
+        count(Outcome::Broken),
+        count(Outcome::Unchecked),
+        duration.as_secs_f64()
+    );
+    let class = format!("chaos.{}", escaped(cluster));
+    let cases: String = promises.iter().map(|promise| case(&class, promise)).collect();
+    let (plan, started) = (escaped(plan), escaped(started));
+    format!(
+        r#"<?xml version="1.0" encoding="UTF-8"?>
 <testsuites {totals}>
   <testsuite name="trireme chaos: {plan}" timestamp="{started}" {totals}>
 {cases}  </testsuite>
 </testsuites>
 "#
-        )
-    }
+    )
 }
 
 fn case(class: &str, promise: &Promise) -> String {
@@ -43,7 +49,8 @@ fn case(class: &str, promise: &Promise) -> String {
     let messages: Vec<String> = promise
         .violations
         .iter()
-        .map(|violation| escaped(&violation.message))
+        .flat_map(Violation::lines)
+        .map(|line| escaped(&line))
         .collect();
     let body = match (promise.outcome, messages.first()) {
         (Outcome::Unchecked, _) => format!(r#"<error message="{detail}"/>"#),

@@ -1,7 +1,7 @@
 //! The guarantees ("promises") that a run checks, and the attribution of violations to faults.
 
-use super::{Durability, Rules};
-use crate::journal::{Incident, Record};
+use super::{Durability, Rules, application};
+use crate::journal::{Finding, Incident, Judgement, Record};
 use crate::layout::Layout;
 use crate::quorum;
 use crate::series::{Series, Source, UNDER_WAY};
@@ -32,6 +32,8 @@ pub struct Violation {
     pub message: String,
     /// The numbers of the faults that the violation is attributed to.
     pub faults: Vec<usize>,
+    /// What may explain the violation.
+    pub evidence: Vec<String>,
 }
 
 pub fn evaluate(
@@ -42,14 +44,39 @@ pub fn evaluate(
     cut_short: Option<&str>,
 ) -> Vec<Promise> {
     let mut promises = vec![writes_are_kept(record, durability)];
-    let of_series = |series| is_available(rules, layout, record, series);
-    promises.extend(record.series.iter().map(of_series));
+    for series in &record.series {
+        match series.source {
+            Source::Writes => promises.push(is_available(rules, layout, record, series)),
+            Source::Application => promises.extend([
+                is_available(rules, layout, record, series),
+                application::mostly_succeeds(rules, record, series),
+                application::recovers(rules, record, series),
+            ]),
+            Source::Invariant => promises.push(application::never_fails(record, series)),
+        }
+    }
+    promises.extend(record.findings.iter().map(of_finding));
     promises.extend([recovers(rules, record), is_complete(record, cut_short)]);
     promises
 }
 
+fn of_finding(Finding { promise, result }: &Finding) -> Promise {
+    match result {
+        Judgement::Kept(detail) => Promise::checked(promise, detail.clone(), Vec::new()),
+        Judgement::Unchecked(reason) => Promise::unchecked(promise, reason),
+        Judgement::Broken(what) => {
+            let violation = Violation {
+                message: what.clone(),
+                faults: Vec::new(),
+                evidence: Vec::new(),
+            };
+            Promise::checked(promise, "an invariant doesn't hold".to_owned(), vec![violation])
+        }
+    }
+}
+
 impl Promise {
-    fn checked(name: &str, detail: String, violations: Vec<Violation>) -> Self {
+    pub(crate) fn checked(name: &str, detail: String, violations: Vec<Violation>) -> Self {
         Self {
             name: name.to_owned(),
             outcome: if violations.is_empty() {
@@ -62,7 +89,7 @@ impl Promise {
         }
     }
 
-    fn unchecked(name: &str, reason: &str) -> Self {
+    pub(crate) fn unchecked(name: &str, reason: &str) -> Self {
         Self {
             outcome: Outcome::Unchecked,
             ..Self::checked(name, reason.to_owned(), Vec::new())
@@ -71,7 +98,7 @@ impl Promise {
 }
 
 impl Violation {
-    fn new(what: &str, relation: &str, faults: &[&Incident]) -> Self {
+    pub(crate) fn new(what: &str, relation: &str, faults: &[&Incident]) -> Self {
         let names: Vec<String> = faults.iter().map(ToString::to_string).collect();
         Self {
             message: match &names[..] {
@@ -79,10 +106,17 @@ impl Violation {
                 names => format!("{what}, {relation} {}", names.join(" and ")),
             },
             faults: faults.iter().map(|fault| fault.number).collect(),
+            evidence: Vec::new(),
         }
     }
 
-    fn at(what: &str, onset: Period, incidents: &[Incident]) -> Self {
+    /// The message, and below it the evidence.
+    pub(crate) fn lines(&self) -> impl Iterator<Item = String> {
+        let evidence = self.evidence.iter().map(|line| format!("  {line}"));
+        std::iter::once(self.message.clone()).chain(evidence)
+    }
+
+    pub(crate) fn at(what: &str, onset: Period, incidents: &[Incident]) -> Self {
         let (relation, faults) = causes(onset, incidents);
         Self::new(what, relation, &faults)
     }
@@ -148,7 +182,7 @@ fn is_available(rules: &Rules, layout: &Layout, record: &Record, series: &Series
             let name = format!("{} go on while a majority is connected", series.name);
             (name, rules.max_stall, stalls)
         }
-        Source::Application => {
+        Source::Application | Source::Invariant => {
             let name = format!("{} stays available", series.name);
             (name, rules.max_outage, series.outages(record.end))
         }
@@ -157,7 +191,10 @@ fn is_available(rules: &Rules, layout: &Layout, record: &Record, series: &Series
         let error = series.error_in(*outage).map(|error| format!(" ({error})"));
         let (length, from) = (shown(outage.length()), clock(outage.from));
         let what = format!("no success for {length} from {from}{}", error.unwrap_or_default());
-        Violation::at(&what, series.onset(*outage), &record.incidents)
+        Violation {
+            evidence: application::evidence(record, series, *outage),
+            ..Violation::at(&what, series.onset(*outage), &record.incidents)
+        }
     };
     let too_long = outages.iter().filter(|outage| outage.length() > limit);
     let violations: Vec<Violation> = too_long.map(violation).collect();
@@ -208,13 +245,26 @@ fn recovers(rules: &Rules, record: &Record) -> Promise {
     )
 }
 
+/// A fault that had no effect isn't counted. A seed may draw such a fault, but each fault of a scenario must count.
 fn is_complete(record: &Record, cut_short: Option<&str>) -> Promise {
     const NAME: &str = "every planned fault is injected";
-    match (cut_short, record.skipped.first()) {
-        (Some(reason), _) => Promise::unchecked(NAME, reason),
-        (None, Some((number, reason))) => {
-            Promise::unchecked(NAME, &format!("fault {number} was left out: {reason}"))
+    if let Some(reason) = cut_short {
+        return Promise::unchecked(NAME, reason);
+    }
+    let skipped = record.skipped.iter();
+    let mut idle =
+        Vec::from_iter(skipped.map(|(number, reason)| format!("fault {number} was left out: {reason}")));
+    let mut counted = 0;
+    for incident in &record.incidents {
+        match &incident.without_effect {
+            Some(reason) => idle.push(format!("fault {} had no effect: {reason}", incident.number)),
+            None => counted += 1,
         }
-        (None, None) => Promise::checked(NAME, format!("{} in all", record.incidents.len()), Vec::new()),
+    }
+    match idle.first() {
+        None => Promise::checked(NAME, format!("{counted} in all"), Vec::new()),
+        // Most of a seed's faults must count too, or a wrong target would pass.
+        Some(first) if !record.is_drawn || counted < idle.len() => Promise::unchecked(NAME, first),
+        Some(_) => Promise::checked(NAME, format!("{counted} count; {}", idle.join("; ")), Vec::new()),
     }
 }

@@ -37,6 +37,7 @@ fn evaluate(record: Record, durability: &Durability, cut_short: Option<&str>) ->
             max_outage: limit,
             max_stall: limit,
             max_recovery: limit,
+            min_success: None,
         },
     };
     Report::new(setting, &Layout::stacked(3), record, durability, cut_short)
@@ -97,7 +98,7 @@ fn a_long_outage_names_its_fault() {
         report.faults.iter().map(|fault| fault.blamed).collect::<Vec<_>>(),
         [false, true]
     );
-    assert!(report.junit().contains(r#"tests="5" failures="1" errors="0""#));
+    assert!(report.junit().contains(r#"tests="7" failures="1" errors="0""#));
 }
 
 #[test]
@@ -184,5 +185,89 @@ fn the_text_of_users_stays_text() {
     for output in [report.html(), report.junit()] {
         assert!(!output.contains("<b>") && !output.contains('\u{1b}'), "{output}");
         assert!(output.contains("&lt;b&gt;&quot;a&quot; &amp; &#39;b&#39;"));
+    }
+}
+
+/// A run with one fault from second 2 to 22, which has settled at second 25 if the application has recovered.
+fn one_fault(probes: &str, has_recovered: bool) -> Record {
+    let mut record = record(WELL, probes);
+    record.incidents = vec![Incident::kill(&Layout::stacked(3), 1, 3, 2..22)];
+    record.incidents[0].settled = has_recovered.then_some(Duration::from_secs(25));
+    record.stays_broken = !has_recovered;
+    record
+}
+
+#[test]
+fn three_failures_of_four_fail_unless_they_went_to_the_node_that_was_down() {
+    let mut record = one_fault("..xxx.xxx.xxx.xxx.xxx.........", true);
+    record.observations = vec![(Duration::from_secs(3), "pod a/b isn't ready".to_owned())];
+    let report = evaluate(record.clone(), &KEPT, None);
+    assert!(
+        violations(&report)[0].starts_with("only 6 of 18 attempts succeeded (33.3%), during fault 1,"),
+        "{report}"
+    );
+    let evidence = "  15 times: connection refused\n             00:03.0 pod a/b isn't ready\n";
+    assert!(report.to_string().contains(evidence), "{report}");
+    for sample in record.series[1]
+        .samples
+        .iter_mut()
+        .filter(|sample| sample.error.is_some())
+    {
+        sample.entrance = Some(3);
+    }
+    assert_eq!(evaluate(record, &KEPT, None).verdict, Verdict::Passed);
+}
+
+#[test]
+fn no_attempt_may_fail_after_the_recovery_or_after_its_time() {
+    let report = evaluate(one_fault("...........................x..", true), &KEPT, None);
+    assert!(
+        violations(&report)[0].starts_with("1 of 5 attempts failed after the recovery, from 00:27.0"),
+        "{report}"
+    );
+    let report = evaluate(one_fault("......................x..x..x.", false), &KEPT, None);
+    assert!(
+        violations(&report)[0].starts_with("3 of 8 attempts failed without recovering within 5.0 s"),
+        "{report}"
+    );
+    let report = evaluate(one_fault("......................x.......", true), &KEPT, None);
+    assert_eq!(report.verdict, Verdict::Passed);
+}
+
+#[test]
+fn an_invariant_may_not_fail_once() {
+    let mut record = one_fault(WELL, true);
+    record
+        .series
+        .push(Series::sketch(Source::Invariant, "....x....."));
+    let report = evaluate(record, &KEPT, None);
+    assert!(
+        violations(&report)[0].contains("at 00:04.0 (connection refused), caused by fault 1,"),
+        "{report}"
+    );
+}
+
+#[test]
+fn a_fault_without_an_effect_is_not_counted_as_survived() {
+    for (is_drawn, idle, verdict) in [
+        (false, 1, Verdict::Incomplete),
+        (true, 1, Verdict::Passed),
+        (true, 2, Verdict::Incomplete),
+    ] {
+        let mut record = Record {
+            is_drawn,
+            ..record(WELL, WELL)
+        };
+        for incident in &mut record.incidents[..idle] {
+            incident.without_effect = Some("it sent no query".to_owned());
+        }
+        let report = evaluate(record, &KEPT, None);
+        assert_eq!(report.verdict, verdict);
+        assert!(
+            report
+                .to_string()
+                .contains("fault 1 had no effect: it sent no query"),
+            "{report}"
+        );
     }
 }

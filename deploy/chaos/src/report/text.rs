@@ -1,12 +1,12 @@
 //! The report for the terminal.
 
-use super::promises::Outcome;
+use super::promises::{Outcome, Promise, Violation};
 use super::{FaultFigures, Report, Verdict};
 use crate::journal::Problem;
 use crate::time::{clock, shown};
 use std::fmt;
 
-pub const COLUMNS: [&str; 9] = [
+pub const COLUMNS: [&str; 10] = [
     "#",
     "at",
     "fault",
@@ -14,13 +14,14 @@ pub const COLUMNS: [&str; 9] = [
     "lasted",
     "write gap",
     "outage",
+    "successes",
     "recovery",
     "machines",
 ];
 
 impl FaultFigures {
     /// Returns the fault's row for a table with [`COLUMNS`].
-    pub(super) fn cells(&self) -> [String; 9] {
+    pub(super) fn cells(&self) -> [String; 10] {
         let optional = |figure: Option<_>| figure.map_or_else(|| "-".to_owned(), shown);
         [
             self.number.to_string(),
@@ -30,8 +31,10 @@ impl FaultFigures {
             shown(self.period.length()),
             shown(self.write_gap),
             optional(self.outage),
+            self.successes
+                .map_or_else(|| "-".to_owned(), |percent| format!("{percent}%")),
             optional(self.recovery),
-            self.machines.join(", "),
+            self.machines.join(", ") + self.without_effect.as_ref().map_or("", |_| " (no effect)"),
         ]
     }
 }
@@ -40,7 +43,7 @@ impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut rows = vec![COLUMNS.map(str::to_owned)];
         rows.extend(self.faults.iter().map(FaultFigures::cells));
-        let widths: [usize; 9] =
+        let widths: [usize; 10] =
             std::array::from_fn(|column| rows.iter().map(|row| row[column].len()).max().unwrap_or(0));
         for row in &rows {
             let cells = row
@@ -66,19 +69,16 @@ impl fmt::Display for Report {
             }
             writeln!(f)?;
         }
-        for promise in &self.promises {
-            writeln!(
-                f,
-                "{:<10} {}: {}",
-                promise.outcome.word(),
-                promise.name,
-                promise.detail
-            )?;
-            for violation in &promise.violations {
-                writeln!(f, "{:<10} {}", "", violation.message)?;
-            }
-        }
+        self.promises.iter().try_for_each(|promise| promise.fmt(f))?;
         write!(f, "\n{} after {}", self.verdict.word(), shown(self.duration))
+    }
+}
+
+impl fmt::Display for Promise {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "{:<10} {}: {}", self.outcome.word(), self.name, self.detail)?;
+        let mut lines = self.violations.iter().flat_map(Violation::lines);
+        lines.try_for_each(|line| writeln!(f, "{:<10} {line}", ""))
     }
 }
 
@@ -93,7 +93,7 @@ impl Outcome {
 }
 
 impl Verdict {
-    pub(super) fn word(self) -> &'static str {
+    pub(crate) fn word(self) -> &'static str {
         match self {
             Self::Passed => "PASSED",
             Self::Failed => "FAILED",

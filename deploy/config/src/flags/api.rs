@@ -122,6 +122,7 @@ impl ApiSettings {
             jwks_uri: self.service_account_jwks_uri.clone(),
         };
         let server = server.with_disabled(self.disable.as_slice().into());
+        let server = server.with_faults(self.api_faults);
         self.history
             .apply(server.with_token_settings(tokens).with_plugins(self.plugins()?))
     }

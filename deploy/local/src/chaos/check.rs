@@ -1,22 +1,26 @@
-//! `--check`: repeatedly runs a user's command that tests the application. Its runs never overlap.
+//! Runs a user's commands: `--check` and `--invariant` again and again, but never twice at once, and others once.
 
 use crate::profile::Profile;
 use anyhow::bail;
-use chaos_engine::{Journal, SeriesId};
-use rustix::process::{Pid, Signal, kill_process_group};
+use chaos_engine::{Journal, SeriesId, Source};
+use rustix::process::{Pid, Signal, getpgid, kill_process_group};
 use std::fmt;
 use std::process::Stdio;
 use std::time::Duration;
 use tokio::io::AsyncReadExt as _;
 use tokio::process::{Child, ChildStderr, Command};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
+use trireme_host::process::{Identity, pids};
 
 /// The minimum time from the start of one run to the start of the next.
 const INTERVAL: Duration = Duration::from_secs(1);
+const INVARIANT_INTERVAL: Duration = Duration::from_millis(500);
+const INVARIANT_PATIENCE: Duration = Duration::from_secs(30);
 /// How many trailing bytes of standard error are kept.
 const LAST_BYTES: usize = 300;
 
 pub struct Check {
+    pub source: Source,
     command: String,
     profile: String,
     patience: Duration,
@@ -26,9 +30,17 @@ impl Check {
     /// Creates a check. A run that takes longer than `max_outage` (at least one second) is killed.
     pub fn new(profile: &Profile, command: &str, max_outage: Duration) -> Self {
         Self {
+            source: Source::Application,
             command: command.to_owned(),
             profile: profile.name.clone(),
             patience: max_outage.max(INTERVAL),
+        }
+    }
+
+    pub fn invariant(profile: &Profile, command: &str) -> Self {
+        Self {
+            source: Source::Invariant,
+            ..Self::new(profile, command, INVARIANT_PATIENCE)
         }
     }
 
@@ -47,54 +59,71 @@ impl Check {
 
     /// Repeats the check and records each result, until the future is dropped.
     pub async fn repeat(self, journal: Journal, series: SeriesId) {
+        let interval = if self.source == Source::Invariant {
+            INVARIANT_INTERVAL
+        } else {
+            INTERVAL
+        };
         loop {
-            let (from, next) = (journal.now(), Instant::now() + INTERVAL);
+            let (from, next) = (journal.now(), Instant::now() + interval);
             journal.note(series, from, self.attempt().await.err());
             sleep_until(next).await;
         }
     }
 
     async fn attempt(&self) -> Result<(), String> {
-        let mut shell = Command::new("sh");
-        shell
-            .args(["-c", &self.command])
-            .env("TRIREME_PROFILE", &self.profile)
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(Stdio::piped())
-            .process_group(0);
-        let mut group = Group(
-            shell
-                .spawn()
-                .map_err(|error| format!("failed to start sh: {error}"))?,
-        );
-        let (errors, mut said) = (group.0.stderr.take(), Vec::new());
-        // Wait for the command to exit, not for EOF on its stderr pipe: the command's background processes may keep it
-        // open.
-        let ended = tokio::select! {
-            biased;
-            never = keep_end(errors, &mut said) => never,
-            ended = timeout(self.patience, group.0.wait()) => ended,
-        };
-        let outcome = match ended {
-            Ok(Ok(status)) if status.success() => return Ok(()),
-            Ok(Ok(status)) => status.to_string(),
-            Ok(Err(error)) => error.to_string(),
-            Err(_) => format!("killed after {:?}", self.patience),
-        };
-        let said = String::from_utf8_lossy(&said);
-        let last = said.lines().rfind(|line| !line.trim().is_empty());
-        Err(last.map_or_else(
-            || outcome.clone(),
-            |line| format!("{outcome}: {}", line.replace(char::is_control, " ")),
-        ))
+        let mut shell = shell(&self.command);
+        shell.env("TRIREME_PROFILE", &self.profile);
+        run(shell, self.patience).await
     }
 }
 
 impl fmt::Display for Check {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "check `{}`", self.command.replace(char::is_control, " "))
+        let word = if self.source == Source::Invariant {
+            "invariant"
+        } else {
+            "check"
+        };
+        write!(f, "{word} `{}`", self.command.replace(char::is_control, " "))
     }
+}
+
+/// Returns a shell that runs `command` in a process group of its own, and whose output is discarded.
+pub fn shell(command: &str) -> Command {
+    let mut shell = Command::new("sh");
+    shell
+        .args(["-c", command])
+        .stdin(Stdio::null())
+        .stdout(Stdio::null())
+        .process_group(0);
+    shell
+}
+
+/// Runs a [`shell`], and kills it after `patience`. The error has its status and the last line of its standard error.
+pub async fn run(mut shell: Command, patience: Duration) -> Result<(), String> {
+    let spawned = shell.stderr(Stdio::piped()).spawn();
+    let mut group = Group(spawned.map_err(|error| format!("failed to start sh: {error}"))?);
+    let (errors, mut said) = (group.0.stderr.take(), Vec::new());
+    // Wait for the command to exit, not for EOF on its stderr pipe: the command's background processes may keep it
+    // open.
+    let ended = tokio::select! {
+        biased;
+        never = keep_end(errors, &mut said) => never,
+        ended = timeout(patience, group.0.wait()) => ended,
+    };
+    let outcome = match ended {
+        Ok(Ok(status)) if status.success() => return Ok(()),
+        Ok(Ok(status)) => status.to_string(),
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => format!("killed after {patience:?}"),
+    };
+    let said = String::from_utf8_lossy(&said);
+    let last = said.lines().rfind(|line| !line.trim().is_empty());
+    Err(last.map_or_else(
+        || outcome.clone(),
+        |line| format!("{outcome}: {}", line.replace(char::is_control, " ")),
+    ))
 }
 
 /// Drains the pipe and keeps its last bytes in `end`. Never returns.
@@ -110,14 +139,35 @@ async fn keep_end<T>(pipe: Option<ChildStderr>, end: &mut Vec<u8>) -> T {
 }
 
 /// A shell that leads a process group. Dropping this value kills the group if the shell is still running.
-struct Group(Child);
+pub struct Group(pub Child);
+
+impl Group {
+    pub fn signal(&self, signal: Signal) {
+        // `id` is `None` once the child has been reaped, so this pid can't have been reused.
+        if let Some(leader) = self.0.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?)) {
+            let _gone = kill_process_group(leader, signal);
+        }
+    }
+
+    /// Waits until all processes of the shell have exited. The shell isn't reaped before them, so that they can still be
+    /// signalled as its group.
+    pub async fn ended(&mut self) {
+        let Some(leader) = self.0.id() else { return };
+        let is_member = |pid: i32| {
+            let group = Pid::from_raw(pid).and_then(|pid| getpgid(Some(pid)).ok());
+            group.is_some_and(|group| group.as_raw_nonzero().get().unsigned_abs() == leader)
+                && Identity::of(pid).is_some()
+        };
+        while pids().any(is_member) {
+            sleep(Duration::from_millis(20)).await;
+        }
+        let _reaped = self.0.wait().await;
+    }
+}
 
 impl Drop for Group {
     fn drop(&mut self) {
-        // `id` is `None` once the child has been reaped, so this pid can't have been reused.
-        if let Some(leader) = self.0.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?)) {
-            let _gone = kill_process_group(leader, Signal::KILL);
-        }
+        self.signal(Signal::KILL);
     }
 }
 
@@ -127,6 +177,7 @@ mod tests {
 
     async fn attempt(command: &str, patience: Duration) -> Result<(), String> {
         let check = Check {
+            source: chaos_engine::Source::Application,
             command: command.to_owned(),
             profile: "blue".to_owned(),
             patience,

@@ -1,17 +1,19 @@
 //! Implements the chaos engine's `Machines` trait for a local cluster.
 
-use crate::cluster::disk::Throttle;
+use super::pods::Workloads;
+use super::work::Work;
+use crate::cluster::disk::{Disk, Throttle};
 use crate::cluster::fault::{self, Delay, HOST, Link, Links};
 use crate::cluster::{CONTROL_PLANE, Cluster};
 use crate::profile::{Machine, Profile, Role};
 use anyhow::{Context as _, bail, ensure};
-use chaos_engine::{Duty, Effect, End, Kind, Layout, Leaders};
+use chaos_engine::{Duty, Effect, End, Kind, Layout, Leaders, Pod, Pods};
 use futures::future::{join_all, try_join_all};
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::Api;
 use parking_lot::Mutex;
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::path::Path;
@@ -29,6 +31,8 @@ use trireme_machines::overview::Overview;
 /// The interval at which each store member and API server is polled for the current leaders.
 const LOOK: Duration = Duration::from_millis(250);
 const ANSWER: Duration = Duration::from_secs(2);
+const NO_OWN_DISKS: &str = "the machines share the host's disk; `--store-disk` and `--volume-disk` of `trireme up` give \
+                            those of a new cluster their own";
 const LEASES: [(Duty, &str); 2] = [
     (Duty::Scheduler, "kube-scheduler"),
     (Duty::Controllers, "kube-controller-manager"),
@@ -40,14 +44,22 @@ pub fn layout(profile: &Profile) -> Layout {
         store: profile.has_member(machine),
         api: machine.role == Role::Server,
         node: machine.role == Role::Node,
+        disk: !Disk::all_of(profile, machine).is_empty(),
         name: machine.name.clone(),
     };
     let no_disks = profile.store_disk_mib.is_none().then_some(fault::NO_DISKS);
+    let none_at_all = profile
+        .store_disk_mib
+        .or(profile.volume_disk_mib)
+        .is_none()
+        .then_some(NO_OWN_DISKS);
     let no_throttle = Throttle::find().is_none().then_some(Throttle::MISSING);
     let no_tap = (!Path::new("/dev/net/tun").exists()).then_some("this machine has no /dev/net/tun");
     let impossible = [
         (Kind::Wipe, Some("local clusters don't support wiping a disk")),
-        (Kind::FullDisk, no_disks),
+        (Kind::FullDisk, none_at_all),
+        (Kind::HungDisk, none_at_all),
+        (Kind::PowerCut, none_at_all),
         (Kind::SlowDisk, no_disks.or(no_throttle)),
         (Kind::Delay, no_tap),
     ];
@@ -66,6 +78,9 @@ pub struct Machines<'a> {
     layout: &'a Layout,
     access: Access,
     sightings: Sightings,
+    workloads: Workloads<'a>,
+    /// The task by which the cluster shows that it works, once it is set up.
+    pub work: OnceCell<Work>,
     /// The machines whose graceful shutdown has begun but not finished.
     stopping: RefCell<BTreeSet<usize>>,
     /// When each machine was last started or resumed.
@@ -79,6 +94,8 @@ impl<'a> Machines<'a> {
             cluster,
             layout,
             sightings: Sightings::default(),
+            workloads: Workloads::new(cluster, layout)?,
+            work: OnceCell::new(),
             stopping: RefCell::default(),
             revived: RefCell::default(),
         })
@@ -180,22 +197,37 @@ impl<'a> Machines<'a> {
                 self.stopping.borrow_mut().remove(&machine);
             }
             Effect::Pause(machine) => fault::pause(profile, self.name(machine)),
-            Effect::FullDisk(machine) => fault::disk(profile, self.name(machine))?.fill()?,
+            Effect::PowerCut(machine) => fault::cut_power(profile, self.name(machine)).await?,
+            Effect::FullDisk(machine) => self.on_disks(machine, Disk::fill)?,
+            Effect::HungDisk(machine) => self.on_disks(machine, Disk::freeze)?,
             Effect::SlowDisk(machine, iops) => {
-                fault::disk(profile, self.name(machine))?.slow(cluster, iops)?
+                fault::store_disk(profile, self.name(machine))?.slow(cluster, iops)?
             }
+            Effect::Clock(machine, seconds) => fault::shift_clock(profile, self.name(machine), seconds)?,
+            Effect::Pod(pod, effect) => self.workloads.begin(pod, effect).await?,
             Effect::Wipe(_) => bail!("local clusters don't support wiping a disk"),
             Effect::Drop(_) | Effect::Delay(..) | Effect::Loss(..) => {}
         }
         Ok(())
     }
 
+    fn on_disks(
+        &self,
+        machine: usize,
+        change: impl Fn(&Disk<'a>) -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
+        fault::disks(&self.cluster.profile, self.name(machine))?
+            .iter()
+            .try_for_each(change)
+    }
+
     fn end(&self, effect: Effect) -> anyhow::Result<()> {
-        let disk = |machine| fault::disk(&self.cluster.profile, self.name(machine));
+        let profile = &self.cluster.profile;
         match effect {
             Effect::Kill(machine)
             | Effect::Stop(machine)
             | Effect::Pause(machine)
+            | Effect::PowerCut(machine)
             | Effect::Wipe(machine) => {
                 let name = self.name(machine);
                 self.revived
@@ -203,8 +235,11 @@ impl<'a> Machines<'a> {
                     .insert(name.to_owned(), Timestamp::now());
                 fault::revive(self.cluster, name)
             }
-            Effect::FullDisk(machine) => disk(machine)?.clear(),
-            Effect::SlowDisk(machine, _) => disk(machine)?.speed_up(),
+            Effect::FullDisk(machine) => self.on_disks(machine, Disk::clear),
+            Effect::HungDisk(machine) => self.on_disks(machine, Disk::thaw),
+            Effect::SlowDisk(machine, _) => fault::store_disk(profile, self.name(machine))?.speed_up(),
+            Effect::Clock(machine, _) => fault::shift_clock(profile, self.name(machine), 0),
+            Effect::Pod(pod, effect) => self.workloads.end(pod, effect),
             Effect::Drop(_) | Effect::Delay(..) | Effect::Loss(..) => Ok(()),
         }
     }
@@ -310,6 +345,35 @@ impl chaos_engine::Machines for Machines<'_> {
 
     async fn health(&self) -> Result<(), String> {
         self.examine().await.map_err(|error| explain(&error))
+    }
+
+    async fn work(&self, task: usize) -> Result<(), String> {
+        match self.work.get() {
+            Some(work) => work.check(task).await.map_err(|error| explain(&error)),
+            None => Err("it has got no task".to_owned()),
+        }
+    }
+
+    async fn pods(&self, wanted: &Pods) -> Result<Vec<Pod>, String> {
+        self.workloads.find(wanted).await.map_err(|error| explain(&error))
+    }
+
+    fn idleness(&self, effect: Effect) -> Option<String> {
+        match effect {
+            Effect::Pod(pod, effect) => self.workloads.idleness(pod, effect),
+            Effect::FullDisk(machine) | Effect::HungDisk(machine) => {
+                let disks = fault::disks(&self.cluster.profile, self.name(machine)).ok()?;
+                let is_idle = disks.iter().all(Disk::is_unused);
+                is_idle.then(|| format!("{} has no volume", self.name(machine)))
+            }
+            Effect::Clock(machine, _) => {
+                let name = self.name(machine);
+                let is_idle = !fault::has_own_clock(self.cluster, name);
+                is_idle.then(|| format!("{name} is down, is simulated, or was started by an earlier release"))
+            }
+            // Heartbeats cross every link between machines.
+            _ => None,
+        }
     }
 }
 

@@ -27,8 +27,9 @@ const PATIENCE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_s
 
 pub struct Probe {
     url: Uri,
-    /// The `host:port` addresses. They are used round-robin, as by a load balancer without health checks.
-    addresses: Vec<String>,
+    /// The `host:port` addresses. They are used round-robin, as by a load balancer without health checks. That of a
+    /// node comes with its index in the layout.
+    addresses: Vec<(String, Option<usize>)>,
     turn: AtomicUsize,
     tls: Option<ClientTls>,
     patience: Duration,
@@ -42,7 +43,7 @@ impl Probe {
         let port = url.0.port_u16().unwrap_or(if is_secure { 443 } else { 80 });
         let addresses = match url.service() {
             Some((name, namespace)) => on_nodes(cluster, (namespace, name), port).await?,
-            None => vec![format!("{}:{port}", url.0.host().unwrap_or_default())],
+            None => vec![(format!("{}:{port}", url.0.host().unwrap_or_default()), None)],
         };
         let tls = is_secure.then(|| ClientTls::without_verification(None, &[b"http/1.1"]));
         Ok(Self {
@@ -61,8 +62,8 @@ impl Probe {
         loop {
             tokio::select! {
                 _ = ticks.tick() => attempts.push(async {
-                    let from = journal.now();
-                    journal.note(series, from, self.attempt().await.err());
+                    let (from, (address, node)) = (journal.now(), self.next_address());
+                    journal.note_at(series, from, *node, self.attempt_at(address).await.err());
                 }),
                 Some(()) = attempts.next() => {}
             }
@@ -71,7 +72,20 @@ impl Probe {
 
     /// Sends one request. The error says why it failed.
     pub async fn attempt(&self) -> Result<(), String> {
-        let address = &self.addresses[self.turn.fetch_add(1, Ordering::Relaxed) % self.addresses.len()];
+        self.attempt_at(&self.next_address().0).await
+    }
+
+    /// Sends one request to each address.
+    pub async fn attempt_all(&self) -> Result<(), String> {
+        let attempts = self.addresses.iter().map(|(address, _)| self.attempt_at(address));
+        futures::future::try_join_all(attempts).await.map(drop)
+    }
+
+    fn next_address(&self) -> &(String, Option<usize>) {
+        &self.addresses[self.turn.fetch_add(1, Ordering::Relaxed) % self.addresses.len()]
+    }
+
+    async fn attempt_at(&self, address: &str) -> Result<(), String> {
         match timeout(self.patience, self.get(address)).await {
             Ok(answer) => answer.map_err(|error| format!("{address}: {}", explain(&error))),
             Err(_) => Err(format!("{address}: no answer within {:?}", self.patience)),
@@ -108,7 +122,7 @@ async fn on_nodes(
     cluster: &Cluster,
     (namespace, name): (&str, &str),
     port: u16,
-) -> anyhow::Result<Vec<String>> {
+) -> anyhow::Result<Vec<(String, Option<usize>)>> {
     let service = api::service(&cluster.client()?, namespace, name).await?;
     let ports = node_ports(&service);
     let Some(found) = ports
@@ -126,9 +140,10 @@ async fn on_nodes(
         &profile.nodes
     };
     ensure!(!nodes.is_empty(), "the cluster has no node");
-    let addresses = nodes
-        .iter()
-        .map(|node| format!("{}:{}", profile.address_of(node), found.number));
+    let addresses = nodes.iter().map(|node| {
+        let index = profile.all_machines().position(|machine| machine == node);
+        (format!("{}:{}", profile.address_of(node), found.number), index)
+    });
     Ok(addresses.collect())
 }
 
@@ -165,7 +180,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let probe = Probe {
             url: "http://web/healthz".parse().unwrap(),
-            addresses: vec![listener.local_addr().unwrap().to_string()],
+            addresses: vec![(listener.local_addr().unwrap().to_string(), None)],
             turn: AtomicUsize::new(0),
             tls: None,
             patience: Duration::from_secs(30),

@@ -2,12 +2,13 @@
 //!
 //! Each write adds a key to a ConfigMap, and no key is written twice. So a later write can't hide the loss of an earlier one.
 
+use super::namespaces;
 use crate::cluster::Cluster;
-use anyhow::{Context as _, bail};
+use anyhow::bail;
 use chaos_engine::{Durability, Journal, LostWrite, SeriesId, Source};
-use k8s_openapi::api::core::v1::{ConfigMap, Namespace};
+use k8s_openapi::api::core::v1::ConfigMap;
 use kube::ResourceExt as _;
-use kube::api::{Api, DeleteParams, ListParams, ObjectMeta, Patch, PatchParams, PostParams};
+use kube::api::{Api, ListParams, ObjectMeta, Patch, PatchParams, PostParams};
 use parking_lot::Mutex;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,7 +22,7 @@ use trireme_host::output::explain;
 use trireme_machines::access::Access;
 
 /// The label that marks the namespaces of chaos runs.
-const LABEL: &str = "trireme.io/chaos-test";
+pub const LABEL: &str = "trireme.io/chaos-test";
 /// The pause of each writer between two writes.
 const PAUSE: Duration = Duration::from_millis(200);
 const KEYS_PER_MAP: u64 = 100;
@@ -46,29 +47,12 @@ impl Writes {
     /// Creates a namespace, and deletes those that earlier runs have left.
     pub async fn prepare(cluster: &Cluster) -> anyhow::Result<Self> {
         let (profile, access) = (&cluster.profile, cluster.access()?);
-        let namespaces: Api<Namespace> = Api::all(access.client.clone());
-        let left = api::bounded(namespaces.list(&ListParams::default().labels(LABEL))).await?;
-        for namespace in left
-            .iter()
-            .filter(|namespace| namespace.metadata.deletion_timestamp.is_none())
-        {
-            api::bounded(namespaces.delete(&namespace.name_any(), &DeleteParams::default())).await?;
-        }
-        let namespace = Namespace {
-            metadata: ObjectMeta {
-                generate_name: Some("trireme-chaos-".to_owned()),
-                labels: Some([(LABEL.to_owned(), "true".to_owned())].into()),
-                ..ObjectMeta::default()
-            },
-            ..Namespace::default()
-        };
-        let created = api::bounded(namespaces.create(&PostParams::default(), &namespace)).await;
+        namespaces::delete_all(&access.client, LABEL).await?;
+        let namespace = namespaces::create(&access.client, LABEL).await?;
         let servers = profile.servers.iter().filter(|_| profile.servers.len() > 1);
         let servers = servers.map(|server| format!("{}:{API_PORT}", profile.address_of(server)));
         Ok(Self {
-            namespace: created
-                .context("failed to create a namespace for the test writes")?
-                .name_any(),
+            namespace,
             addresses: [profile.api_address()].into_iter().chain(servers).collect(),
             access: Arc::new(access),
             acknowledged: Arc::default(),
@@ -149,11 +133,7 @@ impl Writes {
         if !matches!(durability, Durability::Checked { lost, .. } if lost.is_empty()) {
             bail!("the test namespace {namespace} is kept for inspection; the next run deletes it");
         }
-        let namespaces: Api<Namespace> = Api::all(self.access.client_of(&self.addresses[0])?);
-        let deleted = api::bounded(namespaces.delete(namespace, &DeleteParams::default())).await;
-        deleted
-            .map(drop)
-            .with_context(|| format!("failed to delete namespace {namespace}"))
+        namespaces::delete(&self.access.client_of(&self.addresses[0])?, namespace).await
     }
 
     async fn read(&self, address: &str) -> anyhow::Result<BTreeSet<Key>> {

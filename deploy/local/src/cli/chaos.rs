@@ -2,9 +2,11 @@
 
 use crate::cli::Selected;
 use crate::cli::url::Url;
-use chaos_engine::{Kind, Rules, parse_duration};
+use chaos_engine::operator::ApiKind;
+use chaos_engine::{Kind, Rules, Target, parse_duration};
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
+use kuberules::names::{is_dns1123_label, is_dns1123_subdomain};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -12,6 +14,8 @@ use std::time::Duration;
 pub enum Command {
     /// Inject a series of faults and judge the outcome; exits with 0 if passed, 1 if failed, 2 without a verdict
     Run(Run),
+    /// Test an operator under faults of the API, in a cluster created with `--api-faults`; exits like `run`
+    Operator(Operator),
 }
 
 #[derive(Debug, Args)]
@@ -25,11 +29,17 @@ pub struct Run {
     #[arg(long, value_name = "N")]
     pub seed: Option<u64>,
     /// Kinds of faults to draw: kill, restart, pause, cut, partition, one-way, bridge, delay, loss, slow-disk, full-disk,
-    /// kill-all, roll [default: all that are possible, except the last two]
+    /// hung-disk, power-cut, dns, clock, kill-all, roll [default: all that are possible, except the last three]
     #[arg(long, value_name = "KIND,...", value_delimiter = ',')]
     pub faults: Vec<Kind>,
+    /// Draw only faults that hit this target, such as `pod:app=db` or `lease:NAMESPACE/NAME`; repeatable [default: the machines]
+    #[arg(long = "target", value_name = "TARGET")]
+    pub targets: Vec<Target>,
+    /// Draw one fault at a time
+    #[arg(long)]
+    pub no_overlap: bool,
     /// Take the faults from this YAML file
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["seed", "faults"])]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["seed", "faults", "targets", "no_overlap"])]
     pub scenario: Option<PathBuf>,
     /// Request this URL five times a second; the host NAME.NAMESPACE.svc means that Service on all nodes; repeatable
     #[arg(long = "probe", value_name = "URL")]
@@ -37,13 +47,19 @@ pub struct Run {
     /// Run this shell command every second; it must exit with 0; repeatable
     #[arg(long = "check", value_name = "COMMAND", value_parser = NonEmptyStringValueParser::new())]
     pub checks: Vec<String>,
+    /// Run this shell command twice a second; it may never fail; repeatable
+    #[arg(long = "invariant", value_name = "COMMAND", value_parser = NonEmptyStringValueParser::new())]
+    pub invariants: Vec<String>,
+    /// Least share of a probe's or check's attempts that must succeed during each fault [default: 40%, not counting the longest outage]
+    #[arg(long, value_name = "PERCENT", value_parser = percentage)]
+    pub min_success: Option<f64>,
     /// Longest time for which a probe or a check may fail without a success in between
     #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = parse_duration)]
     pub max_outage: Duration,
     /// Longest time without an acknowledged write while a majority of the store is connected
     #[arg(long, value_name = "DURATION", default_value = "15s", value_parser = limit)]
     pub max_stall: Duration,
-    /// Longest time from the end of a fault until the whole cluster is healthy
+    /// Longest time from the end of a fault until the whole cluster is healthy and no probe or check fails
     #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = limit)]
     pub max_recovery: Duration,
     /// Directory for report.html, report.json and junit.xml
@@ -52,6 +68,72 @@ pub struct Run {
     /// Print the faults without causing them
     #[arg(long)]
     pub dry_run: bool,
+    /// After a failure, repeat the run with fewer faults until only those are left that matter
+    #[arg(long)]
+    pub shrink: bool,
+    /// Shell command that returns the application to its first state before each repetition
+    #[arg(long, value_name = "COMMAND", requires = "shrink", value_parser = NonEmptyStringValueParser::new())]
+    pub reset: Option<String>,
+}
+
+#[derive(Debug, Args)]
+#[command(group = clap::ArgGroup::new("operator").required(true).multiple(true))]
+pub struct Operator {
+    #[command(flatten)]
+    pub target: trireme_machines::cli::Target,
+    /// Shell command that runs the operator on this machine; it gets its own KUBECONFIG
+    #[arg(long, value_name = "COMMAND", group = "operator", value_parser = NonEmptyStringValueParser::new())]
+    pub command: Option<String>,
+    /// The operator's ServiceAccount; without --command, the operator runs in its pods [default: one with all permissions]
+    #[arg(long, value_name = "NAMESPACE/NAME", group = "operator", value_parser = account)]
+    pub service_account: Option<(String, String)>,
+    /// The user of an operator that runs elsewhere, and so can't be killed
+    #[arg(long, value_name = "NAME", group = "operator", conflicts_with_all = ["command", "service_account"])]
+    pub user: Option<String>,
+    /// Shell command that gives the operator work, in a new namespace that its KUBECONFIG selects; repeatable
+    #[arg(long = "step", value_name = "COMMAND", required = true, value_parser = NonEmptyStringValueParser::new())]
+    pub steps: Vec<String>,
+    /// Begin no further trial after this time, unless a possible fault hasn't been tried
+    #[arg(long = "for", value_name = "DURATION", default_value = "2m", value_parser = parse_duration)]
+    pub duration: Duration,
+    /// Draw the faults from this number [default: a random one, which is printed]
+    #[arg(long, value_name = "N")]
+    pub seed: Option<u64>,
+    /// Kinds of faults to draw: late-watch, stale-watch, ended-watch, expired-watch, conflict, throttle, lost-response, kill [default: all]
+    #[arg(long, value_name = "KIND,...", value_delimiter = ',')]
+    pub faults: Vec<ApiKind>,
+    /// Take the faults of a single trial from this YAML file
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["seed", "faults", "duration"])]
+    pub scenario: Option<PathBuf>,
+    /// Don't compare this field, such as `status.attempts`; repeatable
+    #[arg(long = "ignore", value_name = "PATH")]
+    pub ignored: Vec<String>,
+    /// Time without a change after which the operator has finished a step
+    #[arg(long, value_name = "DURATION", default_value = "1s", value_parser = limit)]
+    pub settle: Duration,
+    /// Longest time from the end of a fault until the state is the expected one
+    #[arg(long, value_name = "DURATION", default_value = "20s", value_parser = limit)]
+    pub max_recovery: Duration,
+    /// After a failure, repeat the trial with fewer faults until only those are left that matter
+    #[arg(long)]
+    pub shrink: bool,
+    /// Directory for report.json, junit.xml and operator.log
+    #[arg(long, value_name = "DIRECTORY", default_value = "chaos-report")]
+    pub report: PathBuf,
+}
+
+fn percentage(text: &str) -> Result<f64, &'static str> {
+    let number = text.strip_suffix('%').unwrap_or(text).parse().ok();
+    number
+        .filter(|number| (0.0..=100.0).contains(number))
+        .ok_or("expected a percentage from 0 to 100")
+}
+
+fn account(text: &str) -> Result<(String, String), &'static str> {
+    let parts = text.split_once('/');
+    let parts = parts.filter(|(namespace, name)| is_dns1123_label(namespace) && is_dns1123_subdomain(name));
+    let (namespace, name) = parts.ok_or("expected NAMESPACE/NAME")?;
+    Ok((namespace.to_owned(), name.to_owned()))
 }
 
 impl Run {
@@ -60,6 +142,7 @@ impl Run {
             max_outage: self.max_outage,
             max_stall: self.max_stall,
             max_recovery: self.max_recovery,
+            min_success: self.min_success,
         }
     }
 }

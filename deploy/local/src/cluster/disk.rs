@@ -1,4 +1,5 @@
-//! Dedicated disks for store members, which can be filled or slowed down without affecting the host.
+//! Dedicated disks for store members and for the volumes of pods. They can be filled, slowed down, frozen and cut off
+//! without affecting the host.
 //!
 //! - A disk is an ext4 file system in a sparse file. It stays mounted until its machine is deleted.
 //! - A filler file allocates the free blocks without writing to them, so it takes no space on the host.
@@ -13,6 +14,8 @@ use rustix::io::Errno;
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
+use trireme_config::api;
 use trireme_host::command::run;
 use trireme_host::files;
 
@@ -21,21 +24,49 @@ const DATA: &str = "root/var/lib/trireme-server";
 /// The smallest block size of ext4.
 const BLOCK_BYTES: u64 = 1024;
 
-/// The disk of one machine.
+/// How long the kernel may take to release a loop device.
+const RELEASE_PATIENCE: Duration = Duration::from_secs(30);
+
+/// A disk of one machine.
 pub struct Disk<'a> {
     machine: &'a Machine,
-    directory: PathBuf,
+    /// Where the whole disk is mounted. Its other files have this name with a suffix.
+    top: PathBuf,
+    /// Where the machine keeps the data.
+    data: PathBuf,
     mebibytes: u32,
 }
 
 impl<'a> Disk<'a> {
-    /// Returns the machine's dedicated disk, or `None` if it uses the host's disk.
-    pub fn of(profile: &Profile, machine: &'a Machine) -> Option<Self> {
+    /// Returns the disk of the machine's store member, or `None` if it uses the host's disk.
+    pub fn of_store(profile: &Profile, machine: &'a Machine) -> Option<Self> {
+        let directory = profile.directory_of(machine);
         Some(Self {
             machine,
-            directory: profile.directory_of(machine),
+            top: directory.join("disk"),
+            data: directory.join(DATA),
             mebibytes: profile.store_disk_mib.filter(|_| profile.has_member(machine))?,
         })
+    }
+
+    /// Returns all disks of the machine: that of its store member, and that of its volumes.
+    pub fn all_of(profile: &Profile, machine: &'a Machine) -> Vec<Self> {
+        let size = profile.volume_disk_mib.filter(|_| machine.has_runtime());
+        let of_volumes = size.map(|mebibytes| Self {
+            machine,
+            top: profile.directory_of(machine).join("volume-disk"),
+            data: profile.agent_data(machine).join("volumes"),
+            mebibytes,
+        });
+        Self::of_store(profile, machine)
+            .into_iter()
+            .chain(of_volumes)
+            .collect()
+    }
+
+    /// Whether the disk has no data, so that its faults hit nobody.
+    pub fn is_unused(&self) -> bool {
+        fs::read_dir(&self.data).is_ok_and(|mut entries| entries.next().is_none())
     }
 
     /// Creates and mounts the disk, skipping the steps that are already done.
@@ -43,11 +74,7 @@ impl<'a> Disk<'a> {
     /// # Errors
     /// When the system has no loop devices or no `mkfs.ext4`.
     pub fn mount(&self) -> anyhow::Result<()> {
-        let (image, top, data) = (
-            self.directory.join("disk.img"),
-            self.top(),
-            self.directory.join(DATA),
-        );
+        let (image, top, data) = (self.image(), self.top.clone(), self.data.clone());
         files::private_directory(&top)?;
         files::private_directory(&data)?;
         if !image.try_exists()? && !image.is_symlink() {
@@ -63,6 +90,7 @@ impl<'a> Disk<'a> {
                 "mount",
                 &["-o", "loop", &image.to_string_lossy(), &top.to_string_lossy()],
             )?;
+            files::remove(&self.frozen())?;
             // Remove the file that fills the disk, if any. A reboot then ends a full-disk fault, like all other faults.
             self.clear()?;
         }
@@ -94,6 +122,58 @@ impl<'a> Disk<'a> {
             }
         }
         Ok(())
+    }
+
+    /// Makes all writes wait until [`Disk::thaw`]. Until then, a process that writes can't even be killed.
+    ///
+    /// # Errors
+    /// When the disk isn't mounted.
+    pub fn freeze(&self) -> anyhow::Result<()> {
+        self.ensure_mounted()?;
+        // The mark comes first, so that no frozen disk is ever without it.
+        files::write(&self.frozen(), b"", files::PUBLIC)?;
+        run("fsfreeze", &["--freeze", &self.top.to_string_lossy()]).map(drop)
+    }
+
+    pub fn thaw(&self) -> anyhow::Result<()> {
+        if self.is_frozen() {
+            // This fails if the command that set the mark was interrupted before the freeze.
+            let _not_frozen = run("fsfreeze", &["--unfreeze", &self.top.to_string_lossy()]);
+            files::remove(&self.frozen())?;
+        }
+        Ok(())
+    }
+
+    pub fn is_frozen(&self) -> bool {
+        self.frozen().exists() && is_mount_point(&self.top).unwrap_or(false)
+    }
+
+    /// Discards what wasn't synced. The disk is unusable until [`Disk::recover`].
+    ///
+    /// # Errors
+    /// When the disk isn't mounted.
+    pub fn lose_power(&self) -> anyhow::Result<()> {
+        self.ensure_mounted()?;
+        ioctls::ext4::shut_down(&File::open(&self.top)?).context("failed to shut the disk down")
+    }
+
+    /// Mounts the disk again after [`Disk::lose_power`], which replays its journal. Its machine's mount namespace must
+    /// be gone.
+    pub async fn recover(&self) -> anyhow::Result<()> {
+        for point in [&self.data, &self.top] {
+            disk::mounts::unmount_below(point)?;
+            // The namespaces of other machines have copies of the mount. Only removing its directory detaches those.
+            fs::remove_dir(point).with_context(|| format!("failed to remove {}", point.display()))?;
+        }
+        // While the old loop device exists, `mount` would reuse it with its dead file system.
+        let released = api::wait_for(RELEASE_PATIENCE, || async {
+            let devices = run("losetup", &["--associated", &self.image().to_string_lossy()])?;
+            Ok(if devices.is_empty() { Ok(()) } else { Err(devices) })
+        });
+        released
+            .await
+            .context("the disk is still in use; run `trireme stop` and `trireme start`")?;
+        self.mount()
     }
 
     /// Limits the write operations per second.
@@ -143,14 +223,13 @@ impl<'a> Disk<'a> {
         let throttle = Throttle::find()?;
         let group = throttle.root().join(control_group(self.machine));
         let limits = fs::read_to_string(group.join(throttle.file())).ok()?;
-        (!limits.trim().is_empty() && is_mount_point(&self.top()).unwrap_or(false))
-            .then_some((throttle, group))
+        (!limits.trim().is_empty() && is_mount_point(&self.top).unwrap_or(false)).then_some((throttle, group))
     }
 
     /// Checks that the disk is mounted. Otherwise a fault would hit the host's disk.
     fn ensure_mounted(&self) -> anyhow::Result<()> {
         ensure!(
-            is_mount_point(&self.top())?,
+            is_mount_point(&self.top)?,
             "the disk of {} isn't mounted",
             self.machine.name
         );
@@ -159,16 +238,20 @@ impl<'a> Disk<'a> {
 
     /// Returns the disk's device number as `MAJOR:MINOR`.
     fn device(&self) -> anyhow::Result<String> {
-        let device = fs::metadata(self.top())?.dev();
+        let device = fs::metadata(&self.top)?.dev();
         Ok(format!("{}:{}", major(device), minor(device)))
     }
 
-    fn top(&self) -> PathBuf {
-        self.directory.join("disk")
+    fn image(&self) -> PathBuf {
+        self.top.with_extension("img")
+    }
+
+    fn frozen(&self) -> PathBuf {
+        self.top.with_extension("frozen")
     }
 
     fn filler(&self) -> PathBuf {
-        self.top().join("filler")
+        self.top.join("filler")
     }
 }
 
@@ -260,11 +343,12 @@ mod tests {
         };
         let disk = Disk {
             machine: &machine,
-            directory: directory.path().to_owned(),
+            top: directory.path().join("disk"),
+            data: directory.path().join("data"),
             // With size 0, nothing is allocated even if the mount check is broken.
             mebibytes: 0,
         };
-        std::fs::create_dir(disk.top()).unwrap();
+        std::fs::create_dir(&disk.top).unwrap();
         assert!(disk.fill().unwrap_err().to_string().contains("isn't mounted"));
         assert!(!disk.is_full());
     }

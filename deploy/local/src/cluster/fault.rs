@@ -3,12 +3,14 @@
 //! - Network faults are kept in a list. After each change, the kernel's rules are generated again from the whole list.
 //!   Frames are dropped and delayed at the switch and at the machines' interfaces, so pods are affected too.
 //! - The delay between regions isn't a fault. It stays when everything is healed.
-//! - All other faults are detected from the state of processes and disks, so healing needs no record of them.
+//! - The faults of [`pods`] have a list too. All other faults are detected from the state of processes, disks and
+//!   clocks, so healing needs no record of them.
 //! - Network faults also apply to the host: a machine that is cut off from all others can't be reached from the host.
 //! - Nothing here prints, because healing must also work when the terminal is gone.
 
 pub mod command;
 mod links;
+pub mod pods;
 mod queues;
 mod switch;
 
@@ -17,21 +19,61 @@ pub use links::{Delay, HOST, Link, Links};
 use crate::cluster::disk::Disk;
 use crate::cluster::forwarder::{self, FORWARDER};
 use crate::cluster::{Cluster, pause};
+use crate::machine;
 use crate::profile::Profile;
 use anyhow::Context as _;
 use rustix::process::Signal;
 use std::path::PathBuf;
 use trireme_host::files;
 use trireme_host::process::{self, Identity};
+use trireme_roles::clock::SHIFT_FILE;
 
 pub const NO_DISKS: &str = "the store shares the host's disk; \
                             `trireme up --topology TOPOLOGY --store-disk 2Gi` gives each member of a new cluster its own";
 
 /// Kills all processes of a machine. Unlike in a power failure, unsynced writes survive.
 pub async fn kill(profile: &Profile, machine: &str) -> anyhow::Result<()> {
+    // A process that waits for a frozen disk can't exit.
+    own_disks(profile, machine).iter().try_for_each(Disk::thaw)?;
     process::kill(&inhabitants(profile, machine)).await?;
     set_forwarding(profile, machine, false);
     Ok(())
+}
+
+/// Like [`kill`], but the machine's own disks lose what wasn't synced, and its mounts are gone as after a boot.
+pub async fn cut_power(profile: &Profile, name: &str) -> anyhow::Result<()> {
+    let (machine, disks) = (profile.known_machine(name)?, disks(profile, name)?);
+    kill(profile, name).await?;
+    disks.iter().try_for_each(Disk::lose_power)?;
+    machine::remove(profile, machine)?;
+    for disk in &disks {
+        disk.recover().await?;
+    }
+    machine::make(profile, machine)
+}
+
+/// Makes the wall clock of a machine's components go ahead by `seconds`. Zero sets it right.
+pub fn shift_clock(profile: &Profile, machine: &str, seconds: i32) -> anyhow::Result<()> {
+    let file = clock_file(profile, machine);
+    match seconds {
+        0 if file.exists() => files::remove(&file),
+        0 => Ok(()),
+        _ => files::write(&file, seconds.to_string().as_bytes(), files::PUBLIC),
+    }
+}
+
+pub fn clock_file(profile: &Profile, machine: &str) -> PathBuf {
+    profile.run_directory().join(format!("{machine}.clock"))
+}
+
+/// Whether the machine's process follows its [`clock_file`]. One that an earlier release has started doesn't.
+pub fn has_own_clock(cluster: &Cluster, machine: &str) -> bool {
+    let environment = cluster
+        .processes
+        .find(machine)
+        .map(|process| std::fs::read(format!("/proc/{}/environ", process.pid)));
+    environment
+        .is_some_and(|read| read.is_ok_and(|bytes| String::from_utf8_lossy(&bytes).contains(SHIFT_FILE)))
 }
 
 /// Suspends all processes of a machine.
@@ -67,19 +109,38 @@ fn resume(profile: &Profile, machine: &str) {
 }
 
 /// # Errors
-/// When the machine has no disk of its own.
-pub fn disk<'a>(profile: &'a Profile, machine: &str) -> anyhow::Result<Disk<'a>> {
+/// When the machine has no store member with a disk of its own.
+pub fn store_disk<'a>(profile: &'a Profile, machine: &str) -> anyhow::Result<Disk<'a>> {
     profile.store_disk_mib.context(NO_DISKS)?;
-    own_disk(profile, machine).with_context(|| format!("{machine} has no member of the store"))
+    let disk = profile
+        .machine(machine)
+        .and_then(|machine| Disk::of_store(profile, machine));
+    disk.with_context(|| format!("{machine} has no member of the store"))
 }
 
-fn own_disk<'a>(profile: &'a Profile, machine: &str) -> Option<Disk<'a>> {
-    Disk::of(profile, profile.machine(machine)?)
+/// # Errors
+/// When the machine has no disk of its own.
+pub fn disks<'a>(profile: &'a Profile, machine: &str) -> anyhow::Result<Vec<Disk<'a>>> {
+    match own_disks(profile, machine) {
+        none if none.is_empty() => store_disk(profile, machine).map(|disk| vec![disk]),
+        disks => Ok(disks),
+    }
 }
 
-/// Ends the faults of a machine's disk.
+fn own_disks<'a>(profile: &'a Profile, machine: &str) -> Vec<Disk<'a>> {
+    let disks = profile
+        .machine(machine)
+        .map(|machine| Disk::all_of(profile, machine));
+    disks.unwrap_or_default()
+}
+
+/// Ends the faults of a machine's disks.
 pub fn heal_disk(profile: &Profile, machine: &str) -> anyhow::Result<()> {
-    own_disk(profile, machine).map_or(Ok(()), |disk| disk.speed_up().and(disk.clear()))
+    let healed = own_disks(profile, machine).into_iter().map(|disk| {
+        // Clearing is a write, which a frozen disk would block.
+        disk.thaw().and(disk.speed_up()).and(disk.clear())
+    });
+    healed.fold(Ok(()), Result::and)
 }
 
 /// Ends all faults, but doesn't restart killed machines. If one fault can't be healed, the others still are.
@@ -88,8 +149,10 @@ pub fn heal_disk(profile: &Profile, machine: &str) -> anyhow::Result<()> {
 /// The first failure.
 pub async fn end_all(cluster: &Cluster) -> anyhow::Result<()> {
     let mut healed = set_links_and_rates(cluster, &Links::default()).await;
+    healed = healed.and(pods::end_all(&cluster.profile));
     for machine in names(&cluster.profile) {
         healed = healed.and(heal_disk(&cluster.profile, &machine));
+        healed = healed.and(shift_clock(&cluster.profile, &machine, 0));
         resume(&cluster.profile, &machine);
     }
     healed
@@ -98,12 +161,19 @@ pub async fn end_all(cluster: &Cluster) -> anyhow::Result<()> {
 /// Describes the current faults for `trireme status`, one per line.
 pub fn list(profile: &Profile) -> anyhow::Result<Vec<String>> {
     let mut lines = load(profile)?.describe();
+    lines.extend(pods::describe(profile)?);
     let processes = process::Processes::new(&profile.run_directory(), &profile.logs());
     if forwarder::file(profile).exists() && processes.find(FORWARDER).is_none() {
         lines.push("the process that delays packets has ended, so they are dropped".to_owned());
     }
     for machine in names(profile) {
-        if let Some(disk) = own_disk(profile, &machine) {
+        lines.extend(
+            clock_file(profile, &machine)
+                .exists()
+                .then(|| format!("the clock of {machine} is wrong")),
+        );
+        for disk in own_disks(profile, &machine) {
+            lines.extend(disk.is_frozen().then(|| format!("the disk of {machine} hangs")));
             lines.extend(disk.is_full().then(|| format!("the disk of {machine} is full")));
             lines.extend(disk.is_slow().then(|| format!("the disk of {machine} is slow")));
         }
@@ -147,9 +217,12 @@ fn record(profile: &Profile) -> disk::Checkpoint<Links> {
     disk::Checkpoint::new(file(profile), "run `trireme stop` and `trireme start`")
 }
 
-/// Deletes the records of network faults and delays, so that they don't apply when the network is created again.
+/// Deletes the records of faults and delays, so that they don't apply when the network is created again.
 pub fn forget(profile: &Profile) -> anyhow::Result<()> {
-    for file in [file(profile), forwarder::file(profile)] {
+    let clocks = names(profile)
+        .into_iter()
+        .map(|machine| clock_file(profile, &machine));
+    for file in clocks.chain([file(profile), forwarder::file(profile), pods::file(profile)]) {
         match std::fs::remove_file(file) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error.into()),
             _ => {}

@@ -21,7 +21,7 @@ use std::io::{Read as _, Write as _};
 use std::os::fd::AsFd as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant, SystemTime};
 use trireme_config::api;
 use trireme_host::command::run_with_input;
@@ -91,35 +91,54 @@ pub fn file(profile: &Profile) -> PathBuf {
 /// # Errors
 /// When the device can't be opened or is removed, or the file can't be read.
 pub fn serve(namespace: &str, delays: &Path) -> anyhow::Result<Infallible> {
-    let namespace = File::open(Path::new("/run/netns").join(namespace))
-        .context("failed to open the network namespace")?;
+    let (device, mut table) = (
+        open(&Path::new("/run/netns").join(namespace))?,
+        Table::new(delays),
+    );
+    forward(device, |frame, now| {
+        table.reload(now)?;
+        Ok(table.delay_of(frame))
+    })
+}
+
+/// Creates the device [`PORT`] in the network namespace at this path, and sends each of its frames back after `delay`.
+/// A thread does that until the device is deleted.
+pub fn echo(namespace: &Path, delay: Duration) -> anyhow::Result<()> {
+    let device = open(namespace)?;
+    std::thread::spawn(move || forward(device, |_, _| Ok(Some(delay))));
+    Ok(())
+}
+
+fn open(namespace: &Path) -> anyhow::Result<File> {
+    let namespace = File::open(namespace).context("failed to open the network namespace")?;
     // Only this short-lived thread enters the namespace.
     let opening = std::thread::spawn(move || {
         move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))?;
-        tap::open(PORT)
+        ioctls::tap::open(PORT)
     });
     let opened = opening
         .join()
         .map_err(|_| anyhow!("the thread that opens the TAP device panicked"))?;
-    let device = opened.context("failed to create a TAP device with /dev/net/tun")?;
-    let (sender, receiver) = mpsc::sync_channel(MOST_FRAMES);
-    let output = device.try_clone()?;
-    std::thread::spawn(move || release(&receiver, output));
-    receive(device, Table::new(delays), &sender)
+    opened.context("failed to create a TAP device with /dev/net/tun")
 }
 
 /// A delayed frame with its release time.
 type Held = (Instant, Vec<u8>);
 
-fn receive(mut device: File, mut table: Table, held: &SyncSender<Held>) -> anyhow::Result<Infallible> {
+/// Sends each frame back after the delay that `delay_of` gives it. A frame without one is dropped.
+fn forward(
+    mut device: File,
+    mut delay_of: impl FnMut(&[u8], Instant) -> anyhow::Result<Option<Duration>>,
+) -> anyhow::Result<Infallible> {
+    let ((held, receiver), output) = (mpsc::sync_channel(MOST_FRAMES), device.try_clone()?);
+    std::thread::spawn(move || release(&receiver, output));
     let mut buffer = vec![0; 1 << 16];
     loop {
         let length = device
             .read(&mut buffer)
             .context("failed to read an Ethernet frame from the TAP device")?;
         let (now, frame) = (Instant::now(), &buffer[..length]);
-        table.reload(now)?;
-        if let Some(delay) = table.delay_of(frame)
+        if let Some(delay) = delay_of(frame, now)?
             && held.send((now + delay, frame.to_vec())).is_err()
         {
             bail!("the thread that sends the delayed frames has ended");

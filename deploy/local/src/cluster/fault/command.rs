@@ -1,7 +1,8 @@
 //! `trireme fault`: injects a single fault, which lasts until the user heals it.
 
-use super::{Delay, Link, Links, disk, load, names, set_links_and_rates};
+use super::{Delay, Link, Links, load, names, set_links_and_rates};
 use crate::cli::{self, Fault};
+use crate::cluster::disk::Disk;
 use crate::cluster::{Cluster, fault};
 use crate::profile;
 use anyhow::{Context as _, ensure};
@@ -14,7 +15,11 @@ use trireme_host::sudo;
 pub async fn run(command: Fault) -> anyhow::Result<()> {
     sudo::require_root()?;
     let selected = match &command {
-        Fault::Kill(which) | Fault::Pause(which) | Fault::FullDisk(which) => &which.selected,
+        Fault::Kill(which)
+        | Fault::PowerCut(which)
+        | Fault::HungDisk(which)
+        | Fault::Pause(which)
+        | Fault::FullDisk(which) => &which.selected,
         Fault::SlowDisk(slow) => &slow.machines.selected,
         Fault::Cut(which) => &which.selected,
         Fault::Slow(slow) => &slow.links.selected,
@@ -31,6 +36,20 @@ pub async fn run(command: Fault) -> anyhow::Result<()> {
                 println!("{machine} is killed");
             }
         }
+        Fault::PowerCut(which) => {
+            for machine in resolve(&cluster, &which.machines)? {
+                fault::cut_power(profile, &machine).await?;
+                println!("{machine} has lost its power");
+            }
+        }
+        Fault::HungDisk(which) => {
+            for machine in resolve(&cluster, &which.machines)? {
+                fault::disks(profile, &machine)?
+                    .iter()
+                    .try_for_each(Disk::freeze)?;
+                println!("the disk of {machine} hangs");
+            }
+        }
         Fault::Pause(which) => {
             for machine in resolve(&cluster, &which.machines)? {
                 fault::pause(profile, &machine);
@@ -39,13 +58,13 @@ pub async fn run(command: Fault) -> anyhow::Result<()> {
         }
         Fault::FullDisk(which) => {
             for machine in resolve(&cluster, &which.machines)? {
-                disk(profile, &machine)?.fill()?;
+                fault::disks(profile, &machine)?.iter().try_for_each(Disk::fill)?;
                 println!("the disk of {machine} is full");
             }
         }
         Fault::SlowDisk(slow) => {
             for machine in resolve(&cluster, &slow.machines.machines)? {
-                disk(profile, &machine)?.slow(&cluster, slow.iops)?;
+                fault::store_disk(profile, &machine)?.slow(&cluster, slow.iops)?;
                 println!("the disk of {machine} takes {} writes a second", slow.iops);
             }
         }
@@ -77,6 +96,7 @@ pub async fn run(command: Fault) -> anyhow::Result<()> {
             set_links_and_rates(&cluster, &links).await?;
             for machine in machines {
                 fault::heal_disk(profile, &machine)?;
+                fault::shift_clock(profile, &machine, 0)?;
                 fault::revive(&cluster, &machine)?;
                 println!("{machine} works again");
             }

@@ -1,0 +1,181 @@
+//! Draws the faults of each trial from a seed, and from what the operator did without faults.
+//!
+//! One fault often hides another: a restart repairs what a lost event has left wrong. So the first round gives each kind
+//! trials of its own, in which it hits every place that it can. Later trials mix kinds, places and lengths.
+
+use super::fault::LASTS;
+use super::{Aim, ApiFault, ApiKind, Trace, resource_of};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use support::Random;
+
+/// Each fault makes the operator back off, so a trial has at most so many in each step.
+const MOST_WRITES: usize = 6;
+const MIXED_TENTHS: std::ops::Range<u64> = 2..31;
+const MIXED_PER_STEP: std::ops::Range<u64> = 1..4;
+
+/// An endless sequence of trials, unless no fault is possible.
+pub struct Trials {
+    random: Random,
+    first_round: Vec<Vec<ApiFault>>,
+    /// The possible faults, by step.
+    places: BTreeMap<usize, Vec<ApiFault>>,
+}
+
+impl Trials {
+    pub fn new(seed: u64, kinds: &[ApiKind], reference: &Trace) -> Self {
+        let random = Random::seeded(seed);
+        let mut all = places(reference);
+        all.retain(|fault| kinds.contains(&fault.kind));
+        let (mut groups, mut places) = (
+            BTreeMap::<_, Vec<ApiFault>>::new(),
+            BTreeMap::<_, Vec<ApiFault>>::new(),
+        );
+        for fault in all {
+            // If all caches lag alike, they still agree with each other.
+            let part = match (&fault.aim, fault.kind) {
+                (Aim::Watches(resource), ApiKind::LateWatch | ApiKind::StaleWatch) => (resource.clone(), 0),
+                (Aim::Watches(_), _) => (String::new(), 0),
+                (Aim::Write(number), _) => (String::new(), (number - 1) / MOST_WRITES),
+            };
+            groups.entry((fault.kind, part)).or_default().push(fault.clone());
+            places.entry(fault.step).or_default().push(fault);
+        }
+        let mut first_round = Vec::from_iter(groups.into_values());
+        first_round.sort_by_cached_key(|_| random.u64());
+        Self {
+            random,
+            first_round,
+            places,
+        }
+    }
+
+    /// Whether each possible fault has been in a trial.
+    pub fn has_covered_all(&self) -> bool {
+        self.first_round.is_empty()
+    }
+}
+
+impl Iterator for Trials {
+    type Item = Vec<ApiFault>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        if let Some(trial) = self.first_round.pop() {
+            return Some(trial);
+        }
+        let mut trial = Vec::<ApiFault>::new();
+        for places in self.places.values() {
+            for _ in 0..self.random.below(MIXED_PER_STEP) {
+                let mut fault = places[self.random.below(0..places.len() as u64) as usize].clone();
+                if fault.kind.takes_time() {
+                    fault.lasts = Duration::from_millis(100 * self.random.below(MIXED_TENTHS));
+                }
+                if !trial
+                    .iter()
+                    .any(|other| (other.step, &other.aim) == (fault.step, &fault.aim))
+                {
+                    trial.push(fault);
+                }
+            }
+        }
+        (!trial.is_empty()).then_some(trial)
+    }
+}
+
+fn places(reference: &Trace) -> Vec<ApiFault> {
+    let stored = || reference.entries.iter().filter(|entry| entry.is_stored_write());
+    let changed = BTreeSet::from_iter(stored().map(|entry| (resource_of(&entry.request), entry.step)));
+    let mut places = Vec::new();
+    for step in 1..=reference.steps {
+        let mut add = |kinds: &[ApiKind], aim: Aim| {
+            places.extend(kinds.iter().map(|&kind| ApiFault {
+                kind,
+                step,
+                aim: aim.clone(),
+                lasts: LASTS,
+            }));
+        };
+        let writes = stored().filter(|entry| entry.step == step && entry.is_of_operator);
+        for (number, write) in (1..).zip(writes) {
+            add(
+                &[ApiKind::Throttle, ApiKind::LostResponse, ApiKind::Kill],
+                Aim::Write(number),
+            );
+            if write.request.is_conditional {
+                add(&[ApiKind::Conflict], Aim::Write(number));
+            }
+        }
+        for resource in &reference.watched {
+            // If neither the steps nor the operator write a resource, controllers may change it in any step.
+            let is_of_others = !changed.iter().any(|(written, _)| written == resource);
+            if is_of_others || changed.contains(&(resource.clone(), step)) {
+                let kinds = [
+                    ApiKind::LateWatch,
+                    ApiKind::StaleWatch,
+                    ApiKind::EndedWatch,
+                    ApiKind::ExpiredWatch,
+                ];
+                add(&kinds, Aim::Watches(resource.clone()));
+            }
+        }
+    }
+    places
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::operator::{ApiKind, Entry, Trace, Trials};
+    use api_faults::Request;
+
+    fn reference() -> Trace {
+        let write = |(step, verb, resource): (usize, &str, &str)| Entry {
+            step,
+            is_of_operator: true,
+            status: Some(200),
+            request: Request {
+                verb: verb.to_owned(),
+                resource: resource.to_owned(),
+                is_conditional: verb == "update",
+                ..Request::default()
+            },
+            ..Entry::default()
+        };
+        Trace {
+            steps: 2,
+            watched: ["boats".to_owned()].into(),
+            entries: [
+                (1, "create", "secrets"),
+                (1, "update", "boats"),
+                (2, "delete", "secrets"),
+            ]
+            .map(write)
+            .into(),
+            ..Trace::default()
+        }
+    }
+
+    #[test]
+    fn the_first_round_has_each_kind_alone_in_every_place_that_it_can_hit() {
+        let mut trials = Trials::new(7, &ApiKind::all(), &reference());
+        let mut round = Vec::from_iter(
+            trials
+                .by_ref()
+                .take(8)
+                .map(|trial| (trial[0].kind.to_string(), trial.len())),
+        );
+        round.sort();
+        let shown = Vec::from_iter(round.iter().map(|(kind, count)| format!("{kind} {count}"))).join(", ");
+        assert_eq!(
+            shown,
+            "conflict 1, ended-watch 1, expired-watch 1, kill 3, late-watch 1, lost-response 3, stale-watch 1, throttle 3"
+        );
+        assert!(trials.has_covered_all());
+    }
+
+    #[test]
+    fn a_seed_determines_the_trials() {
+        let trials = |seed| Vec::from_iter(Trials::new(seed, &ApiKind::all(), &reference()).take(20));
+        assert!(trials(1).len() == 20 && trials(1) == trials(1) && trials(1) != trials(2));
+        assert_eq!(Trials::new(1, &ApiKind::all(), &Trace::default()).next(), None);
+    }
+}

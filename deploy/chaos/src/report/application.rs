@@ -1,0 +1,242 @@
+//! The promises about the user's application, and the evidence for why it broke one.
+
+use super::Rules;
+use super::promises::{Promise, Violation};
+use crate::journal::{Incident, Record};
+use crate::series::{Sample, Series};
+use crate::time::{Period, clock, shown};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Without `--min-success`, this share must succeed. An application with two replicas has half while one is dead.
+const DEFAULT_PERCENT: f64 = 40.0;
+/// The default isn't applied to fewer attempts, whose share is a matter of luck.
+const FEWEST_ATTEMPTS: usize = 12;
+/// What the cluster noticed this long before a failure or after it may explain it.
+const AROUND: Duration = Duration::from_secs(3);
+const MOST_ERRORS: usize = 3;
+const MOST_OBSERVATIONS: usize = 8;
+const MOST_PROBLEMS: usize = 4;
+
+/// The attempts of a probe or check during one fault.
+pub(super) struct Share {
+    period: Period,
+    successes: usize,
+    attempts: usize,
+}
+
+impl Share {
+    /// Counts from the start of the fault to its end, or to the last failure before the recovery.
+    pub(super) fn of(series: &Series, incident: &Incident, record: &Record, spares_outage: bool) -> Self {
+        let settled = incident.settled.unwrap_or(record.end);
+        let failures = series.failed().map(|sample| sample.period.from);
+        let last_failure = failures.filter(|from| *from < settled).max();
+        let period = Period {
+            from: incident.at,
+            to: incident
+                .until
+                .unwrap_or(record.end)
+                .max(last_failure.unwrap_or_default()),
+        };
+        let outages = series.outages(record.end).into_iter();
+        let outages = outages.filter(|outage| spares_outage && outage.within(period).is_some());
+        let spared = outages.max_by_key(|outage| outage.length()).unwrap_or_default();
+        // A load balancer would skip a node that is down or cut off.
+        let faults = record
+            .incidents
+            .iter()
+            .filter(|other| other.settled == incident.settled && !other.fault.is_mild());
+        let skipped = Vec::from_iter(faults.flat_map(|fault| fault.machines.iter().copied()));
+        let counts = |sample: &&Sample| {
+            let is_spared = sample.error.is_some() && (spared.from..spared.to).contains(&sample.period.from);
+            let is_skipped = sample.entrance.is_some_and(|node| skipped.contains(&node));
+            (period.from..=period.to).contains(&sample.period.from) && !is_spared && !is_skipped
+        };
+        Self {
+            period,
+            successes: series.successes().filter(counts).count(),
+            attempts: series.samples.iter().filter(counts).count(),
+        }
+    }
+
+    /// The share of successes, rounded down to a tenth of a percent.
+    pub(super) fn percent(&self) -> Option<f64> {
+        Some((self.successes * 1000).checked_div(self.attempts)? as f64 / 10.0)
+    }
+}
+
+pub(super) fn mostly_succeeds(rules: &Rules, record: &Record, series: &Series) -> Promise {
+    let (limit, is_default) = (
+        rules.min_success.unwrap_or(DEFAULT_PERCENT),
+        rules.min_success.is_none(),
+    );
+    let (mut lowest, mut violations) = (100.0_f64, Vec::new());
+    for incident in &record.incidents {
+        let share = Share::of(series, incident, record, is_default);
+        let Some(percent) = share
+            .percent()
+            .filter(|_| !is_default || share.attempts >= FEWEST_ATTEMPTS)
+        else {
+            continue;
+        };
+        lowest = lowest.min(percent);
+        if (share.successes as f64) * 100.0 < limit * share.attempts as f64 {
+            let what = format!(
+                "only {} of {} attempts succeeded ({percent}%)",
+                share.successes, share.attempts
+            );
+            violations.push(Violation {
+                evidence: evidence(record, series, share.period),
+                ..Violation::new(&what, "during", &[incident])
+            });
+        }
+    }
+    let (failed, all) = (series.failed().count(), series.samples.len());
+    let spared = if is_default {
+        " outside of the longest outage"
+    } else {
+        ""
+    };
+    Promise::checked(
+        &format!("{} succeeds often enough", series.name),
+        format!("lowest share {lowest}%{spared}, limit {limit}%; {failed} of {all} attempts failed in all"),
+        violations,
+    )
+}
+
+pub(super) fn recovers(rules: &Rules, record: &Record, series: &Series) -> Promise {
+    let mut violations = Vec::new();
+    for (index, incident) in record.incidents.iter().enumerate() {
+        let next = record.incidents.get(index + 1);
+        if next.is_some_and(|next| next.settled == incident.settled) {
+            continue;
+        }
+        let overdue = incident.until.filter(|_| record.stays_broken);
+        let (from, situation) = match (incident.settled, overdue) {
+            (Some(settled), _) => (settled, "after the recovery".to_owned()),
+            (None, Some(until)) => (
+                until,
+                format!("without recovering within {}", shown(rules.max_recovery)),
+            ),
+            (None, None) => continue,
+        };
+        let period = Period {
+            from,
+            to: next.map_or(record.end, |next| next.at),
+        };
+        let is_inside = |sample: &&Sample| sample.period.from >= period.from && sample.period.to <= period.to;
+        let failed = Vec::from_iter(series.failed().filter(is_inside));
+        let (Some(first), Some(last)) = (failed.first(), failed.last()) else {
+            continue;
+        };
+        // Another probe may be the one that hasn't recovered.
+        if incident.settled.is_none() && last.period.to <= from + rules.max_recovery {
+            continue;
+        }
+        let attempts = series.samples.iter().filter(is_inside).count();
+        let what = format!(
+            "{} of {attempts} attempts failed {situation}, from {}",
+            failed.len(),
+            clock(first.period.from)
+        );
+        let together = Vec::from_iter(
+            record
+                .incidents
+                .iter()
+                .filter(|other| other.settled == incident.settled),
+        );
+        let since = if incident.settled.is_some() {
+            first.period.from
+        } else {
+            together[0].at
+        };
+        violations.push(Violation {
+            evidence: evidence(
+                record,
+                series,
+                Period {
+                    from: since,
+                    to: last.period.to,
+                },
+            ),
+            ..Violation::new(&what, "after", &together)
+        });
+    }
+    let detail = if violations.is_empty() {
+        "no attempt fails afterwards"
+    } else {
+        "attempts still fail"
+    };
+    Promise::checked(
+        &format!("{} recovers from every fault", series.name),
+        detail.to_owned(),
+        violations,
+    )
+}
+
+pub(super) fn never_fails(record: &Record, series: &Series) -> Promise {
+    let name = format!("{} never fails", series.name);
+    if series.samples.is_empty() {
+        return Promise::unchecked(&name, "no attempt has ended");
+    }
+    let violation = series.failed().next().map(|first| {
+        let what = format!(
+            "it failed at {} ({})",
+            clock(first.period.to),
+            first.error.as_deref().unwrap_or_default()
+        );
+        let begun = record.incidents.iter().map(|incident| incident.at);
+        let from = begun
+            .filter(|at| *at <= first.period.to)
+            .max()
+            .unwrap_or(first.period.from);
+        Violation {
+            evidence: circumstances(record, Period { from, ..first.period }),
+            ..Violation::at(&what, first.period, &record.incidents)
+        }
+    });
+    let detail = format!(
+        "{} of {} runs failed",
+        series.failed().count(),
+        series.samples.len()
+    );
+    Promise::checked(&name, detail, violation.into_iter().collect())
+}
+
+/// Returns the most frequent errors of a period, and what happened in the cluster meanwhile.
+pub(super) fn evidence(record: &Record, series: &Series, period: Period) -> Vec<String> {
+    let mut errors = BTreeMap::<&str, usize>::new();
+    for sample in series
+        .failed()
+        .filter(|sample| (period.from..=period.to).contains(&sample.period.from))
+    {
+        *errors
+            .entry(sample.error.as_deref().unwrap_or_default())
+            .or_default() += 1;
+    }
+    let mut errors = Vec::from_iter(errors);
+    errors.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
+    let errors = errors
+        .iter()
+        .take(MOST_ERRORS)
+        .map(|(error, count)| format!("{count} times: {error}"));
+    errors.chain(circumstances(record, period)).collect()
+}
+
+fn circumstances(record: &Record, period: Period) -> Vec<String> {
+    let (from, to) = (period.from.saturating_sub(AROUND), period.to + AROUND);
+    let observed = record
+        .observations
+        .iter()
+        .filter(|(at, _)| (from..=to).contains(at));
+    let observed = observed.map(|(at, what)| format!("{} {what}", clock(*at)));
+    // The problems of machines follow from the fault itself.
+    let problems = record.problems.iter().filter(|problem| {
+        problem.period.from <= to && problem.period.to >= from && problem.about.contains('/')
+    });
+    let problems = problems.map(|problem| format!("{}: {}", problem.about, problem.cause));
+    observed
+        .take(MOST_OBSERVATIONS)
+        .chain(problems.take(MOST_PROBLEMS))
+        .collect()
+}

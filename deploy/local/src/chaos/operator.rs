@@ -1,0 +1,266 @@
+//! `trireme chaos operator`: a test of an operator under faults of the API. [`chaos_engine::operator`] has its design.
+//!
+//! It needs only the API. The operator and the steps each have a user, by which the API servers tell their requests apart.
+
+mod accounts;
+mod objects;
+mod process;
+mod session;
+mod trial;
+
+use super::interrupts::Interrupts;
+use super::reports::{self, FAILED_SCENARIO, SHRUNK_SCENARIO};
+use super::say;
+use crate::access;
+use crate::cli::chaos::Operator;
+use accounts::Accounts;
+use anyhow::{Context as _, anyhow, bail};
+use chaos_engine::operator::{
+    ApiFault, ApiKind, Expectation, Failure, OperatorReport, Trace, Trials, read_scenario, write_scenario,
+};
+use chaos_engine::{Verdict, clock, shrink};
+use process::Process;
+use session::Session;
+use support::Random;
+use trial::Bench;
+use trireme_host::files;
+use trireme_host::output::explain;
+use trireme_machines::access::Access;
+
+const REPORTS: [&str; 3] = ["report.json", "junit.xml", "operator.log"];
+
+pub async fn test(options: &Operator) -> anyhow::Result<Verdict> {
+    let read = |file| {
+        let faults = read_scenario(files::read(file)?.as_bytes(), options.steps.len());
+        faults.with_context(|| format!("in {}", file.display()))
+    };
+    let scenario = options.scenario.as_deref().map(read).transpose()?;
+    let selection = access::as_user(&options.target, None)?;
+    let access = Access::remote(&selection.access)?;
+    let accounts = Accounts::new(options, &selection, &access.client);
+    let process = Process::new(
+        options,
+        &selection.context,
+        &access.client,
+        options.report.join(REPORTS[2]),
+    );
+    let kinds = kinds(options, scenario.as_deref(), &process)?;
+    let seed = options
+        .seed
+        .unwrap_or_else(|| Random::from_os().below(1..1_000_000));
+    let plan = match &options.scenario {
+        Some(file) => format!("scenario {}", file.display()),
+        None => format!(
+            "--seed {seed} --faults {}",
+            Vec::from_iter(kinds.iter().map(ToString::to_string)).join(",")
+        ),
+    };
+    let (session, notices) = Session::open(&access, &accounts).await?;
+    // The page of an earlier `chaos run` must not be taken for this test's.
+    reports::remove(&options.report, &[&REPORTS[..], &["report.html"]].concat())?;
+    say(&format!(
+        "chaos test of an operator in context `{}`: {plan}",
+        selection.context
+    ));
+    let mut report = OperatorReport::new(
+        &selection.context,
+        plan,
+        format!("{:.0}", jiff::Timestamp::now()),
+        &kinds,
+    );
+    let (mut interrupts, bench) = (
+        Interrupts::catch()?,
+        Bench::new(options, &access.client, (&accounts, &session, &process)),
+    );
+
+    let testing = async {
+        accounts.create().await?;
+        let (expectations, reference) = learn(&bench, &mut report).await?;
+        let search = Search {
+            options,
+            bench: &bench,
+            expectations,
+        };
+        match scenario {
+            Some(faults) => search.replay(&faults, &mut report).await,
+            None => {
+                search
+                    .explore(Trials::new(seed, &kinds, &reference), &mut report)
+                    .await
+            }
+        }
+    };
+    let ended = tokio::select! {
+        ended = testing => ended,
+        ended = session.serve(notices, &process) => ended,
+        () = interrupts.next() => Err(anyhow!("the test was interrupted")),
+    };
+    // The session has ended with its notices, and so have all faults.
+    let cleaned = tokio::select! {
+        cleaned = async { bench.clean_up().await.and(accounts.delete().await) } => cleaned,
+        () = interrupts.next() => Ok(()),
+    };
+    if let Err(error) = cleaned {
+        say(&explain(&error));
+    }
+    report.unchecked = ended
+        .err()
+        .map(|error| explain(&error))
+        .or(report.unchecked.take());
+    report.duration = session.now();
+    say(&format!("\n{report}"));
+    reports::write(&options.report, REPORTS[0], &report.json())?;
+    reports::write(&options.report, REPORTS[1], &report.junit())?;
+    say(&format!("reports: {}", options.report.join(REPORTS[0]).display()));
+    Ok(report.verdict())
+}
+
+fn kinds(
+    options: &Operator,
+    scenario: Option<&[ApiFault]>,
+    process: &Process,
+) -> anyhow::Result<Vec<ApiKind>> {
+    let asked = scenario.map_or_else(
+        || options.faults.clone(),
+        |faults| faults.iter().map(|fault| fault.kind).collect(),
+    );
+    let mut kinds = if asked.is_empty() {
+        ApiKind::all()
+    } else {
+        asked.clone()
+    };
+    if let Some(reason) = process.immortality() {
+        let refusal = format!("`kill` isn't possible here: {reason}");
+        if asked.contains(&ApiKind::Kill) {
+            bail!(refusal);
+        } else if asked.is_empty() {
+            say(&refusal);
+        }
+        kinds.retain(|kind| *kind != ApiKind::Kill);
+    }
+    Ok(kinds)
+}
+
+/// Runs the steps twice without faults. Returns what each must lead to, and the requests of the second trial.
+async fn learn(bench: &Bench<'_>, report: &mut OperatorReport) -> anyhow::Result<(Vec<Expectation>, Trace)> {
+    // The second trial waits longer, so that a slow operator shows as a difference now, and not under a fault.
+    let ((first, _), (second, trace)) = (bench.reference(1).await?, bench.reference(2).await?);
+    let mut expectations = Vec::new();
+    for (step, (first, second)) in (1..).zip(first.iter().zip(&second)) {
+        let expectation = Expectation::of(first, second).map_err(|differences| {
+            anyhow!("two trials without faults differ after step {step}: {}; a slow operator needs a longer --settle", differences[0])
+        })?;
+        report.not_compared.extend(expectation.blind_spots());
+        expectations.push(expectation);
+    }
+    report.not_compared.sort();
+    report.not_compared.dedup();
+    let writes = trace
+        .entries
+        .iter()
+        .filter(|entry| entry.is_of_operator && entry.step > 0 && entry.is_stored_write())
+        .count();
+    if writes == 0 {
+        bail!("the operator has written nothing in any step; a slow operator needs a longer --settle");
+    }
+    let watched = Vec::from_iter(trace.watched.iter().map(String::as_str)).join(", ");
+    say(&format!(
+        "{}  without faults, the operator makes {writes} writes, and watches: {watched}",
+        clock(bench.now())
+    ));
+    for spot in &report.not_compared {
+        say(&format!(
+            "         not compared, because it differs without faults: {spot}"
+        ));
+    }
+    Ok((expectations, trace))
+}
+
+struct Search<'a> {
+    options: &'a Operator,
+    bench: &'a Bench<'a>,
+    expectations: Vec<Expectation>,
+}
+
+impl Search<'_> {
+    async fn explore(&self, mut trials: Trials, report: &mut OperatorReport) -> anyhow::Result<()> {
+        while report.failure.is_none()
+            && (self.bench.now() < self.options.duration || !trials.has_covered_all())
+        {
+            let Some(faults) = trials.next() else { break };
+            self.judge(&faults, report).await?;
+        }
+        Ok(())
+    }
+
+    async fn replay(&self, faults: &[ApiFault], report: &mut OperatorReport) -> anyhow::Result<()> {
+        let trace = self.judge(faults, report).await?;
+        let idle =
+            (0..faults.len()).find(|index| report.failure.is_none() && !trace.effective.contains(index));
+        report.unchecked = idle.map(|index| format!("{} had no effect", faults[index]));
+        Ok(())
+    }
+
+    async fn judge(&self, faults: &[ApiFault], report: &mut OperatorReport) -> anyhow::Result<Trace> {
+        report.trials += 1;
+        let (failure, trace) = self.attempt(&format!("trial {}", report.trials), faults).await?;
+        report.failure = failure;
+        match report.failure.clone() {
+            None => report.add_survival(faults, &trace),
+            Some(failure) if failure.faults.is_empty() => {}
+            Some(failure) => {
+                self.save(FAILED_SCENARIO, &failure.faults);
+                if self.options.shrink {
+                    self.reduce(&failure, report).await?;
+                }
+            }
+        }
+        Ok(trace)
+    }
+
+    /// Repeats the trial with fewer faults. The report gets the last failure, which has the fewest.
+    async fn reduce(&self, failure: &Failure, report: &mut OperatorReport) -> anyhow::Result<()> {
+        let chosen = |kept: &[usize]| Vec::from_iter(kept.iter().map(|index| failure.faults[*index].clone()));
+        // A trial that passes is quick, and one that fails waits for `--max-recovery`. So each fault is tried alone first.
+        let mut singles = Vec::from_iter(0..failure.faults.len());
+        singles.sort_by_key(|index| std::cmp::Reverse(failure.faults[*index].step));
+        let singles = singles.into_iter().map(|index| vec![index]).collect();
+        let kept = shrink(failure.faults.len(), singles, async |kept: &[usize]| {
+            let (failure, _) = self.attempt("shrinking", &chosen(kept)).await?;
+            let fails = failure.is_some();
+            report.failure = failure.or(report.failure.take());
+            anyhow::Ok(fails)
+        });
+        self.save(SHRUNK_SCENARIO, &chosen(&kept.await?));
+        Ok(())
+    }
+
+    async fn attempt(&self, title: &str, faults: &[ApiFault]) -> anyhow::Result<(Option<Failure>, Trace)> {
+        let (failure, trace) = self.bench.trial(faults, &self.expectations).await?;
+        let mut kinds = Vec::from_iter(faults.iter().map(|fault| fault.kind.to_string()));
+        kinds.sort();
+        kinds.dedup();
+        let what = match faults {
+            [only] => only.to_string(),
+            _ => format!("{} faults ({})", faults.len(), kinds.join(", ")),
+        };
+        let outcome = match &failure {
+            Some(failure) => format!("step {} FAILED", failure.step),
+            None => format!("{} had an effect; passed", trace.effective.len()),
+        };
+        say(&format!(
+            "{}  {title}: {what}: {outcome}",
+            clock(self.bench.now())
+        ));
+        Ok((failure, trace))
+    }
+
+    fn save(&self, file: &str, faults: &[ApiFault]) {
+        reports::save_scenario(
+            &self.options.report,
+            file,
+            &write_scenario(faults),
+            self.options.scenario.as_deref(),
+        );
+    }
+}

@@ -1,0 +1,158 @@
+//! Reads, touches and removes the objects that the requests of a trial name.
+
+use anyhow::Context as _;
+use api_faults::Request;
+use chaos_engine::operator::{CONFLICT_ANNOTATION, Trace, resource_of};
+use futures::{StreamExt as _, TryStreamExt as _};
+use http::Method;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use support::Random;
+use trireme_config::api;
+
+const PARALLEL_READS: usize = 8;
+
+/// An object that a trial has written.
+pub struct Written {
+    pub resource: String,
+    path: String,
+    /// The UID, if the trial has created the object.
+    created: Option<String>,
+}
+
+/// Returns the objects that the steps of a trial have written so far, or the operator during them.
+pub fn written(trace: &Trace) -> Vec<Written> {
+    let mut objects = BTreeMap::new();
+    for entry in trace
+        .entries
+        .iter()
+        .filter(|entry| entry.step > 0 && entry.is_stored_write())
+    {
+        let (request, created) = (
+            &entry.request,
+            entry
+                .created
+                .as_ref()
+                .filter(|_| entry.request.subresource.is_empty()),
+        );
+        let name = created.map_or(&request.name, |created| &created.name);
+        if !name.is_empty() {
+            let (resource, path) = (resource_of(request), path(request, name));
+            // An object may be written in several versions.
+            let key = (resource.clone(), namespace(request).to_owned(), name.clone());
+            let object = objects.entry(key).or_insert(Written {
+                resource,
+                path,
+                created: None,
+            });
+            object.created = created
+                .map(|created| created.uid.clone())
+                .or(object.created.take());
+        }
+    }
+    objects.into_values().collect()
+}
+
+/// Returns those of the objects that exist, each with its resource.
+pub async fn read(client: &kube::Client, objects: &[Written]) -> anyhow::Result<Vec<(String, Value)>> {
+    let reads = objects.iter().map(|object| async {
+        let found = send(client, Method::GET, &object.path, &Value::Null).await?;
+        anyhow::Ok(found.map(|found| (object.resource.clone(), found)))
+    });
+    let found: Vec<_> = futures::stream::iter(reads)
+        .buffered(PARALLEL_READS)
+        .try_collect()
+        .await?;
+    Ok(found.into_iter().flatten().collect())
+}
+
+/// Changes the request's object in a way that means nothing.
+pub async fn touch(client: &kube::Client, request: &Request) -> anyhow::Result<()> {
+    let patch =
+        json!({"metadata": {"annotations": {CONFLICT_ANNOTATION: Random::from_os().u64().to_string()}}});
+    send(client, Method::PATCH, &path(request, &request.name), &patch)
+        .await
+        .map(drop)
+}
+
+/// Deletes the objects that the trial has created, without waiting for their finalizers. The UIDs protect all others.
+pub async fn remove(client: &kube::Client, objects: &[Written]) -> anyhow::Result<()> {
+    for (path, uid) in objects
+        .iter()
+        .filter_map(|object| Some((&object.path, object.created.as_ref()?)))
+    {
+        let options = json!({"apiVersion": "v1", "kind": "DeleteOptions", "preconditions": {"uid": uid}});
+        let left = send(client, Method::DELETE, path, &options).await?;
+        if left.is_some_and(|left| left["metadata"]["finalizers"].is_array()) {
+            send(
+                client,
+                Method::PATCH,
+                path,
+                &json!({"metadata": {"uid": uid, "finalizers": null}}),
+            )
+            .await?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns `None` if the object doesn't exist, or isn't the one that the request means.
+async fn send(
+    client: &kube::Client,
+    method: Method,
+    path: &str,
+    body: &Value,
+) -> anyhow::Result<Option<Value>> {
+    let request = request(method.clone(), path, body)?;
+    match api::patiently(|| client.request(request.clone())).await {
+        Err(error) if api::is_status(&error, 404) || api::is_status(&error, 409) => Ok(None),
+        sent => sent
+            .map(Some)
+            .with_context(|| format!("failed to {method} {path}")),
+    }
+}
+
+pub fn request(method: Method, path: &str, body: &Value) -> anyhow::Result<http::Request<Vec<u8>>> {
+    let kind = if method == Method::PATCH {
+        "application/merge-patch+json"
+    } else {
+        "application/json"
+    };
+    let body = if body.is_null() {
+        Vec::new()
+    } else {
+        serde_json::to_vec(body)?
+    };
+    Ok(http::Request::builder()
+        .method(method)
+        .uri(path)
+        .header(http::header::CONTENT_TYPE, kind)
+        .body(body)?)
+}
+
+/// A request for a namespace names that as its namespace too.
+fn namespace(request: &Request) -> &str {
+    if resource_of(request) == "namespaces" {
+        ""
+    } else {
+        &request.namespace
+    }
+}
+
+fn path(request: &Request, name: &str) -> String {
+    let mut path = match request.group.as_str() {
+        "" => format!("/api/{}", request.version),
+        group => format!("/apis/{group}/{}", request.version),
+    };
+    path.extend(
+        Some(namespace(request))
+            .filter(|name| !name.is_empty())
+            .map(|name| format!("/namespaces/{name}")),
+    );
+    // The names of roles may have any character.
+    let escaped = name.bytes().map(|byte| match byte {
+        b'-' | b'.' | b':' | b'0'..=b'9' | b'a'..=b'z' => char::from(byte).to_string(),
+        _ => format!("%{byte:02X}"),
+    });
+    format!("{path}/{}/{}", request.resource, String::from_iter(escaped))
+}

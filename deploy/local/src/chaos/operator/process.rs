@@ -1,0 +1,206 @@
+//! Starts, kills and stops the operator: a command on this machine, or the pods of a ServiceAccount.
+
+use crate::chaos::check::{self, Group};
+use crate::chaos::{pods, say};
+use crate::cli::chaos::Operator;
+use crate::cluster::Cluster;
+use crate::profile;
+use anyhow::{Context as _, ensure};
+use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt as _;
+use kube::api::{Api, DeleteParams, ListParams};
+use rustix::process::Signal;
+use std::cell::{Cell, RefCell};
+use std::fs::File;
+use std::io::Write as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use tokio::time::{Instant, timeout};
+use trireme_config::api;
+
+/// An operator that exits by itself is started again after this time, as a kubelet would do it.
+const RESTART: Duration = Duration::from_secs(1);
+const STOP_PATIENCE: Duration = Duration::from_secs(5);
+
+pub enum Process {
+    Command(Command),
+    Pods {
+        cluster: Box<Cluster>,
+        client: kube::Client,
+        account: (String, String),
+    },
+    /// The reason why the operator is out of reach.
+    Elsewhere(&'static str),
+}
+
+pub struct Command {
+    script: String,
+    log: PathBuf,
+    /// The kubeconfig and the namespace of the current trial.
+    trial: RefCell<Option<(PathBuf, String)>>,
+    running: RefCell<Option<(Group, Instant)>>,
+    /// How often it has exited by itself in this trial.
+    exits: Cell<usize>,
+}
+
+impl Process {
+    pub fn new(options: &Operator, context: &str, client: &kube::Client, log: PathBuf) -> Self {
+        let cluster = profile::of_context(context).and_then(|name| Cluster::open(name).ok());
+        match (&options.command, &options.service_account, cluster) {
+            (Some(script), ..) => Self::Command(Command {
+                script: script.clone(),
+                log,
+                trial: RefCell::default(),
+                running: RefCell::default(),
+                exits: Cell::default(),
+            }),
+            (None, Some(account), Some(cluster)) => Self::Pods {
+                cluster: Box::new(cluster),
+                client: client.clone(),
+                account: account.clone(),
+            },
+            (None, Some(_), None) => {
+                Self::Elsewhere("only the owner of a local cluster with containers can kill its pods")
+            }
+            (None, None, _) => Self::Elsewhere("it needs --command or --service-account"),
+        }
+    }
+
+    /// Says why the operator can't be killed, if so.
+    pub fn immortality(&self) -> Option<&'static str> {
+        match self {
+            Self::Elsewhere(reason) => Some(reason),
+            _ => None,
+        }
+    }
+
+    /// Starts a command for a new trial. Other operators run all the time.
+    pub fn start(&self, kubeconfig: &Path, namespace: &str) -> anyhow::Result<()> {
+        let Self::Command(command) = self else {
+            return Ok(());
+        };
+        command.exits.set(0);
+        command
+            .trial
+            .replace(Some((kubeconfig.to_owned(), namespace.to_owned())));
+        command.spawn(&format!("starting the operator for namespace {namespace}"))
+    }
+
+    /// Stops a command in good order, so that it releases its Lease.
+    pub async fn stop(&self) {
+        if let Self::Command(command) = self
+            && let Some((mut group, _)) = command.running.take()
+        {
+            group.signal(Signal::TERM);
+            let _killed_when_dropped = timeout(STOP_PATIENCE, group.ended()).await;
+        }
+    }
+
+    /// Kills the operator, and has it started again.
+    pub async fn kill(&self) -> anyhow::Result<()> {
+        match self {
+            Self::Command(command) => {
+                let Some((mut group, _)) = command.running.take() else {
+                    return Ok(());
+                };
+                group.signal(Signal::KILL);
+                group.ended().await;
+                command.spawn("the operator was killed; starting it again")
+            }
+            Self::Pods {
+                cluster,
+                client,
+                account,
+            } => kill_pods(cluster, client, account).await,
+            Self::Elsewhere(_) => Ok(()),
+        }
+    }
+
+    /// Starts a command again that has exited by itself. Call this often.
+    pub fn supervise(&self) -> anyhow::Result<()> {
+        let Self::Command(command) = self else {
+            return Ok(());
+        };
+        let status = match &mut *command.running.borrow_mut() {
+            Some((group, started)) if started.elapsed() >= RESTART => group.0.try_wait()?,
+            _ => None,
+        };
+        let Some(status) = status else { return Ok(()) };
+        let event = format!("the operator has exited ({status}); starting it again");
+        say(&event);
+        command.exits.set(command.exits.get() + 1);
+        command.spawn(&event)
+    }
+
+    pub fn keeps_exiting(&self) -> bool {
+        matches!(self, Self::Command(command) if command.exits.get() >= 3)
+    }
+
+    /// Returns the end of a command's output, for an error message.
+    pub fn last_words(&self) -> String {
+        let Self::Command(command) = self else {
+            return String::new();
+        };
+        let text = std::fs::read_to_string(&command.log).unwrap_or_default();
+        let last = text
+            .lines()
+            .rfind(|line| !line.trim().is_empty() && !line.starts_with(MARK));
+        format!(
+            "; {} ends with: {}",
+            command.log.display(),
+            trireme_host::output::printable(last.unwrap_or("nothing"))
+        )
+    }
+}
+
+/// Begins the test's own lines in the operator's log.
+const MARK: &str = "--- trireme:";
+
+impl Command {
+    fn spawn(&self, event: &str) -> anyhow::Result<()> {
+        let (kubeconfig, namespace) = self.trial.borrow().clone().context("no trial has begun")?;
+        let mut log = File::options().create(true).append(true).open(&self.log)?;
+        writeln!(log, "{MARK} {event}")?;
+        let mut shell = check::shell(&self.script);
+        shell
+            .env("KUBECONFIG", kubeconfig)
+            .env("TRIREME_NAMESPACE", namespace);
+        let child = shell
+            .stdout(log.try_clone()?)
+            .stderr(log)
+            .spawn()
+            .context("failed to start sh")?;
+        self.running.replace(Some((Group(child), Instant::now())));
+        Ok(())
+    }
+}
+
+/// A pod with a controller is replaced, because the restarts of a container would take longer each time.
+async fn kill_pods(
+    cluster: &Cluster,
+    client: &kube::Client,
+    (namespace, name): &(String, String),
+) -> anyhow::Result<()> {
+    let of_account = ListParams::default().fields(&format!("spec.serviceAccountName={name}"));
+    let listed = api::bounded(Api::<Pod>::namespaced(client.clone(), namespace).list(&of_account)).await?;
+    let running = Vec::from_iter(
+        listed
+            .iter()
+            .filter_map(|pod| Some((pod, pods::sandbox_of(cluster, pod)?.1))),
+    );
+    ensure!(
+        !running.is_empty(),
+        "failed to kill the operator: no pod of {namespace}/{name} runs; if it runs elsewhere, give --user"
+    );
+    for (pod, sandbox) in running {
+        // The pod must not act on the deletion's SIGTERM, and its container must not be restarted before that deletion.
+        sandbox.signal(Signal::STOP);
+        let deleted = match pod.owner_references() {
+            [] => Ok(()),
+            _ => pods::delete(client, &sandbox, DeleteParams::default().grace_period(0)).await,
+        };
+        sandbox.signal(Signal::KILL);
+        deleted?;
+    }
+    Ok(())
+}

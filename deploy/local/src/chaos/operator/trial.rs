@@ -1,0 +1,282 @@
+//! Runs the steps once in a new namespace, and removes what they and the operator have created.
+
+use super::accounts::{Accounts, LABEL, OPERATOR, STEPS};
+use super::objects;
+use super::process::Process;
+use super::session::Session;
+use crate::chaos::{check, namespaces};
+use crate::cli::chaos::Operator;
+use anyhow::{Context as _, anyhow, ensure};
+use chaos_engine::operator::{ApiFault, Difference, Expectation, Failure, State, Trace};
+use k8s_openapi::api::core::v1::{Namespace, ServiceAccount};
+use kube::api::{Api, ListParams};
+use std::cell::{Cell, RefCell};
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+use trireme_config::api;
+
+const POLL: Duration = Duration::from_millis(100);
+/// A command may compile the operator first.
+const START_PATIENCE: Duration = Duration::from_secs(120);
+/// A step has this long in addition to `--max-recovery`.
+const STEP_PATIENCE: Duration = Duration::from_secs(60);
+/// An operator that has opened a watch has started once it has opened no other for this long.
+const STARTED: Duration = Duration::from_millis(500);
+
+pub struct Bench<'a> {
+    options: &'a Operator,
+    client: &'a kube::Client,
+    accounts: &'a Accounts,
+    session: &'a Session,
+    process: &'a Process,
+    /// The namespace of the current trial.
+    namespace: RefCell<Option<String>>,
+    /// The last trial may have left the operator broken.
+    has_failed: Cell<bool>,
+}
+
+impl<'a> Bench<'a> {
+    pub fn new(
+        options: &'a Operator,
+        client: &'a kube::Client,
+        (accounts, session, process): (&'a Accounts, &'a Session, &'a Process),
+    ) -> Self {
+        Self {
+            options,
+            client,
+            accounts,
+            session,
+            process,
+            namespace: RefCell::default(),
+            has_failed: Cell::default(),
+        }
+    }
+
+    pub fn now(&self) -> Duration {
+        self.session.now()
+    }
+
+    /// Runs a trial without faults. Returns the state after each step, once that hasn't changed for `times` the time of
+    /// `--settle`.
+    pub async fn reference(&self, times: u32) -> anyhow::Result<(Vec<State>, Trace)> {
+        let (namespace, mut states) = (self.begin(&[]).await?, Vec::new());
+        for (number, command) in (1..).zip(&self.options.steps) {
+            let ran = self.step(command, &namespace).await?;
+            ran.map_err(|error| anyhow!("step {number} fails without any fault: {error}"))?;
+            let (mut state, mut since, began) =
+                (self.state(&namespace).await?, Instant::now(), Instant::now());
+            while since.elapsed() < self.options.settle * times {
+                sleep(POLL).await;
+                let next = self.state(&namespace).await?;
+                if next != state {
+                    ensure!(
+                        began.elapsed() < self.options.max_recovery + STEP_PATIENCE,
+                        "without any fault, the state after step {number} keeps changing; --ignore leaves a field out: {}",
+                        Expectation::exactly(&state)
+                            .differences(&next)
+                            .first()
+                            .map(ToString::to_string)
+                            .unwrap_or_default()
+                    );
+                    (state, since) = (next, Instant::now());
+                }
+            }
+            states.push(state);
+        }
+        let trace = self.trace();
+        self.clean_up().await?;
+        Ok((states, trace))
+    }
+
+    /// Runs a trial until a step fails.
+    pub async fn trial(
+        &self,
+        faults: &[ApiFault],
+        expectations: &[Expectation],
+    ) -> anyhow::Result<(Option<Failure>, Trace)> {
+        let (namespace, mut failure) = (self.begin(faults).await?, None);
+        for (index, (command, expectation)) in self.options.steps.iter().zip(expectations).enumerate() {
+            let watches = self.session.director.borrow().open_watches();
+            let error = self.step(command, &namespace).await?.err();
+            let differences = match error {
+                Some(_) => expectation.differences(&self.state(&namespace).await?),
+                None => {
+                    self.await_state(
+                        expectation,
+                        &namespace,
+                        (watches, index + 1 == expectations.len()),
+                    )
+                    .await?
+                }
+            };
+            self.session
+                .direct(|director, _| director.end_faults(Duration::MAX));
+            if error.is_some() || !differences.is_empty() {
+                let error = error.map(|error| format!("its command has failed ({error})"));
+                failure = Some(Failure::new(faults, &self.trace(), error, differences));
+                break;
+            }
+        }
+        let trace = self.trace();
+        self.has_failed.set(failure.is_some());
+        self.clean_up().await?;
+        Ok((failure, trace))
+    }
+
+    /// Waits until the faults have ended, the operator has its `watches` again, and the state stays the expected one.
+    /// Returns the differences that are left after `--max-recovery`.
+    async fn await_state(
+        &self,
+        expectation: &Expectation,
+        namespace: &str,
+        (watches, is_last): (usize, bool),
+    ) -> anyhow::Result<Vec<Difference>> {
+        let (mut disturbed, mut unsettled) = (Instant::now(), Instant::now());
+        loop {
+            let differences = expectation.differences(&self.state(namespace).await?);
+            let (is_disturbing, is_back, has_doubt) = {
+                let director = self.session.director.borrow();
+                (
+                    director.is_disturbing(),
+                    director.open_watches() >= watches,
+                    director.has_left_doubt(),
+                )
+            };
+            if is_disturbing {
+                disturbed = Instant::now();
+            }
+            // An operator may need fewer watches after a step. Then only the time shows that it is back.
+            let is_back = is_back || disturbed.elapsed() >= self.options.max_recovery / 4;
+            if is_disturbing || !is_back || !differences.is_empty() {
+                unsettled = Instant::now();
+            }
+            // What goes wrong later still shows in the next step. A repeated write comes only after a backoff.
+            let hold = if is_last || has_doubt {
+                self.options.settle * 2
+            } else {
+                self.options.settle / 2
+            };
+            let is_overdue = disturbed.elapsed() >= self.options.max_recovery && !differences.is_empty();
+            if is_overdue || unsettled.elapsed() >= hold {
+                return Ok(differences);
+            }
+            sleep(POLL).await;
+        }
+    }
+
+    /// Creates the namespace and starts the operator. Returns the namespace.
+    async fn begin(&self, faults: &[ApiFault]) -> anyhow::Result<String> {
+        let namespace = namespaces::create(self.client, LABEL).await?;
+        self.namespace.replace(Some(namespace.clone()));
+        let accounts: Api<ServiceAccount> = Api::namespaced(self.client.clone(), &namespace);
+        api::wait_for(START_PATIENCE, || async {
+            Ok(api::bounded(accounts.get_opt("default"))
+                .await?
+                .ok_or_else(|| "the namespace has no ServiceAccount".to_owned()))
+        })
+        .await?;
+        self.accounts.select(&namespace)?;
+        let is_first = self.trace().steps == 0;
+        self.session.director.borrow_mut().begin_trial(faults);
+        match self.process {
+            Process::Command(_) => self
+                .process
+                .start(&self.accounts.kubeconfig(OPERATOR), &namespace)?,
+            // The servers know only the watches that began during the session.
+            Process::Pods { .. } if is_first || self.has_failed.get() => self.process.kill().await?,
+            Process::Pods { .. } | Process::Elsewhere(_) => return Ok(namespace),
+        }
+        self.await_start().await?;
+        Ok(namespace)
+    }
+
+    async fn await_start(&self) -> anyhow::Result<()> {
+        let (began, mut since, mut seen) = (Instant::now(), Instant::now(), (0, false));
+        loop {
+            sleep(POLL).await;
+            let trace = self.trace();
+            let now = (
+                trace
+                    .entries
+                    .iter()
+                    .filter(|entry| entry.request.is_watch())
+                    .count(),
+                !trace.entries.is_empty(),
+            );
+            if now != seen {
+                (seen, since) = (now, Instant::now());
+            }
+            // An operator that polls opens no watch.
+            match seen {
+                (1.., _) if since.elapsed() >= STARTED => return Ok(()),
+                (0, true) if since.elapsed() >= self.options.settle * 3 => return Ok(()),
+                _ => ensure!(
+                    began.elapsed() < START_PATIENCE && !self.process.keeps_exiting(),
+                    "the operator has sent no request{}",
+                    self.process.last_words()
+                ),
+            }
+        }
+    }
+
+    /// Runs a step's command. The inner error is that of the command.
+    async fn step(&self, command: &str, namespace: &str) -> anyhow::Result<Result<(), String>> {
+        let (namespaces, one) = (
+            Api::<Namespace>::all(self.client.clone()),
+            ListParams::default().limit(1),
+        );
+        let listed = api::patiently(|| namespaces.list_metadata(&one)).await?;
+        let revision = listed
+            .metadata
+            .resource_version
+            .and_then(|version| version.parse().ok());
+        let revision = revision.context("the API server has sent no revision")?;
+        self.session
+            .direct(|director, now| director.begin_step(revision, now));
+        while !self.session.is_idle() {
+            sleep(POLL / 10).await;
+        }
+        let mut shell = check::shell(command);
+        shell
+            .env("KUBECONFIG", self.accounts.kubeconfig(STEPS))
+            .env("TRIREME_NAMESPACE", namespace);
+        let ran = check::run(shell, self.options.max_recovery + STEP_PATIENCE).await;
+        self.session.director.borrow_mut().command_ended(self.now());
+        Ok(ran)
+    }
+
+    fn trace(&self) -> Trace {
+        self.session.director.borrow().trace().clone()
+    }
+
+    async fn state(&self, namespace: &str) -> anyhow::Result<State> {
+        let written = objects::written(self.session.director.borrow().trace());
+        Ok(State::of(
+            &objects::read(self.client, &written).await?,
+            namespace,
+            &self.options.ignored,
+        ))
+    }
+
+    /// Ends the current trial, if there is one. The next trial must not see its objects.
+    pub async fn clean_up(&self) -> anyhow::Result<()> {
+        self.process.stop().await;
+        let Some(namespace) = self.namespace.borrow().clone() else {
+            return Ok(());
+        };
+        namespaces::delete(self.client, &namespace).await?;
+        let namespaces: Api<Namespace> = Api::all(self.client.clone());
+        let gone = api::wait_for(START_PATIENCE, || async {
+            let written = objects::written(self.session.director.borrow().trace());
+            objects::remove(self.client, &written).await?;
+            let left = api::bounded(namespaces.get_opt(&namespace)).await?;
+            Ok(left.map_or(Ok(()), |_| {
+                Err(format!("`trireme why namespace/{namespace}` says what is left"))
+            }))
+        });
+        gone.await
+            .with_context(|| format!("failed to delete namespace {namespace}"))?;
+        self.namespace.take();
+        Ok(())
+    }
+}

@@ -1,0 +1,238 @@
+//! Checks promises 2 to 4 of `ARCHITECTURE.md` during a run, with the oracles of the simulations.
+//!
+//! The history comes from the store's members, and not from the API that is judged by it. An editor and a watcher use
+//! each API server. Which pods run is read from the machine's processes.
+
+mod history;
+mod observations;
+mod recorder;
+
+use crate::cluster::Cluster;
+use crate::cluster::fault::pods::Sandbox;
+use crate::profile::{Profile, Role};
+use anyhow::Context as _;
+use chaos_engine::{Finding, Journal, Judgement};
+use chaos_oracles::editor::{Calls, Editor};
+use chaos_oracles::watcher::{Sessions, watch};
+use chaos_oracles::{Actor, Breach, CONFIG_MAPS, binding, capacity, identity, responses, running, watches};
+use history::History;
+use k8s_openapi::api::core::v1::ConfigMap;
+use kube::Api;
+use parking_lot::Mutex;
+use recorder::Recorder;
+use std::sync::Arc;
+use std::time::Duration;
+use support::Random;
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+use trireme_host::output::explain;
+
+/// In a longer run, the editors are slower. Checking their calls takes the square of their number.
+const AT_FULL_SPEED: Duration = Duration::from_secs(5 * 60);
+const CALL_LIMIT: Duration = Duration::from_secs(5);
+/// The time in which the scheduler must learn of a cordon, on a busy machine.
+const CORDON_IS_KNOWN: Duration = Duration::from_secs(5);
+const CENSUS_INTERVAL: Duration = Duration::from_secs(1);
+
+pub struct Oracles {
+    namespace: String,
+    recorder: Recorder,
+    calls: Calls,
+    sessions: Sessions,
+    census: Arc<Mutex<Census>>,
+    clients: JoinSet<()>,
+}
+
+#[derive(Default)]
+struct Census {
+    counts: usize,
+    breach: Option<Breach>,
+}
+
+struct Client {
+    name: String,
+    random: Random,
+    journal: Journal,
+    slowness: u32,
+}
+
+impl Oracles {
+    /// Starts to record a run of this length. The editors use `namespace`.
+    pub async fn start(
+        cluster: &Cluster,
+        namespace: &str,
+        journal: &Journal,
+        (duration, shifts_clocks): (Duration, bool),
+    ) -> anyhow::Result<Self> {
+        let (profile, access) = (&cluster.profile, cluster.access()?);
+        let history = History::new(namespace, shifts_clocks);
+        let recorder = Recorder::start(cluster, history, journal).await;
+        let mut oracles = Self {
+            namespace: namespace.to_owned(),
+            recorder: recorder.context("failed to read the store")?,
+            calls: Calls::default(),
+            sessions: Sessions::default(),
+            census: Arc::default(),
+            clients: JoinSet::new(),
+        };
+        for server in profile.all_of(Role::Server) {
+            let maps = Api::<ConfigMap>::namespaced(access.client_of(&profile.api_of(server))?, namespace);
+            let client = Client {
+                name: server.name.clone(),
+                random: Random::from_os(),
+                journal: journal.clone(),
+                slowness: (duration.as_secs() / AT_FULL_SPEED.as_secs()).max(1) as u32,
+            };
+            let (calls, sessions) = (Arc::clone(&oracles.calls), oracles.sessions.clone());
+            let prefix = format!("{CONFIG_MAPS}{namespace}/");
+            oracles.clients.spawn(async move {
+                let editor = Editor {
+                    user: &client,
+                    api: maps.clone(),
+                    calls,
+                };
+                let editing = async {
+                    for number in 0.. {
+                        editor.edit(number).await;
+                    }
+                };
+                tokio::join!(editing, watch(&client, maps, &client.name, &prefix, &sessions));
+            });
+        }
+        oracles.clients.spawn(count_pods(
+            profile.clone(),
+            journal.clone(),
+            Arc::clone(&oracles.census),
+        ));
+        Ok(oracles)
+    }
+
+    /// Ends the recording and judges it. `troubled_at` is the time of the first fault.
+    pub async fn finish(mut self, troubled_at: Option<Duration>, patience: Duration) -> Vec<Finding> {
+        let has_crashed = self.clients.try_join_next().is_some();
+        self.clients.shutdown().await;
+        let recorded = self
+            .recorder
+            .finish(patience)
+            .await
+            .map_err(|error| explain(&error));
+        let recorded = recorded.and_then(|history| {
+            (!has_crashed)
+                .then_some(history)
+                .ok_or_else(|| "an observer has crashed".to_owned())
+        });
+        let finding = |promise, check: &dyn Fn(&History) -> Result<String, Breach>| Finding {
+            promise,
+            result: match recorded.as_ref().map(check) {
+                Ok(Ok(detail)) => Judgement::Kept(detail),
+                Ok(Err(breach)) => Judgement::Broken(breach.to_string()),
+                Err(reason) => Judgement::Unchecked(reason.clone()),
+            },
+        };
+        let (calls, sessions, census) = (self.calls.lock(), self.sessions.take(), self.census.lock());
+        vec![
+            finding("the store and the API are linearizable", &|history| {
+                history.disagreement.clone().map_or(Ok(()), Err)?;
+                identity::check(&history.changes)?;
+                responses::check(&history.changes, &self.namespace, &calls)?;
+                Ok(format!(
+                    "{} calls, {} revisions",
+                    calls.len(),
+                    history.revisions()
+                ))
+            }),
+            finding("watches are ordered and complete", &|history| {
+                watches::check(&history.changes, &sessions)?;
+                Ok(format!(
+                    "{} events",
+                    sessions.iter().map(|session| session.events.len()).sum::<usize>()
+                ))
+            }),
+            finding("one scheduler and one controller manager lead", &|history| {
+                history
+                    .usurpation
+                    .clone()
+                    .map_or_else(|| Ok(history.leadership()), Err)
+            }),
+            finding(
+                "a pod is bound once, to a node that takes it and has room",
+                &|history| {
+                    binding::check(&history.changes, troubled_at, CORDON_IS_KNOWN)?;
+                    capacity::check(&history.changes)?;
+                    Ok(format!(
+                        "{} bindings",
+                        history
+                            .changes
+                            .iter()
+                            .filter(|change| change.binding().is_some())
+                            .count()
+                    ))
+                },
+            ),
+            finding("no pod runs twice", &|_| {
+                census
+                    .breach
+                    .clone()
+                    .map_or_else(|| Ok(format!("counted {} times", census.counts)), Err)
+            }),
+        ]
+    }
+}
+
+/// Runs until it is dropped.
+async fn count_pods(profile: Profile, journal: Journal, census: Arc<Mutex<Census>>) {
+    let count = || {
+        let nodes = profile
+            .with_runtime()
+            .map(|node| (node, Sandbox::all_of(&profile, node)));
+        let pods = Vec::from_iter(
+            nodes.flat_map(|(node, sandboxes)| sandboxes.into_iter().map(|sandbox| (&*node.name, sandbox))),
+        );
+        let processes = Sandbox::processes_of(&Vec::from_iter(pods.iter().map(|(_, sandbox)| sandbox)));
+        let running = pods
+            .iter()
+            .zip(processes)
+            .filter(|(_, processes)| !processes.is_empty());
+        running::check(
+            running.map(|((node, sandbox), _)| (*node, sandbox.name.clone())),
+            journal.now(),
+        )
+    };
+    loop {
+        // A count takes time, in which one pod can end and its successor start. So a breach must show twice.
+        let breach = tokio::task::block_in_place(|| count().or_else(|_| count())).err();
+        {
+            let mut census = census.lock();
+            census.counts += 1;
+            census.breach = census.breach.take().or(breach);
+        }
+        sleep(CENSUS_INTERVAL).await;
+    }
+}
+
+impl Actor for Client {
+    fn name(&self) -> &str {
+        &self.name
+    }
+
+    fn random(&self) -> &Random {
+        &self.random
+    }
+
+    fn now(&self) -> Duration {
+        self.journal.now()
+    }
+
+    fn call_limit(&self) -> Duration {
+        CALL_LIMIT
+    }
+
+    fn think(&self, from: u64, to: u64) -> impl Future<Output = ()> {
+        sleep(Duration::from_millis(self.random.below(from..to)) * self.slowness)
+    }
+
+    /// A client's task is aborted instead.
+    fn is_done(&self) -> bool {
+        false
+    }
+}

@@ -1,0 +1,195 @@
+//! Finds the pods that a target names, and gives them their faults.
+
+use crate::cluster::Cluster;
+use crate::cluster::fault::pods::{self, Ranges, Sandbox};
+use anyhow::Context as _;
+use chaos_engine::{Choice, Layout, PodEffect, Pods};
+use k8s_openapi::api::coordination::v1::Lease;
+use k8s_openapi::api::core::v1::{Node, Pod};
+use k8s_openapi::api::networking::v1::ServiceCIDR;
+use kube::ResourceExt as _;
+use kube::api::{Api, DeleteParams, ListParams, Preconditions};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use trireme_config::api;
+use trireme_config::simulated_nodes::real_nodes;
+
+pub struct Workloads<'a> {
+    cluster: &'a Cluster,
+    layout: &'a Layout,
+    client: kube::Client,
+    /// The sandboxes that were ever found. Their indexes are the engine's ids.
+    sandboxes: RefCell<Vec<Sandbox>>,
+    /// The API's last answer for each target.
+    known: RefCell<BTreeMap<Pods, Vec<Pod>>>,
+    ranges: RefCell<Ranges>,
+    /// Why an active effect has hit nothing.
+    missed: RefCell<BTreeMap<(usize, PodEffect), &'static str>>,
+}
+
+impl<'a> Workloads<'a> {
+    pub fn new(cluster: &'a Cluster, layout: &'a Layout) -> anyhow::Result<Self> {
+        Ok(Self {
+            client: cluster.client()?,
+            cluster,
+            layout,
+            sandboxes: RefCell::default(),
+            known: RefCell::default(),
+            ranges: RefCell::default(),
+            missed: RefCell::default(),
+        })
+    }
+
+    /// Returns the matching pods that run, sorted by name. While the API is away, its last answer is used.
+    pub async fn find(&self, wanted: &Pods) -> anyhow::Result<Vec<chaos_engine::Pod>> {
+        let pods = match self.ask(wanted).await {
+            Ok(pods) => pods,
+            Err(error) => self.known.borrow().get(wanted).cloned().ok_or(error)?,
+        };
+        let found = pods.iter().filter_map(|pod| self.locate(pod)).collect();
+        self.known.borrow_mut().insert(wanted.clone(), pods);
+        Ok(found)
+    }
+
+    async fn ask(&self, wanted: &Pods) -> anyhow::Result<Vec<Pod>> {
+        if self.ranges.borrow().pods.is_empty() {
+            let ranges = self.read_ranges().await?;
+            self.ranges.replace(ranges);
+        }
+        let pods: Api<Pod> = Api::namespaced(self.client.clone(), &wanted.namespace);
+        let mut found = match &wanted.choice {
+            Choice::One(selector) | Choice::All(selector) => {
+                api::bounded(pods.list(&ListParams::default().labels(selector)))
+                    .await?
+                    .items
+            }
+            Choice::Holder(lease) => self.holder(&wanted.namespace, lease).await?,
+        };
+        found.retain(|pod| pod.metadata.deletion_timestamp.is_none());
+        Ok(found)
+    }
+
+    /// A holder's identity is its host name, which is the name of its pod. client-go's users append `_` and a UUID.
+    async fn holder(&self, namespace: &str, lease: &str) -> anyhow::Result<Vec<Pod>> {
+        let leases: Api<Lease> = Api::namespaced(self.client.clone(), namespace);
+        let holder = api::bounded(leases.get_opt(lease))
+            .await?
+            .and_then(|lease| lease.spec?.holder_identity);
+        let name = holder.as_deref().and_then(|holder| holder.split('_').next());
+        let Some(name) = name.filter(|name| kuberules::names::is_dns1123_subdomain(name)) else {
+            return Ok(Vec::new());
+        };
+        let named = ListParams::default().fields(&format!("metadata.name={name}"));
+        let all = api::bounded(Api::<Pod>::all(self.client.clone()).list(&named))
+            .await?
+            .items;
+        let (beside, others): (Vec<Pod>, Vec<Pod>) = all
+            .into_iter()
+            .partition(|pod| pod.namespace().as_deref() == Some(namespace));
+        // A pod of another namespace counts only if there is no doubt.
+        Ok(if beside.is_empty() && others.len() == 1 {
+            others
+        } else {
+            beside
+        })
+    }
+
+    async fn read_ranges(&self) -> anyhow::Result<Ranges> {
+        let nodes = api::bounded(Api::<Node>::all(self.client.clone()).list(&real_nodes())).await?;
+        let services =
+            api::bounded(Api::<ServiceCIDR>::all(self.client.clone()).list(&ListParams::default())).await?;
+        Ok(Ranges {
+            pods: nodes
+                .into_iter()
+                .filter_map(|node| node.spec?.pod_cidrs)
+                .flatten()
+                .collect(),
+            services: services
+                .into_iter()
+                .filter_map(|range| range.spec?.cidrs)
+                .flatten()
+                .collect(),
+        })
+    }
+
+    fn locate(&self, pod: &Pod) -> Option<chaos_engine::Pod> {
+        let (node, sandbox) = sandbox_of(self.cluster, pod)?;
+        let machine = self
+            .layout
+            .machines
+            .iter()
+            .position(|machine| machine.name == node)?;
+        let (mut sandboxes, name) = (self.sandboxes.borrow_mut(), sandbox.name.clone());
+        let id = sandboxes
+            .iter()
+            .position(|known| *known == sandbox)
+            .unwrap_or_else(|| {
+                sandboxes.push(sandbox);
+                sandboxes.len() - 1
+            });
+        Some(chaos_engine::Pod { id, name, machine })
+    }
+
+    pub async fn begin(&self, pod: usize, effect: PodEffect) -> anyhow::Result<()> {
+        let sandbox = self.sandboxes.borrow()[pod].clone();
+        let begun = pods::begin(&self.cluster.profile, &sandbox, effect, &self.ranges.borrow());
+        let mut missed = begun.with_context(|| format!("failed to give pod {} its fault", sandbox.name))?;
+        if effect == PodEffect::Delete {
+            let deleted = delete(&self.client, &sandbox, DeleteParams::default()).await;
+            missed = deleted.err().map(|_| "couldn't be deleted");
+        }
+        self.missed
+            .borrow_mut()
+            .extend(missed.map(|reason| ((pod, effect), reason)));
+        Ok(())
+    }
+
+    pub fn end(&self, pod: usize, effect: PodEffect) -> anyhow::Result<()> {
+        self.missed.borrow_mut().remove(&(pod, effect));
+        pods::end(&self.cluster.profile, &self.sandboxes.borrow()[pod], effect)
+    }
+
+    pub fn idleness(&self, pod: usize, effect: PodEffect) -> Option<String> {
+        let sandbox = &self.sandboxes.borrow()[pod];
+        let untouched = match effect {
+            PodEffect::Kill | PodEffect::Delete | PodEffect::Pause => None,
+            PodEffect::Dns => Some("sent no DNS query"),
+            PodEffect::Partition => Some("talked to no pod or Service"),
+            PodEffect::Cut | PodEffect::Delay(_) | PodEffect::Loss(_) => Some("had no packet that was hit"),
+        };
+        let missed = self.missed.borrow().get(&(pod, effect)).copied();
+        let reason = missed.or_else(|| untouched.filter(|_| pods::has_met_nothing(sandbox, effect)))?;
+        Some(format!("pod {} {reason}", sandbox.name))
+    }
+}
+
+/// Returns the name of the pod's node and its sandbox there, if it runs.
+pub fn sandbox_of<'c>(cluster: &'c Cluster, pod: &Pod) -> Option<(&'c str, Sandbox)> {
+    let (profile, name) = (&cluster.profile, pod.spec.as_ref()?.node_name.as_ref()?);
+    let node = profile.with_runtime().find(|node| node.name == *name)?;
+    // The sandbox of a static pod has the UID that its mirror pod names.
+    let uid = pod
+        .annotations()
+        .get("kubernetes.io/config.mirror")
+        .or(pod.metadata.uid.as_ref())?;
+    let sandbox = Sandbox::all_of(profile, node)
+        .into_iter()
+        .find(|sandbox| sandbox.uid == *uid)?;
+    Some((&node.name, sandbox))
+}
+
+/// Deletes the pod of this sandbox, but no later one of the same name.
+pub async fn delete(
+    client: &kube::Client,
+    sandbox: &Sandbox,
+    parameters: DeleteParams,
+) -> anyhow::Result<()> {
+    let (namespace, name) = sandbox.name.split_once('/').context("the pod has no namespace")?;
+    let parameters = parameters.preconditions(Preconditions {
+        uid: Some(sandbox.uid.clone()),
+        resource_version: None,
+    });
+    api::bounded(Api::<Pod>::namespaced(client.clone(), namespace).delete(name, &parameters))
+        .await
+        .map(drop)
+}

@@ -1,0 +1,422 @@
+//! `trireme chaos run`: a chaos test of a local cluster and of the application in it.
+//!
+//! - All preconditions are checked before the first fault: the plan is valid, the report directory is writable, the
+//!   cluster is healthy and does its work, and the probes succeed.
+//! - A run holds the cluster's lock, so no other command changes the cluster meanwhile.
+
+use super::check::{self, Check};
+use super::interrupts::Interrupts;
+use super::machines::{self, Machines};
+use super::oracles::Oracles;
+use super::probe::Probe;
+use super::reports::{self, FAILED_SCENARIO, SHRUNK_SCENARIO};
+use super::work::Work;
+use super::writes::{LABEL, Writes};
+use super::{namespaces, problems, say};
+use crate::cli::chaos::Run;
+use crate::cluster::{Cluster, fault};
+use crate::profile;
+use anyhow::{Context as _, anyhow, bail, ensure};
+use chaos_engine::{
+    Draw, Durability, Ending, Fault, Journal, Kind, Layout, Machines as _, Overlap, Plan, Report, Setting,
+    Source, Step, Tempo, Verdict, conduct, shrink,
+};
+use clap::ValueEnum as _;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use support::Random;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
+use trireme_config::api;
+use trireme_host::output::explain;
+use trireme_host::{files, sudo};
+
+const DURATION: Duration = Duration::from_secs(10 * 60);
+/// How long to wait for the cluster and the application before the first fault. They may have just been deployed.
+const START_PATIENCE: Duration = Duration::from_secs(15);
+/// After a run that ended early, the writes are checked only if the cluster responds within this time.
+const LAST_PATIENCE: Duration = Duration::from_secs(15);
+/// The interval between progress lines, which show how many writes, probes and checks have succeeded.
+const PROGRESS: Duration = Duration::from_secs(10);
+const RESET_PATIENCE: Duration = Duration::from_secs(10 * 60);
+const REPORTS: [&str; 3] = ["report.html", "report.json", "junit.xml"];
+
+/// Runs the chaos test. Returns `None` for a dry run, which has no verdict.
+pub async fn test(options: &Run) -> anyhow::Result<Option<Verdict>> {
+    sudo::require_root()?;
+    let name = &options.selected.profile;
+    let guard = (!options.dry_run).then(|| profile::lock(name)).transpose()?;
+    let cluster = Cluster::open(name)?;
+    let (plan, source) = plan(options, &machines::layout(&cluster.profile))?;
+    let (count, seconds) = (plan.steps.len(), plan.duration.as_secs());
+    let faults = if count == 1 { "fault" } else { "faults" };
+    say(&format!(
+        "chaos test of cluster `{name}`: {source}, {count} {faults} in {seconds} s"
+    ));
+    if options.dry_run {
+        plan.lines().iter().for_each(|line| say(line));
+        return Ok(None);
+    }
+    reports::remove(&options.report, &REPORTS)?;
+    let mut interrupts = Interrupts::catch()?;
+    let report = execute(
+        options,
+        &cluster,
+        (&plan, source),
+        &mut interrupts,
+        START_PATIENCE,
+    )
+    .await?;
+    for (file, text) in REPORTS
+        .into_iter()
+        .zip([report.html(), report.json(), report.junit()])
+    {
+        reports::write(&options.report, file, &text)?;
+    }
+    say(&format!("reports: {}", options.report.join(REPORTS[0]).display()));
+    // The command of `--reset` may need the lock.
+    drop(guard);
+    let (replay, _) = report.replay();
+    if report.verdict == Verdict::Failed && !replay.steps.is_empty() {
+        reports::save_scenario(
+            &options.report,
+            FAILED_SCENARIO,
+            &replay.scenario(),
+            options.scenario.as_deref(),
+        );
+        if options.shrink
+            && !interrupts.has_come()
+            && let Err(error) = reduce(options, &report, &mut interrupts).await
+        {
+            say(&format!("failed to shrink the run: {}", explain(&error)));
+        }
+    }
+    Ok(Some(report.verdict))
+}
+
+/// Repeats a failed run with fewer faults. A repetition counts if it breaks one of the same promises.
+async fn reduce(options: &Run, failed: &Report, interrupts: &mut Interrupts) -> anyhow::Result<()> {
+    let ((plan, blamed), broken) = (failed.replay(), failed.broken());
+    let save = |kept: &[usize]| {
+        reports::save_scenario(
+            &options.report,
+            SHRUNK_SCENARIO,
+            &plan.keeping(kept).scenario(),
+            options.scenario.as_deref(),
+        );
+    };
+    let kept = shrink(plan.steps.len(), blamed, async |kept: &[usize]| {
+        let (name, fewer) = (&options.selected.profile, plan.keeping(kept));
+        say(&format!(
+            "\nshrinking: trying {} of {} faults",
+            kept.len(),
+            plan.steps.len()
+        ));
+        if let Some(command) = &options.reset {
+            let mut shell = check::shell(command);
+            shell.env("TRIREME_PROFILE", name);
+            tokio::select! {
+                reset = check::run(shell, RESET_PATIENCE) => reset.map_err(|error| anyhow!("--reset has failed: {error}"))?,
+                () = interrupts.next() => bail!("it was interrupted"),
+            }
+        }
+        let (_guard, cluster) = (profile::lock(name)?, Cluster::open(name)?);
+        let report = execute(
+            options,
+            &cluster,
+            (&fewer, "shrinking".to_owned()),
+            interrupts,
+            options.max_recovery,
+        )
+        .await;
+        let report = report.context("the next run can't begin; --reset can repair the application first")?;
+        ensure!(!interrupts.has_come(), "it was interrupted");
+        let fails = report.broken().iter().any(|promise| broken.contains(promise));
+        if fails {
+            save(kept);
+        }
+        Ok(fails)
+    });
+    let kept = kept.await?;
+    say(&format!(
+        "\n{} of {} faults matter:",
+        kept.len(),
+        plan.steps.len()
+    ));
+    plan.keeping(&kept).lines().iter().for_each(|line| say(line));
+    save(&kept);
+    Ok(())
+}
+
+/// Runs the plan once, and prints its report. The cluster and the application get `patience` to be ready for it.
+async fn execute(
+    options: &Run,
+    cluster: &Cluster,
+    (plan, source): (&Plan, String),
+    interrupts: &mut Interrupts,
+    patience: Duration,
+) -> anyhow::Result<Report> {
+    let layout = machines::layout(&cluster.profile);
+    let machines = Machines::new(cluster, &layout)?;
+    let preparing = async {
+        ensure_healthy(cluster, &machines, patience).await?;
+        let application = Application::find(cluster, options, patience).await?;
+        ensure_pods(plan, &machines, patience).await?;
+        let writes = Writes::prepare(cluster).await?;
+        let namespace = namespaces::create(&cluster.client()?, LABEL).await?;
+        let work = Work::prepare(cluster, &namespace).await?;
+        machines.work.get_or_init(|| work);
+        anyhow::Ok((application, writes, namespace))
+    };
+    let (application, writes, namespace) = tokio::select! {
+        prepared = preparing => prepared?,
+        () = interrupts.next() => bail!("the run was interrupted"),
+    };
+
+    let (setting, journal) = (
+        setting(cluster, options, source),
+        Journal::new(Instant::now(), say),
+    );
+    let shifts_clocks = plan
+        .steps
+        .iter()
+        .any(|step| matches!(step.fault, Fault::Clock(_)));
+    let oracles = Oracles::start(cluster, &namespace, &journal, (plan.duration, shifts_clocks)).await?;
+    let mut observers = JoinSet::new();
+    writes.start(&journal, &mut observers);
+    application.start(&journal, &mut observers);
+    observers.spawn(show_progress(journal.clone()));
+    observers.spawn(machines.watch_leaders()?);
+    observers.spawn(problems::watch(cluster.client()?, journal.clone()));
+    let mut reason = "";
+    let interrupt = async {
+        reason = tokio::select! {
+            () = interrupts.next() => "the run was interrupted",
+            _ = observers.join_next() => "an observer has crashed",
+            () = keep_pods_known(plan, &machines) => "an observer has ended",
+        };
+        journal.tell(&format!("{reason}; healing the cluster"));
+    };
+    let ending = conduct(
+        plan,
+        (&layout, &machines),
+        &journal,
+        options.max_recovery,
+        interrupt,
+    )
+    .await;
+    observers.shutdown().await;
+    let mut record = journal.record();
+
+    let (cut_short, patience) = match &ending {
+        Ok(Ending::Finished) => (None, options.max_recovery),
+        Ok(Ending::Broken) if record.incidents.len() + record.skipped.len() == plan.steps.len() => {
+            (None, options.max_recovery)
+        }
+        Ok(Ending::Broken) => (
+            Some("the application has failed".to_owned()),
+            options.max_recovery,
+        ),
+        Ok(Ending::Unrecovered) => (Some("the cluster didn't recover".to_owned()), LAST_PATIENCE),
+        Ok(Ending::Interrupted) => (Some(reason.to_owned()), LAST_PATIENCE),
+        Err(error) => (Some(explain(error)), LAST_PATIENCE),
+    };
+    journal.tell("checking the acknowledged writes and the history");
+    let troubled_at = record.incidents.first().map(|incident| incident.at);
+    let checking = async {
+        tokio::join!(
+            writes.verify(cut_short.is_none(), patience),
+            oracles.finish(troubled_at, patience)
+        )
+    };
+    let durability;
+    (durability, record.findings) = tokio::select! {
+        checked = checking => checked,
+        () = interrupts.next() => (Durability::Unchecked("the check was interrupted".to_owned()), Vec::new()),
+    };
+    let report = Report::new(setting, &layout, record, &durability, cut_short.as_deref());
+    say(&format!("\n{report}"));
+    let of_work = async { namespaces::delete(&cluster.client()?, &namespace).await };
+    for error in [of_work.await, writes.clean_up(&durability).await]
+        .into_iter()
+        .filter_map(Result::err)
+    {
+        say(&explain(&error));
+    }
+    Ok(report)
+}
+
+/// Returns the plan and a short description of its source: the scenario file or the seed.
+fn plan(options: &Run, layout: &Layout) -> anyhow::Result<(Plan, String)> {
+    if let Some(file) = &options.scenario {
+        let plan = Plan::of_scenario(files::read(file)?.as_bytes(), options.duration, layout);
+        let plan = plan.with_context(|| format!("in {}", file.display()))?;
+        return Ok((plan, format!("scenario {}", file.display())));
+    }
+    let (mut kinds, targets) = (options.faults.clone(), &options.targets);
+    if kinds.is_empty() {
+        // By default, leave out the kinds of faults that stop the whole control plane, lose synced data, depend on the
+        // number of machines, or invalidate tokens.
+        let usual = Kind::ALL
+            .into_iter()
+            .filter(|kind| !matches!(kind, Kind::KillAll | Kind::Wipe | Kind::Roll | Kind::Clock));
+        for kind in usual {
+            match kind.check(layout, targets) {
+                Ok(()) => kinds.push(kind),
+                Err(reason) if targets.is_empty() && kind != Kind::Dns => say(&reason.to_string()),
+                Err(_) => {}
+            }
+        }
+    }
+    for target in targets {
+        let checked = kinds.iter().chain(kinds.is_empty().then_some(&Kind::Kill));
+        let checked = checked.map(|kind| kind.check(layout, std::slice::from_ref(target)));
+        checked
+            .reduce(Result::or)
+            .transpose()
+            .with_context(|| format!("no fault can hit {target}"))?;
+    }
+    let names: Vec<String> = kinds.iter().map(Kind::to_string).collect();
+    let overlap = if options.no_overlap {
+        Overlap::Never
+    } else {
+        Overlap::Pairs
+    };
+    let draw = Draw {
+        seed: options
+            .seed
+            .unwrap_or_else(|| Random::from_os().below(1..1_000_000)),
+        duration: options.duration.unwrap_or(DURATION),
+        kinds,
+        targets: targets.clone(),
+        tempo: Tempo {
+            overlap,
+            ..Tempo::USUAL
+        },
+    };
+    let mut flags = format!("--seed {} --faults {}", draw.seed, names.join(","));
+    flags.extend(targets.iter().map(|target| format!(" --target '{target}'")));
+    flags.extend(options.no_overlap.then_some(" --no-overlap"));
+    Ok((Plan::of_seed(&draw, layout)?, flags))
+}
+
+fn setting(cluster: &Cluster, options: &Run, plan: String) -> Setting {
+    let profile = &cluster.profile;
+    let topology = profile.topology.and_then(|topology| topology.to_possible_value());
+    let mut topology = topology.map_or_else(
+        || "one control plane".to_owned(),
+        |value| value.get_name().to_owned(),
+    );
+    if let Some(regions) = &profile.regions {
+        topology += &format!(
+            " in {} regions {} ms apart",
+            regions.names.count(),
+            regions.round_trip_ms
+        );
+    }
+    Setting {
+        cluster: profile.name.clone(),
+        topology,
+        plan,
+        started: format!("{:.0}", jiff::Timestamp::now()),
+        rules: options.rules(),
+    }
+}
+
+/// Refuses a plan with a target that matches no pod, which is most likely a mistake.
+async fn ensure_pods(plan: &Plan, machines: &Machines<'_>, patience: Duration) -> anyhow::Result<()> {
+    for wanted in BTreeSet::from_iter(plan.steps.iter().filter_map(Step::pods)) {
+        let found = api::wait_for(patience, || async {
+            let pods = machines.pods(wanted).await.map_err(|error| anyhow!(error))?;
+            Ok(pods
+                .first()
+                .map(drop)
+                .ok_or_else(|| "no running pod matches it".to_owned()))
+        });
+        found.await.with_context(|| format!("failed to find {wanted}"))?;
+    }
+    Ok(())
+}
+
+/// Looks the plan's pods up again and again, so that a fault can hit them while another one keeps the API away.
+async fn keep_pods_known(plan: &Plan, machines: &Machines<'_>) {
+    let targets = BTreeSet::from_iter(plan.steps.iter().filter_map(Step::pods));
+    loop {
+        sleep(Duration::from_secs(2)).await;
+        for wanted in &targets {
+            let _known_from_before = machines.pods(wanted).await;
+        }
+    }
+}
+
+async fn ensure_healthy(
+    cluster: &Cluster,
+    machines: &Machines<'_>,
+    patience: Duration,
+) -> anyhow::Result<()> {
+    let advice = format!("`trireme fault heal -p {}` ends all faults", cluster.profile.name);
+    if let Some(fault) = fault::list(&cluster.profile)?.first() {
+        bail!("the cluster has a fault already: {fault}; {advice}");
+    }
+    api::wait_for(patience, || async { Ok(machines.health().await) })
+        .await
+        .with_context(|| format!("the cluster isn't healthy; {advice}"))
+}
+
+async fn show_progress(journal: Journal) {
+    loop {
+        let since = journal.now();
+        sleep(PROGRESS).await;
+        journal.tell(&format!("  succeeded: {}", journal.summary(since)));
+    }
+}
+
+/// The probes, checks and invariants that monitor the user's application.
+struct Application {
+    probes: Vec<Arc<Probe>>,
+    checks: Vec<Check>,
+}
+
+impl Application {
+    /// Creates the probes and checks, and waits until each has succeeded once.
+    async fn find(cluster: &Cluster, options: &Run, patience: Duration) -> anyhow::Result<Self> {
+        let failing = |what: &dyn std::fmt::Display| format!("{what} fails before any fault");
+        let (mut probes, mut checks) = (Vec::new(), Vec::new());
+        for url in &options.probes {
+            let probe = Probe::new(cluster, url, options.max_outage).await?;
+            let answered = api::wait_for(patience, || async { Ok(probe.attempt().await) });
+            answered.await.with_context(|| failing(&probe))?;
+            probes.push(Arc::new(probe));
+        }
+        let profile = &cluster.profile;
+        let given = options
+            .checks
+            .iter()
+            .map(|command| Check::new(profile, command, options.max_outage));
+        for check in given.chain(
+            options
+                .invariants
+                .iter()
+                .map(|command| Check::invariant(profile, command)),
+        ) {
+            check
+                .await_success(patience)
+                .await
+                .with_context(|| failing(&check))?;
+            checks.push(check);
+        }
+        Ok(Self { probes, checks })
+    }
+
+    fn start(self, journal: &Journal, observers: &mut JoinSet<()>) {
+        for probe in self.probes {
+            let series = journal.add_series(&probe.to_string(), Source::Application);
+            observers.spawn(probe.repeat(journal.clone(), series));
+        }
+        for check in self.checks {
+            let series = journal.add_series(&check.to_string(), check.source);
+            observers.spawn(check.repeat(journal.clone(), series));
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! Checks that a healthy cluster also does its work. A DaemonSet rolls out a new version, which takes the controllers,
+//! the scheduler and each node's agent. Each node must then lead a Service's requests to the new pods.
+
+use super::probe::Probe;
+use crate::cluster::Cluster;
+use anyhow::{Context as _, anyhow, ensure};
+use k8s_openapi::api::apps::v1::DaemonSet;
+use k8s_openapi::api::core::v1::Service;
+use kube::api::{Api, Patch, PatchParams};
+use serde_json::{Value, json};
+use std::cell::Cell;
+use std::time::Duration;
+use trireme_config::api;
+use trireme_host::output::explain;
+
+const NAME: &str = "canary";
+/// The first pods of a node take longest, because their image may not be unpacked yet.
+const FIRST_PATIENCE: Duration = Duration::from_secs(120);
+const SERVICE_PATIENCE: Duration = Duration::from_secs(15);
+
+pub struct Work {
+    sets: Api<DaemonSet>,
+    /// The number of the last task that the API has accepted.
+    given: Cell<Option<usize>>,
+    /// `None` if no node port has worked before the first fault, as without a service proxy.
+    probe: Option<Probe>,
+}
+
+impl Work {
+    /// # Errors
+    /// When the cluster doesn't do the first task.
+    pub async fn prepare(cluster: &Cluster, namespace: &str) -> anyhow::Result<Self> {
+        let client = cluster.client()?;
+        let mut work = Self {
+            sets: Api::namespaced(client.clone(), namespace),
+            given: Cell::new(None),
+            probe: None,
+        };
+        let service = json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": NAME},
+            "spec": {"type": "NodePort", "selector": {"app": NAME}, "ports": [{"port": 80}]}});
+        let services: Api<Service> = Api::namespaced(client, namespace);
+        api::bounded(services.patch(NAME, &applying(), &Patch::Apply(service))).await?;
+        let done = api::wait_for(FIRST_PATIENCE, || async {
+            Ok(work.check(0).await.map_err(|error| explain(&error)))
+        });
+        done.await.context("the cluster doesn't work before any fault")?;
+        let url = format!("http://{NAME}.{namespace}.svc/")
+            .parse()
+            .map_err(|error| anyhow!("{error}"))?;
+        let probe = Probe::new(cluster, &url, Duration::MAX).await?;
+        let everywhere = api::wait_for(SERVICE_PATIENCE, || async { Ok(probe.attempt_all().await) }).await;
+        match everywhere {
+            Ok(()) => work.probe = Some(probe),
+            Err(error) => {
+                let mut is_served = false;
+                for _ in cluster.profile.with_runtime() {
+                    is_served |= probe.attempt().await.is_ok();
+                }
+                ensure!(
+                    !is_served,
+                    "the Services of a node don't work before any fault: {error}"
+                );
+                super::say("no node port works in this cluster, so its Services aren't checked");
+            }
+        }
+        Ok(work)
+    }
+
+    /// Gives the cluster this task unless it has it, and checks that it is done.
+    pub async fn check(&self, task: usize) -> anyhow::Result<()> {
+        if self.given.get() != Some(task) {
+            let version = Patch::Apply(daemon_set(task));
+            let applied = api::bounded(self.sets.patch(NAME, &applying(), &version)).await;
+            applied.context("failed to change a DaemonSet")?;
+            self.given.set(Some(task));
+        }
+        let set = api::bounded(self.sets.get(NAME)).await?;
+        let status = set.status.unwrap_or_default();
+        ensure!(
+            status.observed_generation == set.metadata.generation,
+            "the controllers don't handle a changed DaemonSet"
+        );
+        let (wanted, done) = (
+            status.desired_number_scheduled,
+            status
+                .updated_number_scheduled
+                .unwrap_or(0)
+                .min(status.number_ready),
+        );
+        ensure!(
+            done >= wanted,
+            "only {done} of {wanted} nodes run the new pod of a DaemonSet"
+        );
+        match &self.probe {
+            Some(probe) => probe
+                .attempt_all()
+                .await
+                .map_err(|error| anyhow!("a node doesn't serve a Service: {error}")),
+            None => Ok(()),
+        }
+    }
+}
+
+fn applying() -> PatchParams {
+    PatchParams::apply("trireme-chaos").force()
+}
+
+/// The pods meet the strictest Pod Security Standard, and request nothing.
+fn daemon_set(task: usize) -> Value {
+    json!({"apiVersion": "apps/v1", "kind": "DaemonSet", "metadata": {"name": NAME}, "spec": {
+        "selector": {"matchLabels": {"app": NAME}},
+        "updateStrategy": {"rollingUpdate": {"maxUnavailable": "100%"}},
+        "revisionHistoryLimit": 1,
+        "template": {
+            "metadata": {"labels": {"app": NAME}, "annotations": {"task": task.to_string()}},
+            "spec": {
+                "terminationGracePeriodSeconds": 1,
+                "automountServiceAccountToken": false,
+                "securityContext": {"runAsNonRoot": true, "runAsUser": 65_534, "seccompProfile": {"type": "RuntimeDefault"}},
+                "containers": [{"name": NAME, "image": "trireme/hello:1",
+                    "securityContext": {"allowPrivilegeEscalation": false, "capabilities": {"drop": ["ALL"]}}}],
+            },
+        },
+    }})
+}

@@ -1,0 +1,133 @@
+//! Faults of single pods. They act on the pod's processes and inside its network namespace, so neither the pod nor its
+//! node has to cooperate.
+//!
+//! A pod is recorded before it gets a fault that lasts, so that `trireme fault heal` can end what a killed run has left.
+
+mod network;
+mod sandbox;
+
+pub use network::Ranges;
+pub use sandbox::Sandbox;
+
+use crate::profile::Profile;
+use chaos_engine::PodEffect;
+use rustix::process::Signal;
+use serde::{Deserialize, Serialize};
+use std::path::PathBuf;
+
+#[derive(PartialEq, Eq, Serialize, Deserialize)]
+struct Hit {
+    sandbox: Sandbox,
+    fault: String,
+}
+
+/// Begins a fault. `ranges` is needed only for a partition. Returns why it can have no effect, if so.
+pub fn begin(
+    profile: &Profile,
+    sandbox: &Sandbox,
+    effect: PodEffect,
+    ranges: &Ranges,
+) -> anyhow::Result<Option<&'static str>> {
+    if sandbox.processes().is_empty() {
+        return Ok(Some("has no running container"));
+    }
+    match effect {
+        PodEffect::Kill => sandbox.signal(Signal::KILL),
+        PodEffect::Delete => {}
+        PodEffect::Pause => {
+            change(profile, |hits| hits.push(Hit::of(sandbox, effect)))?;
+            sandbox.signal(Signal::STOP);
+        }
+        // These rules would cut the whole node off.
+        _ if !sandbox.has_own_network() => return Ok(Some("uses the network of its node")),
+        _ => {
+            change(profile, |hits| hits.push(Hit::of(sandbox, effect)))?;
+            match network::begin(sandbox, effect, ranges) {
+                Err(_) if !sandbox.exists() => return Ok(Some("has ended")),
+                begun => begun?,
+            }
+        }
+    }
+    Ok(None)
+}
+
+/// Whether a fault of the network hasn't met a packet so far.
+pub fn has_met_nothing(sandbox: &Sandbox, effect: PodEffect) -> bool {
+    network::packets(sandbox, name(effect)) == Some(0)
+}
+
+pub fn end(profile: &Profile, sandbox: &Sandbox, effect: PodEffect) -> anyhow::Result<()> {
+    let hit = Hit::of(sandbox, effect);
+    if load(profile)?.contains(&hit) {
+        hit.end()?;
+        change(profile, |hits| hits.retain(|other| *other != hit))?;
+    }
+    Ok(())
+}
+
+pub(super) fn end_all(profile: &Profile) -> anyhow::Result<()> {
+    let hits = load(profile)?;
+    hits.iter().map(Hit::end).fold(Ok(()), Result::and)?;
+    if hits.is_empty() {
+        Ok(())
+    } else {
+        change(profile, Vec::clear)
+    }
+}
+
+pub(super) fn describe(profile: &Profile) -> anyhow::Result<Vec<String>> {
+    let hits = load(profile)?.into_iter().filter(|hit| hit.sandbox.exists());
+    Ok(hits
+        .map(|hit| format!("pod {} has the fault `{}`", hit.sandbox.name, hit.fault))
+        .collect())
+}
+
+impl Hit {
+    fn of(sandbox: &Sandbox, effect: PodEffect) -> Self {
+        Self {
+            sandbox: sandbox.clone(),
+            fault: name(effect).to_owned(),
+        }
+    }
+
+    fn end(&self) -> anyhow::Result<()> {
+        if self.fault == name(PodEffect::Pause) {
+            self.sandbox.signal(Signal::CONT);
+            return Ok(());
+        }
+        // The namespace ends with its pod.
+        network::end(&self.sandbox, &self.fault)
+            .or_else(|error| if self.sandbox.exists() { Err(error) } else { Ok(()) })
+    }
+}
+
+fn name(effect: PodEffect) -> &'static str {
+    match effect {
+        PodEffect::Kill => "kill",
+        PodEffect::Delete => "restart",
+        PodEffect::Pause => "pause",
+        PodEffect::Cut => "cut",
+        PodEffect::Partition => "partition",
+        PodEffect::Delay(_) => network::DELAY,
+        PodEffect::Loss(_) => "loss",
+        PodEffect::Dns => "dns",
+    }
+}
+
+pub(super) fn file(profile: &Profile) -> PathBuf {
+    profile.run_directory().join("pod-faults.json")
+}
+
+fn record(profile: &Profile) -> disk::Checkpoint<Vec<Hit>> {
+    disk::Checkpoint::new(file(profile), "run `trireme stop` and `trireme start`")
+}
+
+fn load(profile: &Profile) -> anyhow::Result<Vec<Hit>> {
+    Ok(record(profile).load()?.unwrap_or_default())
+}
+
+fn change(profile: &Profile, edit: impl FnOnce(&mut Vec<Hit>)) -> anyhow::Result<()> {
+    let mut hits = load(profile)?;
+    edit(&mut hits);
+    Ok(record(profile).save(&hits)?)
+}
