@@ -71,6 +71,7 @@ spec:
         - {name: IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
         - {name: PATRONI_RESTAPI_CONNECT_ADDRESS, value: "$(IP):8008"}
         - {name: PATRONI_POSTGRESQL_CONNECT_ADDRESS, value: "$(IP):5432"}
+        ports: [{containerPort: 5432}, {containerPort: 8008}]
         readinessProbe: {httpGet: {path: /readiness, port: 8008}, periodSeconds: 2}
         volumeMounts: [{name: data, mountPath: /data}, {name: config, mountPath: /config}]
       volumes: [{name: config, configMap: {name: patroni}}]
