@@ -24,7 +24,7 @@ pub use nodeagent_core::{
 pub use nodeagent_core::{NO_POD_STARTS, OVERLAY_PORT, WIREGUARD_PORT};
 pub use nodeagent_server_host::config::{
     ContainerdConfig, DATA_ENTRIES, ExternalRuntime, HandlerError, LocalServer, NetworkPlugin,
-    NodeAgentConfig, RuntimeHandler,
+    NodeAgentConfig, NodeSize, RuntimeHandler,
 };
 pub use nodeagent_server_host::credential_providers::CredentialProviders;
 pub use nodeagent_server_host::host::{

@@ -36,6 +36,7 @@ const PARALLEL_LISTS: usize = 8;
 pub struct Simulation {
     env: Env,
     lists: Arc<Semaphore>,
+    is_tainted: bool,
 }
 
 impl Simulation {
@@ -43,6 +44,16 @@ impl Simulation {
         Self {
             env,
             lists: Arc::new(Semaphore::new(PARALLEL_LISTS)),
+            is_tainted: true,
+        }
+    }
+
+    /// Lets ordinary pods run on the nodes, for a cluster that has no others.
+    #[must_use]
+    pub fn without_taint(self) -> Self {
+        Self {
+            is_tainted: false,
+            ..self
         }
     }
 
@@ -69,18 +80,21 @@ impl Simulation {
         for label in [SIMULATED_LABEL, NO_LOAD_BALANCERS] {
             config.labels.insert(label.to_owned(), "true".to_owned());
         }
-        config.taints.push(Taint {
+        config.taints.extend(self.is_tainted.then(|| Taint {
             key: SIMULATED_LABEL.to_owned(),
             value: Some("true".to_owned()),
             effect: "NoSchedule".to_owned(),
             ..Taint::default()
-        });
+        }));
         // These loops poll the machine, on which almost nothing happens unless the agent causes it.
         config.observe_interval = Duration::from_secs(5);
         config.eviction_interval = Duration::from_secs(60);
         config.volume_refresh = Duration::from_secs(300);
         config.recheck_slowdown = 20;
-        let host = Arc::new(FakeHost::new(CPUS, MEMORY_BYTES));
+        let host = Arc::new(FakeHost::new(
+            config.size.cpus.unwrap_or(CPUS),
+            config.size.memory_bytes.unwrap_or(MEMORY_BYTES),
+        ));
         let runtime = FakeRuntime::of_simulated_node(Arc::clone(&env.clock), Arc::clone(&host));
         let (name, lists) = (config.node_name.clone(), Arc::clone(&self.lists));
         NodeAgent::new(config, env, Arc::new(runtime), host)

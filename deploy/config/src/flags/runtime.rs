@@ -9,8 +9,8 @@ use anyhow::{Context as _, bail, ensure};
 use clap::{Args, ValueEnum};
 use nodeagent_server::programs::Need;
 use nodeagent_server::{
-    CgroupDriver, ExternalRuntime, LinuxHost, NetworkPlugin, NodeAgentConfig, NodeResources, RuntimeHandler,
-    SettingError, node_labels, node_taints, unsafe_sysctls,
+    CgroupDriver, ExternalRuntime, LinuxHost, NetworkPlugin, NodeAgentConfig, NodeResources, NodeSize,
+    RuntimeHandler, SettingError, node_labels, node_taints, unsafe_sysctls,
 };
 use serde::{Serialize, Serializer};
 use std::collections::BTreeSet;
@@ -43,6 +43,14 @@ pub struct AgentRuntime {
     #[arg(long, value_name = "ADDRESS:PORT", value_delimiter = ',')]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unreserved_ports: Vec<SocketAddr>,
+    /// Number of CPUs that the node reports, and that its pods may use together [default: all]
+    #[arg(long, value_name = "CPUS", value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub node_cpus: Option<u32>,
+    /// Memory that the node reports, and that its pods may use together [default: all]
+    #[arg(long, value_name = "MEBIBYTES", value_parser = clap::value_parser!(u32).range(1..))]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub node_memory_mib: Option<u32>,
     /// What pods must leave to the operating system, such as `cpu=200m,memory=500Mi,ephemeral-storage=1Gi,pid=1000`
     #[arg(long, value_name = "RESOURCE=QUANTITY", value_delimiter = ',', value_parser = entry(NodeResources::parse))]
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -175,7 +183,12 @@ impl AgentRuntime {
         let system = NodeResources::parse(&self.system_reserved).context("--system-reserved")?;
         config.reserved = system.plus(NodeResources::parse(&self.kube_reserved).context("--kube-reserved")?);
         self.evictions.apply(config)?;
-        if let Some(resource) = LinuxHost::capacity().exhausted_by(config.reserved, &config.eviction) {
+        config.size = NodeSize {
+            cpus: self.node_cpus,
+            memory_bytes: self.node_memory_mib.map(|mebibytes| i64::from(mebibytes) << 20),
+        };
+        let capacity = config.size.part_of(LinuxHost::capacity());
+        if let Some(resource) = capacity.exhausted_by(config.reserved, &config.eviction) {
             bail!(
                 "--system-reserved, --kube-reserved and --eviction-hard leave pods none of this machine's {resource}"
             );
@@ -399,6 +412,11 @@ mod tests {
                 "failed to read /no/such",
             ),
             ("max-pods: 0", "max-pods"),
+            ("node-cpus: 0", "node-cpus"),
+            (
+                "node-memory-mib: 512\nkube-reserved: memory=512Mi",
+                "none of this machine's memory",
+            ),
             ("kube-reserved: memory=8Ei", "none of this machine's memory"),
             ("eviction-hard: memory.available=1Gi", "expected SIGNAL<QUANTITY"),
             ("eviction-soft: memory.available<1Gi", "needs an entry"),

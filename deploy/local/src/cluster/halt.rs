@@ -23,7 +23,7 @@ impl Cluster {
         let nodes = self.profile.with_runtime();
         let running = nodes.filter(|node| self.processes.find(&node.name).is_some());
         let notices = running.map(|node| {
-            ShutdownNotice::give(&self.profile.run_directory_of(node))
+            ShutdownNotice::give(&self.profile.run_directory_of(node), None)
                 .with_context(|| format!("failed to announce the shutdown to node {}", node.name))
         });
         let _notices = notices.collect::<anyhow::Result<Vec<_>>>()?;

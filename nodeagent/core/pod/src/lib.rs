@@ -42,7 +42,7 @@ pub use pod_model::{
     is_read_only, is_static, priority,
 };
 pub use pod_state::{
-    CrashBackoff, PodEvent, PodState, SHUT_DOWN, TerminationCause, TrackedContainer, Waiting,
+    CrashBackoff, PodEvent, PodState, SHUT_DOWN, Shutdown, TerminationCause, TrackedContainer, Waiting,
 };
 pub use probe::{
     HandlerTarget, ProbeKind, ProbeOutcome, ProbeSettings, ProbeTracker, handler_target, probe_settings,

@@ -85,6 +85,15 @@ impl TerminationCause {
     }
 }
 
+/// Why all pods of a node are stopped.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Shutdown {
+    /// The machine goes down, and nobody knows for how long.
+    Machine,
+    /// A local cluster is stopped, and will go on as it was. `most_seconds` limits the grace periods further.
+    Suspension { most_seconds: Option<u32> },
+}
+
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct PodState {
     pub containers: BTreeMap<String, TrackedContainer>,
@@ -104,6 +113,8 @@ pub struct PodState {
     pub cause: Option<TerminationCause>,
     /// Set during a node shutdown: containers must stop within this many seconds, and restart after the next boot.
     pub shutdown_grace_seconds: Option<i64>,
+    /// Runtime IDs of the containers that a [`Shutdown::Suspension`] has stopped. They restart whatever their exit code.
+    pub interrupted: BTreeSet<String>,
     /// Whether the release of the terminated pod's volumes has been started.
     pub released: bool,
     /// Whether the unmounting of its claims for a shutdown has been started.
@@ -184,9 +195,9 @@ impl PodState {
     }
 
     pub(crate) fn is_replaced(&self, name: &str, id: &str) -> bool {
-        self.containers
-            .get(name)
-            .is_some_and(|tracked| tracked.replaced.as_deref() == Some(id))
+        let tracked = self.containers.get(name);
+        self.interrupted.contains(id)
+            || tracked.is_some_and(|tracked| tracked.replaced.as_deref() == Some(id))
     }
 
     /// Terminates the pod permanently. The first cause stays, but a later one can shorten the grace period.
@@ -198,9 +209,16 @@ impl PodState {
 
     /// Handles a node shutdown. A pod with `restartPolicy: Always` restarts after the next boot; any other pod is
     /// terminated as disrupted. Follows `killPods` in kubelet `pkg/kubelet/nodeshutdown`.
-    pub fn shut_down(&mut self, model: &PodModel, grace_seconds: i64) {
+    ///
+    /// After a suspension, a pod with `OnFailure` restarts too.
+    pub fn shut_down(&mut self, model: &PodModel, shutdown: Shutdown, grace_seconds: i64) {
         self.shutdown_grace_seconds = Some(grace_seconds);
-        if model.restart_policy != RestartPolicy::Always && !self.is_terminating(model) {
+        let resumes = match model.restart_policy {
+            RestartPolicy::Always => true,
+            RestartPolicy::OnFailure => shutdown != Shutdown::Machine,
+            RestartPolicy::Never => false,
+        };
+        if !resumes && !self.is_terminating(model) {
             self.cause.get_or_insert(TerminationCause {
                 reason: SHUT_DOWN.to_owned(),
                 message: "Pod was terminated in response to imminent node shutdown.".to_owned(),
@@ -208,6 +226,26 @@ impl PodState {
                 grace_seconds: None,
             });
         }
+    }
+
+    /// Notes the running containers of a suspended `OnFailure` pod, because an exit with 0 on SIGTERM doesn't mean that
+    /// their work is done. Returns whether [`Self::interrupted`] has grown; the next agent then needs it.
+    pub fn note_interruptions(&mut self, model: &PodModel, observed: &PodObservation) -> bool {
+        let rests = self.shutdown_grace_seconds.is_some() && self.cause.is_none() && !model.is_deleted();
+        if !rests || model.restart_policy != RestartPolicy::OnFailure {
+            return false;
+        }
+        let may_restart = |running: &&ObservedContainer| {
+            model.container(&running.name).is_some_and(|container| {
+                container.kind == ContainerKind::Regular
+                    && container.restart_policy(model.restart_policy) == RestartPolicy::OnFailure
+            })
+        };
+        let before = self.interrupted.len();
+        let running = observed.containers.iter().filter(|c| c.is_running());
+        self.interrupted
+            .extend(running.filter(may_restart).map(|c| c.id.clone()));
+        self.interrupted.len() > before
     }
 
     /// Returns the startup, readiness and liveness results of the container with this runtime ID. Unknown results are
@@ -265,7 +303,7 @@ impl PodState {
             if let Some(latest) = observed.latest(container.name()) {
                 let name = container.name().to_owned();
                 let state = self.containers.entry(name).or_default();
-                if latest.spec_hash == container.hash() {
+                if latest.spec_hash == container.hash() && !self.interrupted.contains(&latest.id) {
                     state
                         .crash
                         .note(latest, state.replaced.as_ref() == Some(&latest.id));

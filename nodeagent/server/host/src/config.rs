@@ -124,6 +124,7 @@ pub struct NodeAgentConfig {
     pub has_cloud_provider: bool,
     /// The machine's ID in its cloud.
     pub provider_id: Option<String>,
+    pub size: NodeSize,
     /// The total resources that are reserved for the operating system and for Trireme. Pods can't allocate them.
     pub reserved: NodeResources,
     /// The sysctls that pods may set besides the safe ones. Dots separate their parts, and a final `*` matches any rest.
@@ -179,6 +180,25 @@ pub struct NodeAgentConfig {
 pub trait LocalServer: std::fmt::Debug + Send + Sync {
     /// Returns the current `host:port` of the server's own addresses and of its store. This method may block.
     fn endpoints(&self) -> Vec<String>;
+}
+
+/// How much of its machine a node has. `None`, or more than there is, stands for all.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct NodeSize {
+    pub cpus: Option<u32>,
+    pub memory_bytes: Option<i64>,
+}
+
+impl NodeSize {
+    /// Returns the node's part of a machine's capacity.
+    pub fn part_of(self, machine: NodeResources) -> NodeResources {
+        let cpu_milli = self.cpus.map_or(i64::MAX, |cpus| i64::from(cpus) * 1000);
+        NodeResources {
+            cpu_milli: machine.cpu_milli.min(cpu_milli),
+            memory_bytes: machine.memory_bytes.min(self.memory_bytes.unwrap_or(i64::MAX)),
+            ..machine
+        }
+    }
 }
 
 /// What the endpoints of a simulated node need.
@@ -287,6 +307,7 @@ impl NodeAgentConfig {
             taints: Vec::new(),
             has_cloud_provider: false,
             provider_id: None,
+            size: NodeSize::default(),
             reserved: NodeResources::default(),
             allowed_unsafe_sysctls: Vec::new(),
             eviction: Thresholds::default(),

@@ -37,6 +37,7 @@ use async_trait::async_trait;
 use ipnet::IpNet;
 use nodeagent_core::{
     ClassShares, FileEntry, Headroom, LinuxResources, MountPoints, NfsShare, NodeResources, PodCgroups,
+    Shutdown,
 };
 use nodeagent_core::{LocalVolume, Medium};
 use std::collections::{BTreeMap, BTreeSet};
@@ -179,9 +180,9 @@ pub trait NodeHost: Send + Sync + 'static {
     async fn load(&self) -> HostLoad;
     /// Whether one of the machine's interfaces has the address.
     async fn has_address(&self, address: IpAddr) -> bool;
-    /// Whether the whole machine is shutting down, and not only this program.
-    async fn is_shutting_down(&self) -> bool {
-        false
+    /// Returns `Some` if the whole machine is shutting down, and not only this program.
+    async fn shutdown(&self) -> Option<Shutdown> {
+        None
     }
     /// Prepares the machine once at startup: sets up shared mounts and loads kernel modules.
     async fn prepare(&self) -> io::Result<()>;

@@ -3,10 +3,11 @@
 //! If only the agent stops, pods keep running. The agent learns from systemd, or from `trireme stop`, that the whole
 //! machine is shutting down. Its systemd unit delays the shutdown until all pods have ended, so no inhibitor lock is
 //! needed. Pods with `restartPolicy: Always` resume after the reboot, unless the cluster has replaced them by then.
-//! Other pods are terminated permanently and marked as disrupted.
+//! Other pods are terminated permanently and marked as disrupted. After `trireme stop`, those with `OnFailure`
+//! resume too.
 
 use crate::pod::{PodManager, PodView};
-use nodeagent_core::{SHUT_DOWN, is_critical};
+use nodeagent_core::{SHUT_DOWN, Shutdown, is_critical};
 use nodeagent_server_runtime::context::Context;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,9 +19,18 @@ const MARGIN: Duration = Duration::from_secs(3);
 
 /// Ends the pods if the machine shuts down and there is a grace period; otherwise leaves them alone.
 pub async fn end_pods(context: &Context, pods: &Arc<PodManager>) {
-    if context.config.shutdown_grace.is_zero() || !context.host.is_shutting_down().await {
+    if context.config.shutdown_grace.is_zero() {
         return;
     }
+    let Some(shutdown) = context.host.shutdown().await else {
+        return;
+    };
+    let most = match shutdown {
+        Shutdown::Suspension {
+            most_seconds: Some(seconds),
+        } => Duration::from_secs(seconds.into()),
+        Shutdown::Suspension { most_seconds: None } | Shutdown::Machine => Duration::MAX,
+    };
     tracing::info!("the machine is shutting down; stopping its pods");
     context.shutting_down.cancel();
     let config = &context.config;
@@ -30,13 +40,14 @@ pub async fn end_pods(context: &Context, pods: &Arc<PodManager>) {
         (true, for_critical),
     ];
     for (critical, grace) in groups {
+        let grace = grace.min(most);
         let group = || {
             let views = pods.views().into_iter();
             views.filter(move |view| is_critical(&view.model.pod) == critical)
         };
         let seconds = i64::try_from(grace.as_secs()).unwrap_or(i64::MAX);
         for view in group() {
-            pods.stop_for_shutdown(&view.model.uid, seconds).await;
+            pods.stop_for_shutdown(&view.model.uid, shutdown, seconds).await;
         }
         let deadline = Instant::now() + grace + MARGIN;
         wait_while(deadline, || group().any(|view| is_running(&view))).await;

@@ -120,6 +120,7 @@ impl Context {
 
     pub fn node_info(&self) -> NodeInfo {
         NodeInfo {
+            cpu_limit: self.config.size.cpus,
             memory_bytes: self.host_facts.memory_bytes,
             huge_pages: self.own_node.huge_pages.clone(),
             cgroup_root: self.config.cgroup_root.clone(),

@@ -23,6 +23,8 @@ use std::collections::BTreeMap;
 /// Properties of the node that sandbox and container configurations depend on.
 #[derive(Debug, Clone, Default)]
 pub struct NodeInfo {
+    /// Set if all pods together may use only so many CPUs.
+    pub cpu_limit: Option<u32>,
     pub memory_bytes: i64,
     pub huge_pages: HugePages,
     /// The absolute path of the node's root cgroup, such as `/node1`; see `PodCgroups`.
@@ -210,6 +212,10 @@ pub fn container_config(
 
 /// The resources that the container may use.
 pub fn linux_resources(model: &PodModel, container: &PodContainer, facts: &NodeInfo) -> LinuxResources {
+    wanted_resources(model, container, facts).within(facts.cpu_limit)
+}
+
+fn wanted_resources(model: &PodModel, container: &PodContainer, facts: &NodeInfo) -> LinuxResources {
     let pod = &model.allocated;
     let mut resources = container_resources(
         pod,

@@ -211,6 +211,29 @@ pub fn cpu_shares(milli_cpu: i64) -> i64 {
     (milli_cpu.saturating_mul(1024) / 1000).clamp(MIN_SHARES, MAX_SHARES)
 }
 
+impl LinuxResources {
+    /// Returns the settings of a cgroup that may use `cpus` CPUs.
+    pub fn of_cpus(cpus: u32) -> Self {
+        let milli_cpu = i64::from(cpus) * 1000;
+        Self {
+            cpu_shares: cpu_shares(milli_cpu),
+            cpu_quota_us: quota(milli_cpu),
+            cpu_period_us: CPU_PERIOD_US,
+            ..Self::default()
+        }
+    }
+
+    /// Lowers the CPU quota to that of the node's pods, if they have one. cgroup v1 refuses a quota above the parent's.
+    #[must_use]
+    pub fn within(self, cpu_limit: Option<u32>) -> Self {
+        let most = cpu_limit.map_or(i64::MAX, |cpus| Self::of_cpus(cpus).cpu_quota_us);
+        Self {
+            cpu_quota_us: self.cpu_quota_us.min(most),
+            ..self
+        }
+    }
+}
+
 fn quota(milli_cpu: i64) -> i64 {
     if milli_cpu == 0 {
         return 0;
@@ -231,6 +254,20 @@ mod tests {
     use super::{QosClass, cgroup_resources, container_resources};
     use k8s_openapi::api::core::v1::Pod;
     use serde_json::json;
+
+    #[test]
+    fn no_quota_exceeds_that_of_the_node() {
+        let quota = |cpus, limit| super::LinuxResources::of_cpus(cpus).within(limit).cpu_quota_us;
+        assert_eq!(
+            [
+                quota(4, Some(2)),
+                quota(1, Some(2)),
+                quota(0, Some(2)),
+                quota(4, None)
+            ],
+            [200_000, 100_000, 0, 400_000]
+        );
+    }
 
     /// Busy pods without requests must not take CPU time from a pod that has requested it.
     #[test]

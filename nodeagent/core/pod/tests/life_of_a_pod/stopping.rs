@@ -2,7 +2,7 @@
 
 use super::{Story, one};
 use jiff::SignedDuration;
-use nodeagent_pod_core::{Action, PodState, TerminationCause};
+use nodeagent_pod_core::{Action, PodState, Shutdown, TerminationCause};
 use serde_json::json;
 
 #[test]
@@ -64,7 +64,7 @@ fn a_deleted_pod_keeps_its_containers_until_its_end_is_stored() {
         let stored = story.status.clone();
         story.pod["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:30Z");
         if is_shutting_down {
-            story.state.shut_down(&story.model(), 35);
+            story.state.shut_down(&story.model(), Shutdown::Machine, 35);
         }
         story.exit("c-0", 0);
         let mut done = Vec::new();
@@ -128,7 +128,7 @@ fn an_init_container_that_may_not_restart_fails_the_pod() {
 fn a_pod_rests_while_its_machine_is_down_and_goes_on_after() {
     let mut story = Story::new(one(json!({"terminationGracePeriodSeconds": 60})));
     story.settle();
-    story.state.shut_down(&story.model(), 35);
+    story.state.shut_down(&story.model(), Shutdown::Machine, 35);
     assert_eq!(story.settle(), ["stop c-0 35", "stop sandbox s0"]);
     assert_eq!((story.phase(), story.condition("Ready")), ("Running", "False"));
     // After the reboot, the agent starts with an empty state.
@@ -144,7 +144,7 @@ fn a_pod_that_runs_to_completion_ends_with_its_machine_as_disrupted() {
     for (code, phase) in [(143, "Failed"), (0, "Succeeded")] {
         let mut story = Story::new(one(json!({"restartPolicy": "OnFailure"})));
         story.settle();
-        story.state.shut_down(&story.model(), 35);
+        story.state.shut_down(&story.model(), Shutdown::Machine, 35);
         story.step();
         assert_eq!(
             (story.phase(), story.condition("DisruptionTarget")),
@@ -159,6 +159,61 @@ fn a_pod_that_runs_to_completion_ends_with_its_machine_as_disrupted() {
             (phase, Some("Terminated"))
         );
     }
+}
+
+const SUSPENSION: Shutdown = Shutdown::Suspension { most_seconds: None };
+
+#[test]
+fn a_suspended_pod_that_restarts_on_failure_goes_on_whatever_its_exit_code() {
+    for code in [143, 0] {
+        let containers = json!([{"name": "c", "image": "b"}, {"name": "done", "image": "b"}]);
+        let mut story = Story::new(one(
+            json!({"restartPolicy": "OnFailure", "containers": containers}),
+        ));
+        story.settle();
+        story.exit("done-0", 0);
+        story.settle();
+        story.state.shut_down(&story.model(), SUSPENSION, 35);
+        assert!(story.state.note_interruptions(&story.model(), &story.observed));
+        assert!(matches!(
+            story.step().actions[..],
+            [Action::StopContainer {
+                grace_seconds: 30,
+                ..
+            }]
+        ));
+        story.exit("c-0", code);
+        assert_eq!(story.settle(), ["stop sandbox s0"]);
+        assert_eq!(
+            (story.phase(), story.condition("DisruptionTarget")),
+            ("Running", "absent")
+        );
+        story.state = PodState {
+            interrupted: story.state.interrupted.clone(),
+            ..PodState::default()
+        };
+        let mut starts = story.settle();
+        starts.retain(|action| action.starts_with("start"));
+        assert_eq!(starts, ["start c 1"]);
+        story.exit("c-1", 0);
+        story.settle();
+        assert_eq!(story.phase(), "Succeeded");
+    }
+}
+
+#[test]
+fn a_suspension_ends_a_pod_that_may_run_only_once() {
+    let mut story = Story::new(one(json!({"restartPolicy": "Never"})));
+    story.settle();
+    story.state.shut_down(&story.model(), SUSPENSION, 35);
+    assert!(!story.state.note_interruptions(&story.model(), &story.observed));
+    story.step();
+    story.exit("c-0", 143);
+    story.settle();
+    assert_eq!(
+        (story.phase(), story.condition("DisruptionTarget")),
+        ("Failed", "True")
+    );
 }
 
 #[test]

@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use ipnet::IpNet;
 use nodeagent_core::{
     ClassShares, FileEntry, Headroom, Held, LinuxResources, MountPoints, NfsShare, NodeResources, PodCgroups,
-    PodRoutes, RouteOrigin, Uplink,
+    PodRoutes, RouteOrigin, Shutdown, Uplink,
 };
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -227,8 +227,8 @@ impl NodeHost for FakeHost {
         !self.state.lock().has_lost_address
     }
 
-    async fn is_shutting_down(&self) -> bool {
-        self.state.lock().shutting_down
+    async fn shutdown(&self) -> Option<Shutdown> {
+        self.state.lock().shutting_down.then_some(Shutdown::Machine)
     }
 
     async fn prepare(&self) -> io::Result<()> {

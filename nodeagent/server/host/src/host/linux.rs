@@ -9,7 +9,7 @@ use super::{
     ownership, pod_dialer, rotated_logs, sub_path,
 };
 use super::{LocalVolume, Medium, PathStatus, block_devices, directories};
-use crate::config::NodeAgentConfig;
+use crate::config::{NodeAgentConfig, NodeSize};
 use crate::locks::NamedLocks;
 use crate::shutdown_notice::ShutdownNotice;
 use crate::tasks::blocking;
@@ -17,6 +17,7 @@ use async_trait::async_trait;
 use ipnet::IpNet;
 use nodeagent_core::{
     ClassShares, FileEntry, Headroom, LinuxResources, MountPoints, NfsShare, NodeResources, PodCgroups,
+    QosClass, Shutdown,
 };
 use rustix::fs::{Mode, OFlags};
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,6 +40,8 @@ pub struct LinuxHost {
     routes: KernelRoutes,
     runtime_dir: PathBuf,
     cgroups: Cgroups,
+    cgroup_root: String,
+    size: NodeSize,
     network: PodNetworkFiles,
     pod_max_pids: Option<i64>,
     env: Env,
@@ -60,6 +63,8 @@ impl LinuxHost {
             ),
             runtime_dir: config.runtime_dir(),
             cgroups: Cgroups(config.cgroup_driver),
+            cgroup_root: config.cgroup_root.clone(),
+            size: config.size,
             network: PodNetworkFiles::new(config),
             pod_max_pids: config.pod_max_pids,
             env: env.clone(),
@@ -76,6 +81,20 @@ impl LinuxHost {
             pids: max_processes(),
         }
     }
+
+    fn memory_bytes(&self) -> i64 {
+        meminfo("MemTotal").min(self.size.memory_bytes.unwrap_or(i64::MAX))
+    }
+
+    /// A node with a part of the machine's memory has what its pods leave of that part, unless the machine has less.
+    fn available_memory(&self) -> i64 {
+        let available = meminfo("MemAvailable");
+        if self.size.memory_bytes.is_none() {
+            return available;
+        }
+        let used = self.cgroups.usage(&self.cgroup_root).working_set_bytes;
+        available.min(self.memory_bytes() - used).max(0)
+    }
 }
 
 #[async_trait]
@@ -90,8 +109,8 @@ impl NodeHost for LinuxHost {
             .trim_matches('"')
             .to_owned();
         HostFacts {
-            cpus: cpus(),
-            memory_bytes: meminfo("MemTotal"),
+            cpus: cpus().min(self.size.cpus.unwrap_or(u32::MAX)),
+            memory_bytes: self.memory_bytes(),
             disk_bytes: disks::load(&self.data_dir).space.capacity,
             max_processes: max_processes(),
             machine_id: read("/etc/machine-id"),
@@ -123,7 +142,7 @@ impl NodeHost for LinuxHost {
         let loads = blocking(move || Ok(dirs.map(|dir| disks::load(&dir))));
         let [node_disk, image_disk] = loads.await.unwrap_or_default();
         HostLoad {
-            memory_available_bytes: meminfo("MemAvailable"),
+            memory_available_bytes: self.available_memory(),
             node_disk,
             image_disk,
             cpu_nanoseconds: cpu_nanoseconds(),
@@ -144,16 +163,17 @@ impl NodeHost for LinuxHost {
         })
     }
 
-    async fn is_shutting_down(&self) -> bool {
-        if ShutdownNotice::is_given(&self.run_dir) {
-            return true;
+    async fn shutdown(&self) -> Option<Shutdown> {
+        if let Some(shutdown) = ShutdownNotice::read(&self.run_dir) {
+            return Some(shutdown);
         }
         let state = tokio::process::Command::new("systemctl")
             .arg("is-system-running")
             .kill_on_drop(true)
             .output()
             .await;
-        state.is_ok_and(|response| response.stdout.trim_ascii() == b"stopping")
+        let is_stopping = state.is_ok_and(|response| response.stdout.trim_ascii() == b"stopping");
+        is_stopping.then_some(Shutdown::Machine)
     }
 
     async fn prepare(&self) -> io::Result<()> {
@@ -533,8 +553,8 @@ impl NodeHost for LinuxHost {
     }
 
     async fn create_pod_cgroup(&self, cgroups: &PodCgroups, resources: &LinuxResources) -> io::Result<()> {
-        let (all, cgroups, resources) = (self.cgroups, cgroups.clone(), resources.clone());
-        let pids = self.pod_max_pids;
+        let (all, cgroups) = (self.cgroups, cgroups.clone());
+        let (resources, pids) = (resources.clone().within(self.size.cpus), self.pod_max_pids);
         blocking(move || all.create(&cgroups, &resources, pids)).await
     }
 
@@ -545,7 +565,16 @@ impl NodeHost for LinuxHost {
 
     async fn limit_pods(&self, cgroup_root: &str, room: NodeResources) -> io::Result<()> {
         let (all, root) = (self.cgroups, cgroup_root.to_owned());
-        blocking(move || all.limit_pods(&root, room)).await
+        let cpu_limit = self.size.cpus;
+        blocking(move || {
+            if let Some(cpus) = cpu_limit {
+                let mut of_all = PodCgroups::new(&root, QosClass::Guaranteed, "");
+                of_all.pod.clone_from(&of_all.qos_parent);
+                all.create(&of_all, &LinuxResources::of_cpus(cpus), None)?;
+            }
+            all.limit_pods(&root, room)
+        })
+        .await
     }
 
     async fn pod_cgroups(&self, cgroup_root: &str) -> BTreeSet<String> {

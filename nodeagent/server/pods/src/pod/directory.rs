@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 
 pub(super) const CONTAINERS: &str = "containers";
 pub(super) const HOSTS: &str = "etc-hosts";
+pub(super) const INTERRUPTED_RECORD: &str = "interrupted";
 pub(super) const USERS_RECORD: &str = "users";
 pub(super) const VOLUMES_RECORD: &str = "volumes.json";
 pub(super) const VOLUMES: &str = "volumes";
@@ -26,7 +27,13 @@ const OF_A_KUBELET: &str = "plugins";
 pub(super) const EMPTY_DIR: &str = "empty-dir";
 
 /// The entries that hold no volume.
-const FILES: [&str; 4] = [CONTAINERS, HOSTS, USERS_RECORD, VOLUMES_RECORD];
+const FILES: [&str; 5] = [
+    CONTAINERS,
+    HOSTS,
+    INTERRUPTED_RECORD,
+    USERS_RECORD,
+    VOLUMES_RECORD,
+];
 /// The kinds of volumes whose contents end with the pod.
 const EPHEMERAL: [&str; 6] = [
     EMPTY_DIR,

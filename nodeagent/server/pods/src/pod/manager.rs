@@ -16,7 +16,7 @@ use k8s_openapi::api::core::v1::{Pod, PodSpec, Service};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kubeclient::{Change, Informer, Store, object_key};
 use kuberules::status::is_terminal;
-use nodeagent_core::{ClassShares, ResizePending, TerminationCause, class_shares};
+use nodeagent_core::{ClassShares, ResizePending, Shutdown, TerminationCause, class_shares};
 use nodeagent_server_host::metrics::METRICS;
 use nodeagent_server_runtime::context::Context;
 use nodeagent_server_runtime::runtime::PodSummary;
@@ -138,8 +138,15 @@ impl PodManager {
     }
 
     /// Stops a pod within `grace_seconds` for a node shutdown.
-    pub(crate) async fn stop_for_shutdown(&self, uid: &str, grace_seconds: i64) {
-        self.send(uid, Command::Shutdown { grace_seconds }).await;
+    pub(crate) async fn stop_for_shutdown(&self, uid: &str, shutdown: Shutdown, grace_seconds: i64) {
+        self.send(
+            uid,
+            Command::Shutdown {
+                shutdown,
+                grace_seconds,
+            },
+        )
+        .await;
     }
 
     /// Runs the node's pods until cancelled. The pods keep running afterwards. Static pods start at once. Other pods

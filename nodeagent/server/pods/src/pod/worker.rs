@@ -4,6 +4,7 @@
 //! - Actions run concurrently with each other and with the worker. Their results arrive as [`ActionResult`].
 //! - After an action, the pod is observed before the next plan, so that no action is planned twice.
 
+mod interruptions;
 mod recovery;
 
 use super::prober::Probers;
@@ -16,7 +17,7 @@ use kubeclient::EventKind;
 use kuberules::status::is_terminal;
 use nodeagent_core::{
     Action, ContainerKind, ContainerState, ObservedContainer, Plan, PodEvent, PodModel, PodObservation,
-    PodState, ProbeKind, ResizePending, TerminationCause, is_static, plan,
+    PodState, ProbeKind, ResizePending, Shutdown, TerminationCause, is_static, plan,
 };
 use nodeagent_server_host::metrics::METRICS;
 use nodeagent_server_runtime::context::Context;
@@ -62,7 +63,7 @@ pub(crate) enum Command {
     /// Terminates the pod permanently, because the node evicts or rejects it.
     Evict(TerminationCause),
     /// Stops the pod until the agent starts again, because the machine is shutting down.
-    Shutdown { grace_seconds: i64 },
+    Shutdown { shutdown: Shutdown, grace_seconds: i64 },
 }
 
 impl Command {
@@ -175,6 +176,7 @@ impl Worker {
                 self.handle_command(command);
             }
             self.observe().await;
+            self.record_interruptions().await;
             // Read the clock once, so that anything postponed in this iteration also gets a wake-up time.
             let now = Instant::now();
             let is_paused = self.plan_after.is_some_and(|at| at > now);
@@ -255,7 +257,10 @@ impl Worker {
                 }
             }
             Command::Evict(cause) => self.state.terminate(cause),
-            Command::Shutdown { grace_seconds } => self.state.shut_down(&self.model, grace_seconds),
+            Command::Shutdown {
+                shutdown,
+                grace_seconds,
+            } => self.state.shut_down(&self.model, shutdown, grace_seconds),
         }
     }
 
@@ -292,6 +297,7 @@ impl Worker {
             Ok(observed) => {
                 self.observed = observed;
                 self.stale = false;
+                self.recall_interruptions().await;
                 self.read_termination_messages().await;
             }
             Err(error) => {

@@ -49,11 +49,9 @@ pub(super) async fn make(context: &Context, path: &Path, volume: &ObjectMeta) ->
         return Ok(false);
     }
     let name = path.file_name().unwrap_or_default().display();
-    if !volume
-        .annotations
-        .as_ref()
-        .is_some_and(|all| all.contains_key(USED))
-    {
+    let was_used = volume.annotations.iter().any(|all| all.contains_key(USED));
+    // A simulated node forgets its directories when it stops, and they have no contents to lose.
+    if !was_used || context.config.simulated.is_some() {
         context.host.create_volume_dir(path).await?;
     } else if context.host.check_host_path(path, "Directory").await.is_err() {
         return Err(io::Error::other(format!(
