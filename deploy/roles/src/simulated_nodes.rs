@@ -37,23 +37,46 @@ pub fn run(options: &SimulatedNodes) -> anyhow::Result<()> {
 }
 
 async fn nodes(options: &SimulatedNodes) -> anyhow::Result<()> {
-    let (env, pki) = (Env::production(), Pki::new(&options.pki));
-    let (simulation, address) = (Simulation::new(env.clone()), IpAddr::V4(options.address));
-    let ca = pki.ca()?;
-    let mut nodes = JoinSet::new();
-    for index in 0..options.count {
-        let (name, now) = (node_name(&options.prefix, index + 1), env.clock.now());
-        let directory = Path::new(DIRECTORY);
-        let mut config = NodeAgentConfig::new(&name, address, directory.join("data"), directory.join("run"));
-        config.listen = SocketAddr::new(address, options.first_port + index).to_string();
+    let configs = (0..options.count).map(|index| {
+        let listen = SocketAddr::new(IpAddr::V4(options.address), options.first_port + index);
+        let mut config = configuration(&node_name(&options.prefix, index + 1), listen, &options.servers);
         config.labels = options.location.labels();
-        config.ca_pem = Some(ca.clone());
-        config.identity = Some(pki.node_identity(&name, now)?);
-        config.api_servers.clone_from(&options.servers);
         config
             .api_servers
             .rotate_left(usize::from(index) % options.servers.len());
-        let node = simulation.node(config, pki.node_serving_identity(&name, address, now)?);
+        config
+    });
+    run_all(
+        Simulation::new(Env::production()),
+        Pki::new(&options.pki),
+        configs,
+    )
+    .await
+}
+
+/// Returns the settings of a node, without its keys.
+pub(crate) fn configuration(name: &str, listen: SocketAddr, servers: &[String]) -> NodeAgentConfig {
+    let directory = Path::new(DIRECTORY);
+    let mut config = NodeAgentConfig::new(name, listen.ip(), directory.join("data"), directory.join("run"));
+    config.listen = listen.to_string();
+    config.api_servers = servers.to_vec();
+    config
+}
+
+/// Gives each node its keys and runs it, until one fails.
+pub(crate) async fn run_all(
+    simulation: Simulation,
+    pki: Pki,
+    configs: impl IntoIterator<Item = NodeAgentConfig>,
+) -> anyhow::Result<()> {
+    let (clock, ca) = (Env::production().clock, pki.ca()?);
+    let mut nodes = JoinSet::new();
+    for mut config in configs {
+        let (name, now) = (config.node_name.clone(), clock.now());
+        config.ca_pem = Some(ca.clone());
+        config.identity = Some(pki.node_identity(&name, now)?);
+        let serving = pki.node_serving_identity(&name, config.node_ip, now)?;
+        let node = simulation.node(config, serving);
         nodes.spawn(async move { (name, node.await) });
         tokio::time::sleep(PACE).await;
     }
