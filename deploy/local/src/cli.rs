@@ -26,8 +26,8 @@ pub struct Cli {
 pub enum Command {
     /// Start a local cluster; create it if it doesn't exist
     Up(Up),
-    /// Start a stopped local cluster
-    Start(Selected),
+    /// Start a local cluster; the same as `up`
+    Start(Up),
     /// Stop a local cluster and keep its state
     Stop(Selected),
     /// Show the state of a cluster; exits with 0 if healthy, 3 if stopped, 4 if unhealthy, 5 if it doesn't exist
@@ -44,6 +44,9 @@ pub enum Command {
     /// Manage the nodes of a local cluster
     #[command(subcommand)]
     Node(Node),
+    /// Save the state of a local cluster, with its volumes and images, and return to it
+    #[command(subcommand)]
+    Snapshot(Snapshot),
     /// Inject faults into a local cluster, to see how it copes
     #[command(subcommand)]
     Fault(Fault),
@@ -53,6 +56,9 @@ pub enum Command {
     /// Delay the packets of a local cluster; `up` and `fault` start it
     #[command(hide = true)]
     Forwarder { namespace: String, delays: PathBuf },
+    /// Run a cluster of the driver `simulated`; `up` starts it
+    #[command(hide = true)]
+    SimulatedCluster { directory: PathBuf },
     /// Manage the local clusters on this machine
     #[command(subcommand)]
     Profile(Profile),
@@ -108,6 +114,9 @@ pub struct Up {
     /// Run servers, store members and nodes as separate machines, set up by `trireme init` and `trireme join`
     #[arg(long, value_enum)]
     pub topology: Option<profile::Topology>,
+    /// As in minikube: three servers that are nodes too, and that `--nodes` includes
+    #[arg(long)]
+    pub ha: bool,
     /// Number of servers, and of external store members, in a highly available cluster [default: 3]
     #[arg(long, value_parser = PossibleValuesParser::new(["3", "5"]).try_map(|text| text.parse::<u8>()))]
     pub servers: Option<u8>,
@@ -129,6 +138,9 @@ pub struct Up {
     /// Accepted for scripts written for minikube; this release implements Kubernetes 1.36 only
     #[arg(long, value_name = "VERSION", value_parser = minikube::kubernetes_version)]
     pub kubernetes_version: Option<String>,
+    /// Accepted for scripts written for minikube; nodes run containerd
+    #[arg(long, value_name = "RUNTIME", value_parser = minikube::container_runtime)]
+    pub container_runtime: Option<String>,
     /// Where a new cluster runs [default: none]
     #[arg(long, alias = "vm-driver", value_enum)]
     pub driver: Option<minikube::Driver>,
@@ -156,6 +168,24 @@ pub struct Up {
     pub dual_stack: bool,
     #[command(flatten)]
     pub limits: minikube::Limits,
+}
+
+impl Up {
+    /// Replaces `--ha` by the flags that it stands for.
+    ///
+    /// # Errors
+    /// When `--topology` contradicts it.
+    pub fn expand_ha(&mut self) -> anyhow::Result<()> {
+        if std::mem::take(&mut self.ha) {
+            let topology = self.topology.get_or_insert(profile::Topology::HaStacked);
+            anyhow::ensure!(
+                topology.is_highly_available(),
+                "--ha needs a --topology that begins with `ha-`, or none"
+            );
+            self.nodes = Some(self.nodes.unwrap_or(0).saturating_sub(self.servers.unwrap_or(3)));
+        }
+        Ok(())
+    }
 }
 
 #[derive(Debug, Args)]
@@ -203,11 +233,12 @@ pub struct Service {
 
 #[derive(Debug, Subcommand)]
 pub enum Image {
-    /// Load an image archive (OCI layout or `docker save`) into all nodes of a cluster; `-` reads standard input
+    /// Load an image archive (OCI layout or `docker save`), or an image of Docker or Podman, into all nodes of a cluster
     Load {
         #[command(flatten)]
         target: Target,
-        /// The file, or `-`
+        /// The file, `-` for standard input, or the name of an image
+        #[arg(value_name = "FILE|IMAGE")]
         archive: PathBuf,
     },
     /// Build an image with this machine's Docker or Podman, and load it into all nodes
@@ -235,6 +266,10 @@ pub enum Node {
         #[command(flatten)]
         selected: Selected,
     },
+    /// Shut a node or a server down, and keep its state
+    Stop(OneNode),
+    /// Start a stopped node or server
+    Start(OneNode),
     /// Drain a node or a server, and delete it with its volumes; its pods are replaced on other nodes
     #[command(visible_alias = "remove")]
     Delete {
@@ -243,6 +278,34 @@ pub enum Node {
         /// As `trireme node list` lists them; the cluster's name may be omitted
         name: String,
     },
+}
+
+#[derive(Debug, Args)]
+pub struct OneNode {
+    #[command(flatten)]
+    pub selected: Selected,
+    /// As `trireme node list` lists them; the cluster's name may be omitted
+    pub name: String,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum Snapshot {
+    /// Save the cluster's state; a running cluster stops for that, and starts again
+    Save(OneSnapshot),
+    /// Replace the cluster's state by a snapshot, and start the cluster
+    Restore(OneSnapshot),
+    /// List the snapshots of a local cluster
+    List(Shown),
+    /// Delete a snapshot
+    Delete(OneSnapshot),
+}
+
+#[derive(Debug, Args)]
+pub struct OneSnapshot {
+    #[command(flatten)]
+    pub selected: Selected,
+    /// Name of the snapshot
+    pub name: String,
 }
 
 #[derive(Debug, Subcommand)]
@@ -341,4 +404,28 @@ pub fn disk_size(text: &str) -> Result<u32, String> {
     let size = [("Mi", 1), ("Gi", 1024)].into_iter().find_map(in_unit);
     size.filter(|size| DISK_MEBIBYTES.contains(size))
         .ok_or_else(|| "expected a size from 256Mi to 1024Gi".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Cli, Command};
+    use crate::profile::Topology;
+    use clap::Parser as _;
+
+    #[test]
+    fn ha_counts_the_servers_among_the_nodes() {
+        let expanded = |flags: &str| {
+            let Command::Start(mut up) = Cli::parse_from(format!("trireme start {flags}").split(' ')).command
+            else {
+                panic!("another command");
+            };
+            up.expand_ha().ok().map(|()| (up.topology, up.nodes))
+        };
+        let stacked = Some(Topology::HaStacked);
+        assert_eq!(expanded("--ha"), Some((stacked, Some(0))));
+        assert_eq!(expanded("--ha -n 5"), Some((stacked, Some(2))));
+        assert_eq!(expanded("--ha --servers 5 -n 5"), Some((stacked, Some(0))));
+        assert_eq!(expanded("-n 5"), Some((None, Some(5))));
+        assert_eq!(expanded("--ha --topology single"), None);
+    }
 }

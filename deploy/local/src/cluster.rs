@@ -16,10 +16,13 @@ mod outage;
 pub mod pause;
 mod removal;
 mod simulators;
+mod single_node;
+mod snapshots;
 
 pub use crate::profile::CONTROL_PLANE;
 pub use images::{open_for_images, remove_images};
 pub use removal::remove_node;
+pub use single_node::{start_node, stop_node};
 
 use crate::cli::Up;
 use crate::cli::minikube::Network;
@@ -29,7 +32,7 @@ use crate::cluster::launch::BALANCER;
 use crate::cluster::outage::Outage;
 use crate::profile::regions::{self, Regions};
 use crate::profile::{self, Machine, Profile, Role, Topology};
-use crate::{machine, network, preflight};
+use crate::{machine, network, preflight, simulated};
 use anyhow::{Context as _, bail, ensure};
 use clap::ValueEnum as _;
 use kuberules::built_in::Disabled;
@@ -84,6 +87,7 @@ impl Cluster {
     /// # Errors
     /// When there is no such profile.
     pub fn open(name: &str) -> anyhow::Result<Self> {
+        simulated::refuse(name)?;
         let profile = Profile::load(name)?
             .with_context(|| format!("no cluster `{name}`: {}", profile::how_to_create(name)))?;
         Ok(Self::new(profile))
@@ -235,16 +239,8 @@ impl Cluster {
 
     /// Makes the cluster the current context of the user's kubeconfig.
     pub fn write_kubeconfig(&self) -> anyhow::Result<()> {
-        let pki = Pki::new(&self.profile.pki());
-        let entry = kubeconfig::Entry {
-            name: &self.profile.context(),
-            server: &self.profile.api_address(),
-            ca_pem: &pki.ca()?,
-            identity: &pki.identity(Holder::Admin)?,
-        };
-        kubeconfig::paths()?
-            .iter()
-            .try_for_each(|path| kubeconfig::add(path, &entry))
+        let profile = &self.profile;
+        write_kubeconfig(&profile.name, &profile.api_address(), &Pki::new(&profile.pki()))
     }
 
     /// Installs the CNI plugin, if one was given, and waits until all nodes are ready. A node without a pod network
@@ -344,18 +340,35 @@ impl Cluster {
     }
 
     fn forget_machine(&self, machine: &Machine) -> anyhow::Result<()> {
+        self.power_off(machine)?;
+        let directory = self.profile.directory_of(machine);
+        ::disk::mounts::unmount_below(&directory)?;
+        files::remove_tree(&directory)
+    }
+
+    /// Removes what a stopped machine would lose in a reboot of the host.
+    fn power_off(&self, machine: &Machine) -> anyhow::Result<()> {
         network::remove_node(&self.profile, machine)?;
-        for directory in [
-            self.profile.run_directory_of(machine),
-            self.profile.directory_of(machine),
-        ] {
-            ::disk::mounts::unmount_below(&directory)?;
-            files::remove_tree(&directory)?;
-        }
+        let directory = self.profile.run_directory_of(machine);
+        ::disk::mounts::unmount_below(&directory)?;
+        files::remove_tree(&directory)?;
         leftovers::remove_cgroups(&format!("trireme-{}", machine.name));
         leftovers::remove_cgroups(&disk::control_group(machine));
         Ok(())
     }
+}
+
+/// Makes a cluster of any driver the current context of the user's kubeconfig.
+pub(crate) fn write_kubeconfig(name: &str, server: &str, pki: &Pki) -> anyhow::Result<()> {
+    let entry = kubeconfig::Entry {
+        name: &profile::context(name),
+        server,
+        ca_pem: &pki.ca()?,
+        identity: &pki.identity(Holder::Admin)?,
+    };
+    kubeconfig::paths()?
+        .iter()
+        .try_for_each(|path| kubeconfig::add(path, &entry))
 }
 
 /// Creates the cluster if it doesn't exist, adds missing nodes, and starts the components that aren't running.
@@ -364,7 +377,6 @@ impl Cluster {
 /// When a step fails. If a component failed, the error includes its last log lines.
 pub async fn up(options: &Up) -> anyhow::Result<()> {
     preflight::check()?;
-    options.limits.tell();
     let name = &options.selected.profile;
     let _guard = profile::lock(name)?;
     let known = Profile::load(name)?;
@@ -396,6 +408,8 @@ fn plan(mut profile: Profile, options: &Up) -> anyhow::Result<Cluster> {
     let network_plugin = plan_network(&mut profile, options.cni.as_ref())?;
     plan_places(&mut profile, options)?;
     let is_new = profile.machines().next().is_none();
+    profile.node_size = options.limits.size((!is_new).then_some(profile.node_size));
+    profile.api_faults = plan_api_faults(&profile.name, (!is_new).then_some(profile.api_faults), options)?;
     plan_machines(&mut profile, options)?;
     if let Some(count) = options.simulated_nodes {
         profile.simulate(count, is_new)?;
@@ -415,6 +429,16 @@ fn plan(mut profile: Profile, options: &Up) -> anyhow::Result<Cluster> {
         disabled: options.disable.as_slice().into(),
         ..Cluster::new(profile)
     })
+}
+
+/// Returns whether the cluster has API faults. `known` is the setting of an existing cluster, which can't change.
+pub(crate) fn plan_api_faults(name: &str, known: Option<bool>, options: &Up) -> anyhow::Result<bool> {
+    ensure!(
+        !options.api_faults || known != Some(false),
+        "cluster `{name}` exists, without --api-faults; {}",
+        profile::ways_out(name)
+    );
+    Ok(known.unwrap_or(options.api_faults))
 }
 
 /// Applies `--cni`, which can't change the pod network of an existing cluster. Returns the manifest of the plugin to
@@ -538,16 +562,6 @@ fn plan_machines(profile: &mut Profile, options: &Up) -> anyhow::Result<()> {
     profile.grow(Role::Node, options.nodes.unwrap_or(nodes))
 }
 
-/// Starts the components of an existing cluster that aren't running.
-///
-/// # Errors
-/// When there is no such cluster; otherwise as for [`up`].
-pub async fn start(name: &str) -> anyhow::Result<()> {
-    preflight::check()?;
-    let _guard = profile::lock(name)?;
-    Cluster::open(name)?.launch().await
-}
-
 /// Shuts every machine of the cluster down, and removes its network.
 ///
 /// # Errors
@@ -555,7 +569,7 @@ pub async fn start(name: &str) -> anyhow::Result<()> {
 pub async fn stop(name: &str) -> anyhow::Result<()> {
     sudo::require_root()?;
     let _guard = profile::lock(name)?;
-    Cluster::open(name)?.shut_down().await
+    Cluster::open(name)?.shut_down(None).await
 }
 
 /// Stops the cluster and removes all of its state, its kubeconfig context included.

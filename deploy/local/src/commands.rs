@@ -1,22 +1,29 @@
 //! Runs the commands for local clusters.
 
-use crate::cli::{Command, Image, Node, Profile, Up};
+use crate::cli::minikube::Driver;
+use crate::cli::{Command, Fault, Image, Node, Profile, Up};
 use crate::cluster::fault::command;
 use crate::cluster::{self, forwarder};
 use crate::load::load_archive;
-use crate::{addons, chaos, health, listings, logs, minikube, service, zstd};
+use crate::{addons, chaos, health, listings, logs, minikube, service, simulated, snapshot, zstd};
 use anyhow::{Context as _, bail, ensure};
 use std::path::Path;
 use std::process::ExitCode;
 use trireme_host::output::is_for_person;
 use trireme_host::runtime::single_threaded;
-use trireme_machines::cli::DEFAULT_PROFILE;
+use trireme_machines::cli::{Cluster as Which, DEFAULT_PROFILE, Target};
 
 /// Runs a command for local clusters, and returns its exit code.
 pub fn run(command: Command) -> anyhow::Result<ExitCode> {
+    needing_machines(&command).map_or(Ok(()), |name| simulated::refuse(&name))?;
     let done = match command {
-        Command::Up(options) => single_threaded()?.block_on(up(&options)),
-        Command::Start(selected) => single_threaded()?.block_on(cluster::start(&selected.profile)),
+        Command::Up(options) | Command::Start(options) => single_threaded()?.block_on(up(options)),
+        Command::Stop(selected) if simulated::exists(&selected.profile) => {
+            single_threaded()?.block_on(simulated::stop(&selected.profile))
+        }
+        Command::Delete(selected) if simulated::exists(&selected.profile) => {
+            single_threaded()?.block_on(simulated::delete(&selected.profile))
+        }
         Command::Stop(selected) => single_threaded()?.block_on(cluster::stop(&selected.profile)),
         Command::Delete(selected) => single_threaded()?.block_on(cluster::delete(&selected.profile)),
         Command::Status(options) => {
@@ -37,6 +44,14 @@ pub fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Node(Node::Delete { selected, name }) => {
             single_threaded()?.block_on(cluster::remove_node(&selected.profile, &name))
         }
+        Command::Node(Node::Stop(node)) => {
+            single_threaded()?.block_on(cluster::stop_node(&node.selected.profile, &node.name))
+        }
+        Command::Node(Node::Start(node)) => {
+            single_threaded()?.block_on(cluster::start_node(&node.selected.profile, &node.name))
+        }
+        Command::Snapshot(command) => single_threaded()?.block_on(snapshot::run(&command)),
+        Command::SimulatedCluster { directory } => simulated::serve(&directory),
         Command::Fault(command) => single_threaded()?.block_on(command::run(command)),
         Command::Chaos(command) => return Ok(chaos::run(command)),
         Command::Forwarder { namespace, delays } => forwarder::serve(&namespace, &delays).map(drop),
@@ -47,13 +62,42 @@ pub fn run(command: Command) -> anyhow::Result<ExitCode> {
     done.map(|()| ExitCode::SUCCESS)
 }
 
-async fn up(options: &Up) -> anyhow::Result<()> {
+/// Returns the local cluster of a command that needs machines or containers. Most would ask for root before they open it.
+fn needing_machines(command: &Command) -> Option<String> {
+    let local = |target: &Target| match target.cluster() {
+        Which::Local(name) => Some(name),
+        Which::Any(_) => None,
+    };
+    let selected = match command {
+        Command::Image(Image::Load { target, .. }) => return local(target),
+        Command::Image(Image::Build(build)) => return local(&build.target),
+        Command::Image(Image::List(shown)) => &shown.selected,
+        Command::Image(Image::Rm { selected, .. })
+        | Command::Node(Node::Add { selected } | Node::Delete { selected, .. }) => selected,
+        Command::Node(Node::Stop(node) | Node::Start(node)) => &node.selected,
+        Command::Service(service) => &service.selected,
+        Command::Fault(Fault::Kill(on) | Fault::Pause(on) | Fault::FullDisk(on)) => &on.selected,
+        Command::Fault(Fault::SlowDisk(slow)) => &slow.machines.selected,
+        Command::Fault(Fault::Cut(links)) => &links.selected,
+        Command::Fault(Fault::Slow(slow)) => &slow.links.selected,
+        Command::Fault(Fault::Loss(loss)) => &loss.links.selected,
+        Command::Fault(Fault::Heal(healed)) => &healed.selected,
+        _ => return None,
+    };
+    Some(selected.profile.clone())
+}
+
+async fn up(mut options: Up) -> anyhow::Result<()> {
+    options.expand_ha()?;
+    if options.driver == Some(Driver::Simulated) || simulated::exists(&options.selected.profile) {
+        return simulated::up(&options).await;
+    }
     // A wrong name is reported before anything is created.
     let wanted = addons::Wanted::by_names(&options.addons)?;
     if let Some(part) = wanted.parts.iter().find(|part| options.disable.contains(part)) {
         bail!("`{part}` is in both --addons and --disable");
     }
-    cluster::up(options).await?;
+    cluster::up(&options).await?;
     addons::after_up(&options.selected.profile, &wanted, &options.disable).await?;
     if is_for_person() {
         let flag = match &*options.selected.profile {
@@ -67,12 +111,14 @@ async fn up(options: &Up) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The whole content of `path`, or of standard input for `-`.
+/// The whole content of `path`, or of standard input for `-`. If there is no such file, the image with that name.
 fn read_archive(path: &Path) -> anyhow::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     if path == Path::new("-") {
         std::io::Read::read_to_end(&mut std::io::stdin(), &mut bytes)
             .context("failed to read standard input")?;
+    } else if path.is_dir() || path.try_exists().is_ok_and(|exists| !exists) {
+        bytes = minikube::saved_image(&path.to_string_lossy())?;
     } else {
         bytes = std::fs::read(path).with_context(|| format!("failed to read {}", path.display()))?;
     }

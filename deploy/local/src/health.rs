@@ -4,12 +4,14 @@ use crate::access;
 use crate::cli::Status;
 use crate::cluster::{Cluster, fault, pause};
 use crate::profile::{self, Machine, Profile, Role};
+use crate::simulated;
 use crate::visitor::UserAccess;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use trireme_host::output::{explain, printable};
+use trireme_machines::access::Access;
 use trireme_machines::cli::{Cluster as Which, Output};
 use trireme_machines::overview::{self, Overview, Section};
 
@@ -24,6 +26,17 @@ enum State {
     Unhealthy,
     Stopped,
     Absent,
+}
+
+impl State {
+    /// A stopped cluster has no overview.
+    fn of(overview: Option<&Overview>) -> Self {
+        match overview {
+            None => Self::Stopped,
+            Some(overview) if overview.is_healthy() => Self::Healthy,
+            Some(_) => Self::Unhealthy,
+        }
+    }
 }
 
 impl From<State> for ExitCode {
@@ -72,8 +85,19 @@ pub async fn status(options: &Status) -> anyhow::Result<ExitCode> {
         Which::Local(name) => name,
         Which::Any(_) => return elsewhere(options).await,
     };
-    let name = &*name;
-    let report = match UserAccess::of(name)? {
+    let report = report(&name).await?;
+    match options.output {
+        Output::Json => println!("{}", serde_json::to_string_pretty(&report)?),
+        Output::Text => print(&report),
+    }
+    Ok(report.state.into())
+}
+
+async fn report(name: &str) -> anyhow::Result<Report<'_>> {
+    if let Some(cluster) = simulated::Cluster::find(name)? {
+        return examine_simulated(name, &cluster).await;
+    }
+    Ok(match UserAccess::of(name)? {
         Some(visitor) => visit(name, &visitor).await?,
         None if Profile::load(name)?.is_none() => Report {
             profile: name,
@@ -85,12 +109,36 @@ pub async fn status(options: &Status) -> anyhow::Result<ExitCode> {
             cluster: None,
         },
         None => examine(name, &Cluster::open(name)?).await,
+    })
+}
+
+async fn examine_simulated<'a>(name: &'a str, cluster: &simulated::Cluster) -> anyhow::Result<Report<'a>> {
+    let process = cluster.process();
+    let (overview, said) = if process.is_some() {
+        let access = Access::remote(&cluster.entry()?)?;
+        let (overview, said) = tokio::join!(
+            Overview::for_status(&access, &[]),
+            overview::answers(&access.client)
+        );
+        (Some(overview), said)
+    } else {
+        (None, Err("not running".to_owned()))
     };
-    match options.output {
-        Output::Json => println!("{}", serde_json::to_string_pretty(&report)?),
-        Output::Text => print(&report),
-    }
-    Ok(report.state.into())
+    Ok(Report {
+        profile: name,
+        state: State::of(overview.as_ref()),
+        server: Some(format!("https://{}", cluster.api_address())),
+        context: Some(profile::context(name)),
+        components: vec![Component {
+            name: simulated::PROCESS.to_owned(),
+            address: cluster.api_address().ip().to_string(),
+            pid: process.map(|identity| identity.pid),
+            healthy: said.is_ok(),
+            message: said.err(),
+        }],
+        faults: Vec::new(),
+        cluster: overview,
+    })
 }
 
 /// Builds the report for a non-root user, who can't see processes or faults.
@@ -102,11 +150,7 @@ async fn visit<'a>(name: &'a str, visitor: &UserAccess) -> anyhow::Result<Report
     };
     Ok(Report {
         profile: name,
-        state: match &overview {
-            None => State::Stopped,
-            Some(overview) if overview.is_healthy() => State::Healthy,
-            Some(_) => State::Unhealthy,
-        },
+        state: State::of(overview.as_ref()),
         server: Some(format!("https://{}", visitor.entry.server)),
         context: Some(visitor.context.clone()),
         components: Vec::new(),
@@ -135,13 +179,13 @@ async fn elsewhere(options: &Status) -> anyhow::Result<ExitCode> {
 }
 
 /// Returns the cluster's state as one word, for `trireme profile list`.
-pub async fn word(cluster: &Cluster) -> &'static str {
-    match examine(&cluster.profile.name, cluster).await.state {
+pub async fn word(name: &str) -> anyhow::Result<&'static str> {
+    Ok(match report(name).await?.state {
         State::Healthy => "healthy",
         State::Unhealthy => "unhealthy",
         State::Stopped => "stopped",
         State::Absent => "absent",
-    }
+    })
 }
 
 /// Returns the state of each component by its name: `healthy`, or else what is wrong.

@@ -20,6 +20,8 @@ mod network;
 mod preflight;
 pub mod profile;
 mod service;
+pub mod simulated;
+mod snapshot;
 pub mod upgrade;
 mod visitor;
 mod zstd;

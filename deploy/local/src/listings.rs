@@ -5,13 +5,13 @@
 use crate::cli::Shown;
 use crate::cluster::{Cluster, open_for_images};
 use crate::profile::{self, Profile, Role};
-use crate::{health, image};
+use crate::{health, image, simulated};
 use anyhow::Context as _;
 use serde::Serialize;
 use serde_json::json;
 use std::collections::BTreeMap;
 use trireme_host::output::{is_for_person, print_json, table};
-use trireme_machines::cli::Output;
+use trireme_machines::cli::{DEFAULT_PROFILE, Output};
 
 /// A line of `trireme node list`: a node, or the machine that runs the simulated nodes of a zone.
 #[derive(Serialize)]
@@ -137,14 +137,29 @@ pub async fn profiles(output: Output) -> anyhow::Result<()> {
         server: String,
     }
     let mut listed = Vec::new();
-    for profile in profile::list()? {
+    for cluster in simulated::Cluster::all()? {
         listed.push(Listed {
-            state: health::word(&Cluster::open(&profile.name)?).await,
+            state: health::word(&cluster.name).await?,
+            nodes: cluster.nodes().len(),
+            server: format!("https://{}", cluster.api_address()),
+            name: cluster.name,
+        });
+    }
+    // Root's clusters don't keep a user from listing their own.
+    let are_hidden = !listed.is_empty() && profile::is_hidden(DEFAULT_PROFILE);
+    let profiles = if are_hidden { Vec::new() } else { profile::list()? };
+    for profile in profiles
+        .into_iter()
+        .filter(|profile| !simulated::exists(&profile.name))
+    {
+        listed.push(Listed {
+            state: health::word(&profile.name).await?,
             nodes: profile.with_runtime().count(),
             server: format!("https://{}", profile.api_address()),
             name: profile.name,
         });
     }
+    listed.sort_by(|a, b| a.name.cmp(&b.name));
     match output {
         Output::Json => print_json(&listed)?,
         Output::Text if is_for_person() => {

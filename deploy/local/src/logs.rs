@@ -2,11 +2,13 @@
 
 use crate::cli::Logs;
 use crate::cluster::{CONTROL_PLANE, Cluster};
-use anyhow::{Context as _, bail};
+use crate::simulated;
+use anyhow::{Context as _, bail, ensure};
 use std::fs::File;
 use std::io::{Read as _, Seek as _, SeekFrom};
 use std::path::Path;
 use std::time::Duration;
+use trireme_host::process::Processes;
 
 /// How many bytes at the end of a log are searched for its last lines.
 const WINDOW_BYTES: u64 = 4 << 20;
@@ -17,6 +19,17 @@ const POLL: Duration = Duration::from_millis(200);
 /// # Errors
 /// When there is no such component or a log can't be read.
 pub async fn show(options: &Logs) -> anyhow::Result<()> {
+    if let Some(cluster) = simulated::Cluster::find(&options.selected.profile)? {
+        ensure!(
+            options
+                .component
+                .as_deref()
+                .is_none_or(|name| name == simulated::PROCESS),
+            "a simulated cluster has only the component `{}`, which runs the nodes too",
+            simulated::PROCESS
+        );
+        return print(&cluster.processes(), vec![simulated::PROCESS.to_owned()], options).await;
+    }
     let cluster = Cluster::open(&options.selected.profile)?;
     let mut names: Vec<String> = cluster.components().into_iter().map(|(name, _)| name).collect();
     if let Some(wanted) = &options.component {
@@ -36,6 +49,10 @@ pub async fn show(options: &Logs) -> anyhow::Result<()> {
             ),
         };
     }
+    print(&cluster.processes, names, options).await
+}
+
+async fn print(processes: &Processes, names: Vec<String>, options: &Logs) -> anyhow::Result<()> {
     let prefixed = names.len() > 1;
     let mut tails = Vec::new();
     for name in names {
@@ -47,7 +64,7 @@ pub async fn show(options: &Logs) -> anyhow::Result<()> {
             },
             position: 0,
         };
-        let log = cluster.processes.log(&name);
+        let log = processes.log(&name);
         if log.exists() {
             tail.last(&log, options.tail)?;
         }

@@ -7,11 +7,11 @@ mod kubectl;
 mod mount;
 mod ssh;
 
-pub use engine::build as build_image;
+pub use engine::{build as build_image, saved as saved_image};
 
 use crate::cli::{Format, Selected, Shown};
 use crate::cluster::{Cluster, pause};
-use crate::{addons, profile};
+use crate::{addons, profile, simulated};
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
 use std::ffi::OsString;
@@ -152,6 +152,14 @@ fn leading_profile(arguments: &[OsString]) -> Option<(String, &[OsString])> {
 
 /// Runs one of the minikube-compatible commands.
 pub fn run(command: Command) -> anyhow::Result<()> {
+    if let Command::Ssh(Ssh { selected, .. })
+    | Command::Cp(CopyFile { selected, .. })
+    | Command::Mount(Mount { selected, .. })
+    | Command::Pause(selected)
+    | Command::Unpause(selected) = &command
+    {
+        simulated::refuse(&selected.profile)?;
+    }
     match command {
         Command::Ssh(options) => ssh::enter(&options),
         Command::Cp(options) => copy::copy(&options),
@@ -162,10 +170,13 @@ pub fn run(command: Command) -> anyhow::Result<()> {
         Command::Pause(selected) => pause::pause(&selected.profile),
         Command::Unpause(selected) => single_threaded()?.block_on(pause::unpause(&selected.profile)),
         Command::UpdateContext(selected) => {
-            let _guard = profile::lock(&selected.profile)?;
-            let cluster = Cluster::open(&selected.profile)?;
-            cluster.write_kubeconfig()?;
-            println!("kubectl uses context `{}`", cluster.profile.context());
+            if let Some(cluster) = simulated::Cluster::find(&selected.profile)? {
+                cluster.write_kubeconfig()?;
+            } else {
+                let _guard = profile::lock(&selected.profile)?;
+                Cluster::open(&selected.profile)?.write_kubeconfig()?;
+            }
+            println!("kubectl uses context `{}`", profile::context(&selected.profile));
             Ok(())
         }
         Command::Config(command) => defaults::run(&command),

@@ -10,9 +10,12 @@
 mod layout;
 pub mod regions;
 mod simulators;
+mod size;
 mod state;
 
 pub use layout::CONTROL_PLANE;
+pub use size::Size;
+pub(crate) use state::snapshots;
 
 use crate::profile::regions::Regions;
 use anyhow::{Context as _, bail, ensure};
@@ -37,7 +40,9 @@ const FOUNDED: u32 = 2;
 /// those releases would start the store members without their data.
 const PLACED: u32 = 3;
 /// The format version of profiles with simulated nodes. Earlier releases would leave their processes running.
-const FORMAT: u32 = 4;
+const SIMULATING: u32 = 4;
+/// The format version of profiles with API faults or a size for their nodes. Earlier releases would drop both.
+const FORMAT: u32 = 5;
 /// The maximum number of local clusters. Each takes one slot, which is a /24 subnet of 10.200.0.0/16.
 const SLOTS: u8 = 255;
 /// Nodes have the addresses .11 to .250 of the subnet, or only up to .240 if the store has dedicated machines. The API
@@ -92,6 +97,11 @@ pub struct Profile {
     /// The cluster was created with simulated nodes, and so with room for thousands in its pod range.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     large_pod_range: bool,
+    /// The API servers let administrators inject faults.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub api_faults: bool,
+    #[serde(default, skip_serializing_if = "Size::is_unlimited")]
+    pub node_size: Size,
 }
 
 /// How API servers and store members are distributed over machines.
@@ -195,6 +205,16 @@ impl Profile {
         profile.with_context(|| format!("failed to read {}", file.path().display()))
     }
 
+    /// Reads a copy of `profile.json`.
+    pub(crate) fn read(path: &Path) -> anyhow::Result<Self> {
+        let value = disk::Checkpoint::<serde_json::Value>::new(path, "restore it").load()?;
+        Self::parse(
+            &value
+                .with_context(|| format!("{} is missing", path.display()))?
+                .to_string(),
+        )
+    }
+
     pub(crate) fn parse(text: &str) -> anyhow::Result<Self> {
         #[derive(Deserialize)]
         struct Version {
@@ -242,6 +262,8 @@ impl Profile {
             simulators: Vec::new(),
             simulated_nodes: None,
             large_pod_range: false,
+            api_faults: false,
+            node_size: Size::default(),
         };
         files::private_directory(&profile.directory())?;
         profile.save()?;
@@ -310,6 +332,9 @@ impl Profile {
             stored.version = PLACED;
         }
         if !self.simulators.is_empty() || self.large_pod_range {
+            stored.version = SIMULATING;
+        }
+        if self.api_faults || !self.node_size.is_unlimited() {
             stored.version = FORMAT;
         }
         Ok(state::file(&self.name).save(&stored)?)
@@ -317,10 +342,7 @@ impl Profile {
 
     /// Returns advice for a user who asked for settings that this existing cluster doesn't have.
     pub fn ways_out(&self) -> String {
-        format!(
-            "`trireme delete -p {}` removes it, `-p NAME` creates another one",
-            self.name
-        )
+        ways_out(&self.name)
     }
 
     /// Finds a node or a server by name. The profile's prefix may be omitted, as in `2`.
@@ -510,15 +532,22 @@ impl Profile {
 /// The exclusive lock on a profile. Dropping it releases the lock.
 pub struct Guard(#[expect(dead_code, reason = "holds the lock while open")] File);
 
-/// Locks the profile, and waits if another command holds the lock.
+/// Locks the profile, and waits if another command holds the lock. Completes an interrupted restore of a snapshot.
 ///
 /// # Errors
 /// When the name is invalid, or the lock file can't be created or locked.
 pub fn lock(name: &str) -> anyhow::Result<Guard> {
     check_name(name)?;
     files::private_directory(Path::new(RUN_ROOT))?;
+    let guard = lock_in(Path::new(RUN_ROOT), name)?;
+    snapshots(name).finish_restore()?;
+    Ok(guard)
+}
+
+/// Takes the lock of a profile, whose file is in `directory`.
+pub(crate) fn lock_in(directory: &Path, name: &str) -> anyhow::Result<Guard> {
     lock_file(
-        &Path::new(RUN_ROOT).join(format!("{name}.lock")),
+        &directory.join(format!("{name}.lock")),
         &format!("changing profile `{name}`"),
     )
 }
@@ -583,6 +612,11 @@ pub fn is_hidden(name: &str) -> bool {
     found.is_err_and(|error| error.kind() == std::io::ErrorKind::PermissionDenied)
 }
 
+/// Like [`Profile::ways_out`], for a cluster of any driver.
+pub(crate) fn ways_out(name: &str) -> String {
+    format!("`trireme delete -p {name}` removes it, `-p NAME` creates another one")
+}
+
 /// Returns advice for a user who named a cluster that doesn't exist.
 pub fn how_to_create(name: &str) -> String {
     let option = match name {
@@ -607,7 +641,7 @@ fn directory(name: &str) -> PathBuf {
 }
 
 /// Validates a profile name, which becomes part of host names, directory names and namespace names.
-fn check_name(name: &str) -> anyhow::Result<()> {
+pub(crate) fn check_name(name: &str) -> anyhow::Result<()> {
     if name.len() > 40 || !is_dns1123_label(name) {
         bail!("invalid profile `{name}`: use 1 to 40 of a-z, 0-9 and `-`, and don't start or end with `-`");
     }
@@ -616,7 +650,7 @@ fn check_name(name: &str) -> anyhow::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use super::{BESIDE_SWITCH, Cni, Profile, Role, Topology, check_name};
+    use super::{BESIDE_SWITCH, Cni, Profile, Role, Size, Topology, check_name};
 
     fn profile() -> Profile {
         Profile {
@@ -636,6 +670,8 @@ mod tests {
             simulators: Vec::new(),
             simulated_nodes: None,
             large_pod_range: false,
+            api_faults: false,
+            node_size: Size::default(),
         }
     }
 
@@ -691,8 +727,8 @@ mod tests {
 
     #[test]
     fn a_newer_format_is_refused() {
-        let error = Profile::parse(r#"{"version": 5, "shape": "unknown"}"#).expect_err("a newer format");
-        assert!(error.to_string().contains("format 5"), "{error}");
+        let error = Profile::parse(r#"{"version": 99, "shape": "unknown"}"#).expect_err("a newer format");
+        assert!(error.to_string().contains("format 99"), "{error}");
     }
 
     #[test]

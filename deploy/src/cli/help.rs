@@ -7,7 +7,7 @@ use clap::Command;
 pub(super) const GROUPS: [(&str, &[&str]); 6] = [
     ("Local clusters", &[
         "up", "start", "stop", "pause", "unpause", "delete", "profile", "config", "node", "logs", "ssh", "cp", "mount", "ip",
-        "kubectl", "update-context", "fault", "chaos",
+        "kubectl", "update-context", "snapshot", "fault", "chaos",
     ]),
     ("Any cluster", &["status", "why", "dashboard", "service", "image", "addons"]),
     ("Machines", &["init", "join", "leave", "token", "doctor"]),

@@ -1,5 +1,6 @@
 //! Flags and values that minikube's users expect.
 
+use crate::profile::Size;
 use clap::{Args, ValueEnum};
 use std::path::{Path, PathBuf};
 use trireme_machines::cli::Target;
@@ -7,29 +8,90 @@ use trireme_machines::cli::Target;
 /// Version of the Kubernetes API that this release implements.
 pub const KUBERNETES: &str = "1.36";
 
-/// minikube's limits for a node's virtual machine or container. Scripts may contain them; here they have no effect.
+/// The least memory of a node. A server keeps half of it for the control plane.
+const LEAST_MEBIBYTES: u32 = 512;
+const MOST_CPUS: u32 = 1_000_000;
+
+/// minikube's limits for a node. Earlier releases have ignored any value, so none is an error.
 #[derive(Debug, Args)]
 pub struct Limits {
-    #[arg(long, hide = true)]
+    /// Number of CPUs of each node of a new cluster, or `max` [default: all]
+    #[arg(long, value_name = "N")]
     pub cpus: Option<String>,
-    #[arg(long, hide = true)]
+    /// Memory of each node of a new cluster, such as 4096 (mebibytes), 4g or `max` [default: all]
+    #[arg(long, value_name = "SIZE")]
     pub memory: Option<String>,
     #[arg(long, hide = true)]
     pub disk_size: Option<String>,
 }
 
 impl Limits {
-    /// Prints a warning for each of minikube's resource limit flags that was given, because Trireme ignores them.
-    pub fn tell(&self) {
-        let given = [
-            ("--cpus", &self.cpus),
-            ("--memory", &self.memory),
-            ("--disk-size", &self.disk_size),
-        ];
-        for (flag, _) in given.into_iter().filter(|(_, value)| value.is_some()) {
-            eprintln!("{flag} has no effect: nodes share this machine's processors, memory and disk");
+    /// Returns the size of a cluster's nodes, and prints a warning for each flag that has no effect. `known` is the size
+    /// in an existing cluster.
+    pub fn size(&self, known: Option<Size>) -> Size {
+        if self.disk_size.is_some() {
+            eprintln!("--disk-size has no effect: nodes share this machine's disk");
+        }
+        Size {
+            cpus: limit("--cpus", self.cpus.as_deref(), cpus, known.map(|size| size.cpus)),
+            memory_mib: limit(
+                "--memory",
+                self.memory.as_deref(),
+                mebibytes,
+                known.map(|size| size.memory_mib),
+            ),
         }
     }
+}
+
+fn limit(
+    flag: &str,
+    text: Option<&str>,
+    parse: fn(&str) -> Result<u32, &'static str>,
+    known: Option<Option<u32>>,
+) -> Option<u32> {
+    let asked = match text {
+        None => return known.flatten(),
+        Some("max" | "no-limit") => Ok(None),
+        Some(text) => parse(text).map(Some),
+    };
+    let reason = match asked {
+        Ok(asked) if known.is_none_or(|known| known == asked) => return asked,
+        Ok(_) => "the size of nodes is chosen when their cluster is created",
+        Err(reason) => reason,
+    };
+    eprintln!("{flag} has no effect: {reason}");
+    known.flatten()
+}
+
+fn cpus(text: &str) -> Result<u32, &'static str> {
+    let count = text.parse().ok().filter(|count| (1..=MOST_CPUS).contains(count));
+    count.ok_or("expected a whole number from 1 on, `max` or `no-limit`")
+}
+
+/// As in minikube, all units are binary, and a number alone is in mebibytes.
+fn mebibytes(text: &str) -> Result<u32, &'static str> {
+    let parse = || {
+        let text = text.to_ascii_lowercase();
+        let number = text.trim_end_matches(char::is_alphabetic);
+        let shift = match &text[number.len()..] {
+            "b" => 0,
+            "k" | "kb" | "ki" | "kib" => 10,
+            "" | "m" | "mb" | "mi" | "mib" => 20,
+            "g" | "gb" | "gi" | "gib" => 30,
+            "t" | "tb" | "ti" | "tib" => 40,
+            _ => return None,
+        };
+        let (whole, fraction) = number
+            .trim_end()
+            .split_once('.')
+            .unwrap_or((number.trim_end(), ""));
+        let digits: u64 = format!("{whole}{fraction}").parse().ok()?;
+        let scale = 10_u128.checked_pow(fraction.len().try_into().ok()?)?;
+        u32::try_from(((u128::from(digits) << shift) / scale) >> 20).ok()
+    };
+    let size = parse().filter(|size| *size >= LEAST_MEBIBYTES);
+    size.ok_or("expected a size from 512mb on, such as 4096 or 4g, `max` or `no-limit`")
 }
 
 /// An image to be built and loaded.
@@ -99,11 +161,62 @@ pub fn kubernetes_version(text: &str) -> Result<String, String> {
     ))
 }
 
+/// Parses `--container-runtime`.
+pub fn container_runtime(text: &str) -> Result<String, &'static str> {
+    match text {
+        "containerd" | "auto" | "" => Ok("containerd".to_owned()),
+        _ => Err("the nodes of a local cluster run containerd"),
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use super::{Driver, Network, cni, kubernetes_version};
+    use super::{Driver, Limits, Network, Size, cni, kubernetes_version, mebibytes};
     use clap::ValueEnum as _;
     use std::path::PathBuf;
+
+    #[test]
+    fn memory_has_minikubes_units() {
+        for text in [
+            "4096",
+            "4096mb",
+            "4096M",
+            "4g",
+            "4GB",
+            "4Gi",
+            "4 GiB",
+            "4.0g",
+            "4194304k",
+            "4294967296b",
+        ] {
+            assert_eq!(mebibytes(text), Ok(4096), "{text}");
+        }
+        assert_eq!(mebibytes("1.5g"), Ok(1536));
+        for text in ["", "g", "4", "-4g", "4x", "4é", "1.2.3g", "99999999t", "511"] {
+            assert!(mebibytes(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn only_good_limits_size_only_a_new_cluster() {
+        let size = |cpus: &str, memory: &str, known| {
+            let limits = Limits {
+                cpus: Some(cpus.to_owned()),
+                memory: Some(memory.to_owned()),
+                disk_size: None,
+            };
+            limits.size(known)
+        };
+        let small = Size {
+            cpus: Some(2),
+            memory_mib: Some(1024),
+        };
+        assert_eq!(size("2", "1g", None), small);
+        assert_eq!(size("max", "no-limit", None), Size::default());
+        assert_eq!(size("0", "plenty", None), Size::default());
+        assert_eq!(size("4", "max", Some(small)), small);
+        assert_eq!(size("2", "1g", Some(Size::default())), Size::default());
+    }
 
     #[test]
     fn only_the_implemented_version_is_accepted() {

@@ -90,7 +90,13 @@ pub fn of_machine(profile: &Profile, machine: &Machine, start: Start<'_>) -> Vec
         // Each region is also a zone, so that the scheduler spreads pods over regions by default.
         args.flag("--region", region).flag("--zone", region);
     }
+    // Servers that join take this setting from the first one. `trireme restore` has no such flag.
+    let is_first = machine.is_beside_switch() || profile.servers.first() == Some(machine);
+    if profile.api_faults && is_first && !matches!(start, Start::Bootstrap(Some(_))) {
+        args.word("--api-faults");
+    }
     if machine.has_runtime() {
+        args.words(profile.node_size.flags());
         for mirror in &profile.registry_mirrors {
             args.flag("--registry-mirror", mirror);
         }
@@ -152,6 +158,14 @@ mod tests {
         let lines = lines(r#""version":1,"runtime_handlers":["crun"]"#);
         let has_handler = lines.iter().map(|line| line.ends_with(" --runtime-handler crun"));
         assert_eq!(Vec::from_iter(has_handler), [false, true]);
+    }
+
+    #[test]
+    fn api_faults_go_to_the_server_and_a_size_to_the_nodes() {
+        let lines = lines(r#""version":5,"api_faults":true,"node_size":{"cpus":2,"memory_mib":1024}"#);
+        let have = |flags: &str| Vec::from_iter(lines.iter().map(|line| line.contains(flags)));
+        assert_eq!(have(" --api-faults"), [true, false]);
+        assert_eq!(have(" --node-cpus=2 --node-memory-mib=1024"), [false, true]);
     }
 
     #[test]

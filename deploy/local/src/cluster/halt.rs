@@ -18,16 +18,29 @@ pub(super) const STOP_PATIENCE: Duration = Duration::from_secs(10);
 const CONTAINER_PATIENCE: Duration = Duration::from_secs(5);
 
 impl Cluster {
-    /// Like [`Self::halt`], but the agents first end their pods, as at the shutdown of a real machine.
-    pub(super) async fn shut_down(&self) -> anyhow::Result<()> {
-        let nodes = self.profile.with_runtime();
-        let running = nodes.filter(|node| self.processes.find(&node.name).is_some());
-        let notices = running.map(|node| {
-            ShutdownNotice::give(&self.profile.run_directory_of(node), None)
-                .with_context(|| format!("failed to announce the shutdown to node {}", node.name))
-        });
+    /// Like [`Self::halt`], but the agents first end their pods, as at the shutdown of a real machine. `most_seconds`
+    /// limits the pods' grace periods.
+    pub(super) async fn shut_down(&self, most_seconds: Option<u32>) -> anyhow::Result<()> {
+        let notices = self
+            .profile
+            .with_runtime()
+            .map(|node| self.announce_shutdown(node, most_seconds));
         let _notices = notices.collect::<anyhow::Result<Vec<_>>>()?;
         self.halt().await
+    }
+
+    /// Returns `None` if the node isn't running.
+    pub(super) fn announce_shutdown(
+        &self,
+        node: &Machine,
+        most_seconds: Option<u32>,
+    ) -> anyhow::Result<Option<ShutdownNotice>> {
+        let running = self.processes.find(&node.name);
+        let notice =
+            running.map(|_| ShutdownNotice::give(&self.profile.run_directory_of(node), most_seconds));
+        notice
+            .transpose()
+            .with_context(|| format!("failed to announce the shutdown to node {}", node.name))
     }
 
     /// Stops every process of the cluster and removes its network.
@@ -70,6 +83,11 @@ impl Cluster {
     }
 
     pub(super) async fn halt_machine(&self, machine: &Machine) -> anyhow::Result<()> {
+        self.end_processes(machine).await?;
+        machine::remove(&self.profile, machine)
+    }
+
+    pub(super) async fn end_processes(&self, machine: &Machine) -> anyhow::Result<()> {
         let namespace = self.profile.namespace_of(machine);
         // Paused processes don't react to SIGTERM.
         for process in process::inhabitants(&namespace) {
@@ -82,7 +100,6 @@ impl Cluster {
         };
         // Stop the agent first, or it would restart its containers.
         self.processes.stop(&machine.name, patience).await?;
-        process::end(&process::inhabitants(&namespace), CONTAINER_PATIENCE).await?;
-        machine::remove(&self.profile, machine)
+        process::end(&process::inhabitants(&namespace), CONTAINER_PATIENCE).await
     }
 }

@@ -75,6 +75,14 @@ impl Cluster {
                 let remarks = ["  NOT RESTORED", "  WARNING", "  scheduled backups"];
                 let is_remark = |line: &&str| remarks.iter().any(|remark| line.starts_with(remark));
                 said.lines().filter(is_remark).for_each(|line| println!("{line}"));
+                if self.profile.api_faults {
+                    // The restored server has the settings of the backup.
+                    let restarting = async {
+                        self.restart(&first.name).await?;
+                        self.wait_for_server(first).await
+                    };
+                    steps.step("turning API faults on", restarting).await?;
+                }
             }
         }
         if self.profile.has_balancer() {
@@ -317,7 +325,7 @@ impl Cluster {
     }
 
     /// Waits until a server is part of the cluster, and its own API server is ready.
-    async fn wait_for_server(&self, server: &Machine) -> anyhow::Result<()> {
+    pub(super) async fn wait_for_server(&self, server: &Machine) -> anyhow::Result<()> {
         api::wait_for(START_PATIENCE, || async {
             self.must_run(&server.name)?;
             if !self.is_made(server) {

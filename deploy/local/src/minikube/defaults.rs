@@ -4,7 +4,8 @@
 
 use super::Config;
 use crate::cli::Cli;
-use crate::profile::Profile;
+use crate::profile::{self, Profile};
+use crate::simulated;
 use anyhow::{Context as _, bail};
 use clap::parser::ValueSource;
 use clap::{ArgMatches, CommandFactory as _};
@@ -52,9 +53,12 @@ pub fn run(command: &Config) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Appends the user's defaults to `arguments` if the command is an `up` that creates a new cluster.
+/// Appends the user's defaults to `arguments` if the command is an `up` or a `start` that creates a new cluster.
 pub fn expand(mut arguments: Vec<OsString>) -> anyhow::Result<Vec<OsString>> {
-    if arguments.get(1).is_none_or(|command| command != UP) {
+    if arguments
+        .get(1)
+        .is_none_or(|command| command != UP && command != "start")
+    {
         return Ok(arguments);
     }
     let program = Cli::command();
@@ -62,11 +66,11 @@ pub fn expand(mut arguments: Vec<OsString>) -> anyhow::Result<Vec<OsString>> {
     let Ok(matches) = program.clone().try_get_matches_from(&arguments) else {
         return Ok(arguments);
     };
-    let (Some(up), Some(given)) = (program.find_subcommand(UP), matches.subcommand_matches(UP)) else {
+    let (Some(up), Some((_, given))) = (program.find_subcommand(UP), matches.subcommand()) else {
         return Ok(arguments);
     };
     let name = given.get_one::<String>("profile");
-    if name.is_none_or(|name| !matches!(Profile::load(name), Ok(None))) {
+    if name.is_none_or(|name| !is_new(name)) {
         return Ok(arguments);
     }
     let Ok(path) = path() else {
@@ -80,6 +84,10 @@ pub fn expand(mut arguments: Vec<OsString>) -> anyhow::Result<Vec<OsString>> {
         .with_context(|| format!("in {}", path.display()))?;
     arguments.extend(flags.into_iter().map(OsString::from));
     Ok(arguments)
+}
+
+fn is_new(name: &str) -> bool {
+    !simulated::exists(name) && (profile::is_hidden(name) || matches!(Profile::load(name), Ok(None)))
 }
 
 fn is_given(up: &clap::Command, given: &ArgMatches, flag: &str) -> bool {

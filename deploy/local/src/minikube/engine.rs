@@ -1,10 +1,12 @@
-//! Builds images with this machine's Docker or Podman. The nodes run containerd, so the images are loaded into them
-//! afterwards.
+//! Builds images with this machine's Docker or Podman, and takes images from them. The nodes run containerd, so the
+//! images are loaded into them afterwards.
 
 use crate::cli::minikube::Build;
+use crate::image::full_name;
 use crate::load;
 use anyhow::{Context as _, bail, ensure};
 use std::process::{Command, Stdio};
+use trireme_host::command;
 
 /// Container engines with a Docker-compatible command line, in order of preference.
 const ENGINES: [&str; 2] = ["docker", "podman"];
@@ -25,13 +27,31 @@ pub fn build(options: &Build) -> anyhow::Result<()> {
     let built = build.arg(&options.directory).status();
     let built = built.with_context(|| format!("failed to start {engine}"))?;
     ensure!(built.success(), "{engine} build failed ({built})");
-    let saved = Command::new(engine)
-        .args(["save", &options.tag])
-        .stderr(Stdio::inherit())
-        .output()
-        .with_context(|| format!("failed to start {engine}"))?;
-    ensure!(saved.status.success(), "{engine} save failed ({})", saved.status);
-    load::load_archive(&options.target, saved.stdout)
+    load::load_archive(&options.target, save(engine, &options.tag)?)
+}
+
+/// Returns an archive of an image from the first engine that has it. A pod finds the image under `name`.
+///
+/// # Errors
+/// When no engine has the image, or it can't be saved.
+pub fn saved(name: &str) -> anyhow::Result<Vec<u8>> {
+    let has_it = |engine: &&str| command::run(engine, &["image", "inspect", "--", name]).is_ok();
+    let engine = ENGINES.into_iter().find(has_it).with_context(|| {
+        format!(
+            "failed to read {name}: there is no such file, and neither Docker nor Podman has such an image"
+        )
+    })?;
+    save(engine, name)
+}
+
+fn save(engine: &str, name: &str) -> anyhow::Result<Vec<u8>> {
+    // `docker` may be a wrapper of Podman.
+    if !command::run(engine, &["--version"])?.starts_with("podman") {
+        return command::filter(engine, &["save", "--", name], &[]);
+    }
+    // `podman save app:1` would call the image only `localhost/app:1`. This adds the name that pods use.
+    let target = format!("docker-archive:/dev/stdout:{}", full_name(name));
+    command::filter(engine, &["push", "--quiet", "--", name, &target], &[])
 }
 
 /// Always fails. In minikube, `docker-env` points the Docker client at an engine inside the cluster, but Trireme has no

@@ -2,8 +2,8 @@
 
 use super::Kubectl;
 use crate::cluster::Cluster;
-use crate::profile;
 use crate::visitor::UserAccess;
+use crate::{profile, simulated};
 use anyhow::anyhow;
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
@@ -14,9 +14,12 @@ use std::process::Command;
 /// When there is no such cluster, or kubectl can't be started.
 pub fn run(options: &Kubectl) -> anyhow::Result<()> {
     let name = &options.selected.profile;
-    match UserAccess::of(name)? {
-        Some(visitor) => visitor.ensure_started()?,
-        None => Cluster::open(name)?.ensure_serving()?,
+    if let Some(cluster) = simulated::Cluster::find(name)? {
+        cluster.entry()?;
+    } else if let Some(visitor) = UserAccess::of(name)? {
+        visitor.ensure_started()?;
+    } else {
+        Cluster::open(name)?.ensure_serving()?;
     }
     let mut kubectl = Command::new("kubectl");
     kubectl.arg("--context").arg(profile::context(name));

@@ -1,6 +1,7 @@
 //! The files in a profile's directory.
 
 use super::{Profile, directory};
+use crate::snapshot::Shelf;
 use anyhow::ensure;
 use disk::Checkpoint;
 use std::path::PathBuf;
@@ -20,6 +21,15 @@ const REMEDY: &str = "restore it, or move its directory away to give the cluster
 
 pub(super) fn file<T>(name: &str) -> Checkpoint<T> {
     Checkpoint::new(directory(name).join("profile.json"), REMEDY).with_mode(files::PUBLIC)
+}
+
+/// Returns a cluster's snapshots. They leave out its logs and its previous binary.
+pub(crate) fn snapshots(name: &str) -> Shelf {
+    Shelf {
+        cluster: directory(name),
+        description: "profile.json",
+        entries: &["nodes", "store", "pki", "images", "servers"],
+    }
 }
 
 /// Fails if a cluster has lost its profile. A new profile would give its data other addresses and machines.
@@ -47,6 +57,7 @@ impl Profile {
             disk::mounts::unmount_below(path)?;
             files::remove_tree(path)?;
         }
+        snapshots(&self.name).remove_all()?;
         self.forget()?;
         files::entries(&self.directory())
     }

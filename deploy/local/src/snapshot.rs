@@ -1,0 +1,111 @@
+//! `trireme snapshot`: copies of the files of a stopped cluster.
+
+mod shelf;
+
+pub use shelf::Shelf;
+
+use crate::cli::{OneSnapshot, Snapshot};
+use crate::cluster::Cluster;
+use crate::{preflight, profile, simulated};
+use anyhow::Context as _;
+use std::path::Path;
+use trireme_host::output::{explain, is_for_person, print_json, table};
+use trireme_host::steps::Steps;
+use trireme_machines::cli::Output;
+
+/// A cluster that can have snapshots.
+pub trait Subject {
+    fn shelf(&self) -> Shelf;
+    fn is_running(&self) -> bool;
+    /// Fails if a copy of the cluster's directory would lack some of its data.
+    fn check(&self) -> anyhow::Result<()> {
+        Ok(())
+    }
+    /// Fails unless this release can run this cluster from a snapshot with this description.
+    fn accept(&self, description: &Path) -> anyhow::Result<()>;
+    /// Stops the cluster, so that its files have all of its state.
+    async fn rest(&self) -> anyhow::Result<()>;
+    /// Stops the cluster at once, because its state is about to be replaced.
+    async fn abandon(&self) -> anyhow::Result<()>;
+    /// Starts the cluster as its files describe it now.
+    async fn resume(&self) -> anyhow::Result<()>;
+}
+
+/// Runs a subcommand of `trireme snapshot`.
+pub async fn run(command: &Snapshot) -> anyhow::Result<()> {
+    let name = match command {
+        Snapshot::Save(one) | Snapshot::Restore(one) | Snapshot::Delete(one) => &one.selected.profile,
+        Snapshot::List(shown) => &shown.selected.profile,
+    };
+    if simulated::exists(name) {
+        let _guard = simulated::lock(name)?;
+        return run_on(&simulated::Cluster::open(name)?, command).await;
+    }
+    preflight::check()?;
+    let _guard = profile::lock(name)?;
+    run_on(&Cluster::open(name)?, command).await
+}
+
+async fn run_on(cluster: &impl Subject, command: &Snapshot) -> anyhow::Result<()> {
+    match command {
+        Snapshot::Save(OneSnapshot { name, .. }) => save(cluster, name).await,
+        Snapshot::Restore(OneSnapshot { name, .. }) => restore(cluster, name).await,
+        Snapshot::Delete(OneSnapshot { name, .. }) => {
+            cluster.shelf().remove(name)?;
+            println!("snapshot `{name}` is deleted");
+            Ok(())
+        }
+        Snapshot::List(shown) => list(&cluster.shelf(), shown.format.output),
+    }
+}
+
+async fn save(cluster: &impl Subject, name: &str) -> anyhow::Result<()> {
+    let (shelf, was_running) = (cluster.shelf(), cluster.is_running());
+    shelf.ensure_free(name)?;
+    shelf.check().and_then(|()| cluster.check())?;
+    let steps = Steps::begin_quietly(&format!("saving snapshot `{name}`"));
+    let saved = cluster.rest().await.and_then(|()| shelf.save(name));
+    let resumed = if was_running {
+        cluster.resume().await
+    } else {
+        Ok(())
+    };
+    if let (Err(_), Err(error)) = (&saved, &resumed) {
+        eprintln!("failed to start the cluster again: {}", explain(error));
+    }
+    saved.with_context(|| format!("failed to save snapshot `{name}`"))?;
+    resumed.with_context(|| format!("snapshot `{name}` is saved, but the cluster failed to start again"))?;
+    steps.finish(&format!("snapshot `{name}` is saved"));
+    Ok(())
+}
+
+async fn restore(cluster: &impl Subject, name: &str) -> anyhow::Result<()> {
+    let shelf = cluster.shelf();
+    let description = shelf.find(name)?.join(shelf.description);
+    let failure = || format!("failed to restore snapshot `{name}`");
+    cluster.accept(&description).with_context(failure)?;
+    shelf.check().and_then(|()| cluster.check())?;
+    let steps = Steps::begin_quietly(&format!("restoring snapshot `{name}`"));
+    // The cluster runs on until the copy is complete.
+    let copy = shelf.take_out(name).with_context(failure)?;
+    cluster.abandon().await.with_context(failure)?;
+    shelf.put_in_place(&copy).with_context(failure)?;
+    cluster.resume().await?;
+    steps.finish(&format!("snapshot `{name}` is restored"));
+    Ok(())
+}
+
+fn list(shelf: &Shelf, output: Output) -> anyhow::Result<()> {
+    let all = shelf.list()?;
+    match output {
+        Output::Json => print_json(&all)?,
+        Output::Text if is_for_person() => {
+            let rows = all.into_iter().map(|one| [one.name, one.saved]);
+            print!("{}", table(["NAME", "SAVED"], rows));
+        }
+        Output::Text => all
+            .iter()
+            .for_each(|one| println!("{:<20} {}", one.name, one.saved)),
+    }
+    Ok(())
+}
