@@ -1,12 +1,15 @@
 //! A cluster outlives its processes.
 
+mod simulated_driver;
+mod worker;
+
 use crate::world::{World, exists, get, succeed, text, wait};
 use std::path::Path;
 use std::process::Command;
 
 #[test]
 fn everything_is_as_it_was_after_all_processes_were_killed_at_once() {
-    let world = World::up("restart", 1);
+    let world = World::with("restart", &["--cpus=1", "--memory=2g", "--api-faults"]);
     world.kubectl(&[
         "create",
         "deployment",
@@ -55,6 +58,7 @@ fn everything_is_as_it_was_after_all_processes_were_killed_at_once() {
     // The orderly way leaves nothing of it on the machine but files, and brings it back as well.
     world.kubectl(&["run", "once", "--image=trireme/hello:1", "--restart=Never"]);
     world.kubectl(&["wait", "--for=condition=Ready", "pod/once", "--timeout=120s"]);
+    worker::start(&world);
     world.trireme(&["stop"]);
     crate::why::says(&world, "why", 1, &["is stopped"]);
     assert!(!exists(&format!("/run/netns/trireme-{}-lan", world.profile)));
@@ -70,6 +74,31 @@ fn everything_is_as_it_was_after_all_processes_were_killed_at_once() {
         ],
         before
     );
+    worker::has_resumed(&world);
+    worker::returns_to_a_snapshot(&world);
+    the_flags_of_the_first_start_still_hold(&world);
+}
+
+fn the_flags_of_the_first_start_still_hold(world: &World) {
+    let size = "-o=jsonpath={.items[0].status.capacity['cpu','memory']}";
+    assert_eq!(world.kubectl(&["get", "nodes", size]), "1 2Gi");
+    let limit = |controller: &str, v1: &str, v2: &str| {
+        let group = format!("trireme-{}-1/kubepods", world.profile);
+        let read = |path| std::fs::read_to_string(format!("/sys/fs/cgroup/{path}"));
+        let text = read(format!("{controller}/{group}/{v1}")).or_else(|_| read(format!("{group}/{v2}")));
+        text.expect("a cgroup")
+            .split_whitespace()
+            .next()?
+            .parse::<u64>()
+            .ok()
+    };
+    assert_eq!(limit("cpu", "cpu.cfs_quota_us", "cpu.max"), Some(100_000));
+    assert_eq!(
+        limit("memory", "memory.limit_in_bytes", "memory.max"),
+        Some((2048 - 100) << 20)
+    );
+    let arguments = std::fs::read(format!("/proc/{}/cmdline", world.pid("control-plane")));
+    assert!(text(&arguments.expect("it runs")).contains("\0--api-faults"));
 }
 
 fn a_start_waits_for_the_agent_with_its_new_settings(world: &World) {

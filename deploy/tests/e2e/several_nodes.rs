@@ -56,6 +56,7 @@ fn pods_of_three_nodes_are_one_network_and_survive_a_dead_node() {
     minikube::services_are_listed(&world, &port);
     minikube::files_are_copied(&world);
     minikube::images_are_removed(&world);
+    minikube::a_node_stops_and_starts(&world);
 
     let killed = format!("{}-3", world.profile);
     let said = world.trireme(&["node", "delete", "m03"]);

@@ -84,6 +84,24 @@ pub fn images_are_removed(world: &World) {
     }
 }
 
+pub fn a_node_stops_and_starts(world: &World) {
+    let running = || {
+        let status = world
+            .trireme_command(&["status", "-o", "json"])
+            .output()
+            .expect("trireme");
+        let status: Value = serde_json::from_slice(&status.stdout).expect("JSON");
+        [1, 2, 3].map(|node| status["components"][node]["pid"].is_number())
+    };
+    world.trireme(&["node", "stop", "m02"]);
+    assert_eq!(running(), [true, false, true]);
+    world.trireme(&["node", "start", "m02"]);
+    assert_eq!(running(), [true; 3]);
+    assert_eq!(read(world, "2", "/var/lib/cni/copy"), "new");
+    world.kubectl(&["rollout", "status", "deployment/hw", "--timeout=180s"]);
+    is_refused(world, &["up", "--api-faults"], "without --api-faults");
+}
+
 pub fn a_mount_ends_and_its_files_outlive_the_cluster(world: World) {
     let directory = tempfile::tempdir().expect("a directory");
     let (source, target) = (directory.path().join("source"), directory.path().join("on/nodes"));
