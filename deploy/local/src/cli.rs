@@ -171,6 +171,20 @@ pub struct Up {
 }
 
 impl Up {
+    /// Returns whether the cluster has API faults. `known` is the setting of an existing cluster.
+    ///
+    /// # Errors
+    /// When the flag would change that setting.
+    pub fn has_api_faults(&self, known: Option<bool>) -> anyhow::Result<bool> {
+        let name = &self.selected.profile;
+        anyhow::ensure!(
+            !self.api_faults || known != Some(false),
+            "cluster `{name}` exists, without --api-faults; {}",
+            profile::ways_out(name)
+        );
+        Ok(known.unwrap_or(self.api_faults))
+    }
+
     /// Replaces `--ha` by the flags that it stands for.
     ///
     /// # Errors

@@ -32,7 +32,7 @@ use crate::cluster::launch::BALANCER;
 use crate::cluster::outage::Outage;
 use crate::profile::regions::{self, Regions};
 use crate::profile::{self, Machine, Profile, Role, Topology};
-use crate::{machine, network, preflight, simulated};
+use crate::{context, machine, network, preflight, simulated};
 use anyhow::{Context as _, bail, ensure};
 use clap::ValueEnum as _;
 use kuberules::built_in::Disabled;
@@ -41,7 +41,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use support::Env;
 use trireme_config::flags::{Cni, runtime_handlers};
-use trireme_config::pki::{Holder, Pki};
+use trireme_config::pki::Pki;
 use trireme_config::{api, kubeconfig};
 use trireme_host::output::explain;
 use trireme_host::process::{Identity, Processes};
@@ -240,7 +240,7 @@ impl Cluster {
     /// Makes the cluster the current context of the user's kubeconfig.
     pub fn write_kubeconfig(&self) -> anyhow::Result<()> {
         let profile = &self.profile;
-        write_kubeconfig(&profile.name, &profile.api_address(), &Pki::new(&profile.pki()))
+        context::write(&profile.name, &profile.api_address(), &Pki::new(&profile.pki()))
     }
 
     /// Installs the CNI plugin, if one was given, and waits until all nodes are ready. A node without a pod network
@@ -358,19 +358,6 @@ impl Cluster {
     }
 }
 
-/// Makes a cluster of any driver the current context of the user's kubeconfig.
-pub(crate) fn write_kubeconfig(name: &str, server: &str, pki: &Pki) -> anyhow::Result<()> {
-    let entry = kubeconfig::Entry {
-        name: &profile::context(name),
-        server,
-        ca_pem: &pki.ca()?,
-        identity: &pki.identity(Holder::Admin)?,
-    };
-    kubeconfig::paths()?
-        .iter()
-        .try_for_each(|path| kubeconfig::add(path, &entry))
-}
-
 /// Creates the cluster if it doesn't exist, adds missing nodes, and starts the components that aren't running.
 ///
 /// # Errors
@@ -409,7 +396,7 @@ fn plan(mut profile: Profile, options: &Up) -> anyhow::Result<Cluster> {
     plan_places(&mut profile, options)?;
     let is_new = profile.machines().next().is_none();
     profile.node_size = options.limits.size((!is_new).then_some(profile.node_size));
-    profile.api_faults = plan_api_faults(&profile.name, (!is_new).then_some(profile.api_faults), options)?;
+    profile.api_faults = options.has_api_faults((!is_new).then_some(profile.api_faults))?;
     plan_machines(&mut profile, options)?;
     if let Some(count) = options.simulated_nodes {
         profile.simulate(count, is_new)?;
@@ -429,16 +416,6 @@ fn plan(mut profile: Profile, options: &Up) -> anyhow::Result<Cluster> {
         disabled: options.disable.as_slice().into(),
         ..Cluster::new(profile)
     })
-}
-
-/// Returns whether the cluster has API faults. `known` is the setting of an existing cluster, which can't change.
-pub(crate) fn plan_api_faults(name: &str, known: Option<bool>, options: &Up) -> anyhow::Result<bool> {
-    ensure!(
-        !options.api_faults || known != Some(false),
-        "cluster `{name}` exists, without --api-faults; {}",
-        profile::ways_out(name)
-    );
-    Ok(known.unwrap_or(options.api_faults))
 }
 
 /// Applies `--cni`, which can't change the pod network of an existing cluster. Returns the manifest of the plugin to

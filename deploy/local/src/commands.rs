@@ -1,11 +1,11 @@
 //! Runs the commands for local clusters.
 
 use crate::cli::minikube::Driver;
-use crate::cli::{Command, Fault, Image, Node, Profile, Up};
+use crate::cli::{Command, Fault, Image, Node, Profile, Snapshot, Up};
 use crate::cluster::fault::command;
 use crate::cluster::{self, forwarder};
 use crate::load::load_archive;
-use crate::{addons, chaos, health, listings, logs, minikube, service, simulated, snapshot, zstd};
+use crate::{addons, chaos, health, listings, logs, minikube, preflight, service, simulated, snapshot, zstd};
 use anyhow::{Context as _, bail, ensure};
 use std::path::Path;
 use std::process::ExitCode;
@@ -50,7 +50,7 @@ pub fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Node(Node::Start(node)) => {
             single_threaded()?.block_on(cluster::start_node(&node.selected.profile, &node.name))
         }
-        Command::Snapshot(command) => single_threaded()?.block_on(snapshot::run(&command)),
+        Command::Snapshot(command) => single_threaded()?.block_on(snapshots(&command)),
         Command::SimulatedCluster { directory } => simulated::serve(&directory),
         Command::Fault(command) => single_threaded()?.block_on(command::run(command)),
         Command::Chaos(command) => return Ok(chaos::run(command)),
@@ -109,6 +109,20 @@ async fn up(mut options: Up) -> anyhow::Result<()> {
         );
     }
     Ok(())
+}
+
+async fn snapshots(command: &Snapshot) -> anyhow::Result<()> {
+    let name = match command {
+        Snapshot::Save(one) | Snapshot::Restore(one) | Snapshot::Delete(one) => &one.selected.profile,
+        Snapshot::List(shown) => &shown.selected.profile,
+    };
+    if simulated::exists(name) {
+        let _guard = simulated::lock(name)?;
+        return snapshot::run(&simulated::Cluster::open(name)?, command).await;
+    }
+    preflight::check()?;
+    let _guard = crate::profile::lock(name)?;
+    snapshot::run(&cluster::Cluster::open(name)?, command).await
 }
 
 /// The whole content of `path`, or of standard input for `-`. If there is no such file, the image with that name.

@@ -9,7 +9,7 @@ mod settings;
 pub use lifecycle::{delete, serve, stop, up};
 
 use crate::profile::{self, Guard};
-use crate::snapshot::Shelf;
+use crate::shelf::Shelf;
 use anyhow::{Context as _, ensure};
 use kubeclient::Credentials;
 use settings::Settings;
@@ -96,7 +96,7 @@ impl Cluster {
 
     /// Makes the cluster the current context of the user's kubeconfig.
     pub fn write_kubeconfig(&self) -> anyhow::Result<()> {
-        crate::cluster::write_kubeconfig(&self.name, &self.api_address().to_string(), &self.pki())
+        crate::context::write(&self.name, &self.api_address().to_string(), &self.pki())
     }
 
     fn pki(&self) -> Pki {

@@ -1,12 +1,7 @@
 //! `trireme snapshot`: copies of the files of a stopped cluster.
 
-mod shelf;
-
-pub use shelf::Shelf;
-
 use crate::cli::{OneSnapshot, Snapshot};
-use crate::cluster::Cluster;
-use crate::{preflight, profile, simulated};
+use crate::shelf::Shelf;
 use anyhow::Context as _;
 use std::path::Path;
 use trireme_host::output::{explain, is_for_person, print_json, table};
@@ -31,22 +26,8 @@ pub trait Subject {
     async fn resume(&self) -> anyhow::Result<()>;
 }
 
-/// Runs a subcommand of `trireme snapshot`.
-pub async fn run(command: &Snapshot) -> anyhow::Result<()> {
-    let name = match command {
-        Snapshot::Save(one) | Snapshot::Restore(one) | Snapshot::Delete(one) => &one.selected.profile,
-        Snapshot::List(shown) => &shown.selected.profile,
-    };
-    if simulated::exists(name) {
-        let _guard = simulated::lock(name)?;
-        return run_on(&simulated::Cluster::open(name)?, command).await;
-    }
-    preflight::check()?;
-    let _guard = profile::lock(name)?;
-    run_on(&Cluster::open(name)?, command).await
-}
-
-async fn run_on(cluster: &impl Subject, command: &Snapshot) -> anyhow::Result<()> {
+/// Runs a subcommand of `trireme snapshot`. The caller holds the cluster's lock.
+pub async fn run(cluster: &impl Subject, command: &Snapshot) -> anyhow::Result<()> {
     match command {
         Snapshot::Save(OneSnapshot { name, .. }) => save(cluster, name).await,
         Snapshot::Restore(OneSnapshot { name, .. }) => restore(cluster, name).await,

@@ -3,7 +3,8 @@
 use super::{Cluster, fault};
 use crate::network;
 use crate::profile::{self, Profile};
-use crate::snapshot::{Shelf, Subject};
+use crate::shelf::Shelf;
+use crate::snapshot::Subject;
 use anyhow::{Context as _, ensure};
 use std::fs::File;
 use std::path::Path;

@@ -1,7 +1,7 @@
 //! The files in a profile's directory.
 
 use super::{Profile, directory};
-use crate::snapshot::Shelf;
+use crate::shelf::Shelf;
 use anyhow::ensure;
 use disk::Checkpoint;
 use std::path::PathBuf;

@@ -2,7 +2,6 @@
 
 use crate::cli::Up;
 use crate::cli::minikube::Driver;
-use crate::cluster::plan_api_faults;
 use crate::profile::{self, Size};
 use anyhow::{Context as _, bail, ensure};
 use disk::Checkpoint;
@@ -55,7 +54,7 @@ impl Settings {
             version: FORMAT,
             nodes: options.nodes.max(known.map(|known| known.nodes)).unwrap_or(1),
             node_size: options.limits.size(known.map(|known| known.node_size)),
-            api_faults: plan_api_faults(name, known.map(|known| known.api_faults), options)?,
+            api_faults: options.has_api_faults(known.map(|known| known.api_faults))?,
             port: known.map_or(0, |known| known.port),
         })
     }
