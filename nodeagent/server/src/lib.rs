@@ -28,8 +28,8 @@ pub use nodeagent_server_host::config::{
 };
 pub use nodeagent_server_host::credential_providers::CredentialProviders;
 pub use nodeagent_server_host::host::{
-    CgroupStatistics, DiskLoad, DiskUsage, EmptyDirOptions, GroupUsage, HostFacts, HostLoad, LinuxHost,
-    NodeHost, Ownership, PodNetwork,
+    CgroupStatistics, Cgroups, DiskLoad, DiskUsage, EmptyDirOptions, GroupUsage, HostFacts, HostLoad,
+    LinuxHost, NodeHost, Ownership, PodNetwork,
 };
 pub use nodeagent_server_host::host::{RouteTable, RoutesSet, remove_network};
 pub use nodeagent_server_host::registries::{RegistrySettingsError, RegistrySources};

@@ -5,7 +5,7 @@ use anyhow::Context as _;
 use futures::future::BoxFuture;
 use nodeagent_core::Registries;
 use nodeagent_server_host::config::NodeAgentConfig;
-use nodeagent_server_host::host::{LinuxHost, protect_directories};
+use nodeagent_server_host::host::{Cgroups, LinuxHost, protect_directories};
 use nodeagent_server_host::tasks;
 use nodeagent_server_host::{foreign_files, known_servers, programs, registries};
 use nodeagent_server_network::{disabled_parts, network_policy};
@@ -47,6 +47,9 @@ async fn live(mut config: NodeAgentConfig, env: Env, cancel: CancellationToken) 
     }
     if let Some(warning) = config.lack_of_addresses() {
         tracing::warn!("{warning}");
+    }
+    if !Cgroups::are_available() {
+        tracing::warn!("no cgroup is delegated to this user, so the limits of pods aren't enforced");
     }
     let is_external = config.external_runtime.is_some();
     let (current, settings) = watch::channel(config.registries.load(is_external)?);

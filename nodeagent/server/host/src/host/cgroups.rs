@@ -1,7 +1,9 @@
 //! Manages the cgroups of pods, on cgroup v1 (including hybrid mode) and v2, with either cgroup driver.
 //!
 //! The agent sets the limits of each pod's cgroup. The runtime creates the containers' cgroups below it.
+//! Where the agent may have no cgroups, nothing is created and nothing is measured.
 
+mod delegation;
 mod slices;
 mod statistics;
 
@@ -38,12 +40,25 @@ struct Limits {
 }
 
 impl Cgroups {
+    /// Whether pods get cgroups. In a user namespace without a delegated cgroup they don't, and have no limits.
+    pub fn are_available() -> bool {
+        delegation::are_available()
+    }
+
+    /// Whether this process's root is an ordinary user of the machine.
+    pub fn is_rootless() -> bool {
+        delegation::is_in_user_namespace()
+    }
+
     pub fn create(
         self,
         cgroups: &PodCgroups,
         resources: &LinuxResources,
         pids: Option<i64>,
     ) -> io::Result<()> {
+        if !Self::are_available() {
+            return Ok(());
+        }
         let limits = Limits {
             pids,
             cpu_shares: Some(resources.cpu_shares),
@@ -90,7 +105,7 @@ impl Cgroups {
         let dirs = hierarchies(Path::new(ROOT)).into_iter();
         let dirs = dirs.map(|hierarchy| hierarchy.join(self.relative(group)));
         let dirs: Vec<PathBuf> = dirs.filter(|dir| dir.exists()).collect();
-        if dirs.is_empty() {
+        if dirs.is_empty() || !Self::are_available() {
             return Ok(());
         }
         let began = Instant::now();
@@ -104,6 +119,9 @@ impl Cgroups {
 
     /// The UIDs of the pods that have a cgroup.
     pub fn pods(self, cgroup_root: &str) -> BTreeSet<String> {
+        if !Self::are_available() {
+            return BTreeSet::new();
+        }
         let groups = QosClass::ALL.map(|class| self.dir("memory", &class_group(cgroup_root, class)));
         let entries = groups.iter().filter_map(|group| fs::read_dir(group).ok());
         let names = entries.flatten().flatten().map(|entry| entry.file_name());
@@ -113,7 +131,9 @@ impl Cgroups {
     /// Returns a cgroup's usage. As in cAdvisor, the working set is the memory usage minus inactive file pages.
     pub fn usage(self, group: &str) -> GroupUsage {
         let read = |controller: &str, file: &str| {
-            fs::read_to_string(self.dir(controller, group).join(file)).unwrap_or_default()
+            let text =
+                Self::are_available().then(|| fs::read_to_string(self.dir(controller, group).join(file)));
+            text.and_then(Result::ok).unwrap_or_default()
         };
         let number = |text: &str| text.trim().parse::<i64>().unwrap_or(0);
         let (current, inactive) = if has_v2() {
@@ -139,6 +159,9 @@ impl Cgroups {
     }
 
     fn set(self, group: &str, limits: &Limits) -> io::Result<()> {
+        if !Self::are_available() {
+            return Ok(());
+        }
         let exists = self.dir("memory", group).exists();
         let began = Instant::now();
         let result = match (self.0, has_v2()) {
@@ -246,6 +269,7 @@ fn limit_huge_pages(root: &Path, group: &str, limits: &[(String, i64)]) -> io::R
 
 /// Creates a v2 cgroup, and enables all available controllers for it.
 fn make_v2(root: &Path, group: &str) -> io::Result<PathBuf> {
+    delegation::vacate(root)?;
     let mut path = root.to_owned();
     for part in group.trim_start_matches('/').split('/') {
         // Enable each controller separately, because the kernel rejects the whole write if it lacks one.

@@ -4,6 +4,7 @@ use nodeagent_core::{CgroupDriver, Registries, toml_string};
 use nodeagent_server_host::config::handlers::{DEFAULT, RuntimeHandler};
 use nodeagent_server_host::config::{ContainerdConfig, NodeAgentConfig};
 use nodeagent_server_host::foreign_files;
+use nodeagent_server_host::host::Cgroups;
 use nodeagent_server_host::programs::Version;
 use std::fs;
 use std::io;
@@ -104,6 +105,11 @@ disabled_plugins = [
 fn cri_settings(own: &ContainerdConfig, version: Version, may_lower_scores: bool) -> String {
     let pause = toml_string(&own.pause_image);
     let snapshotter = own.snapshotter.unwrap_or(super::snapshotter::DEFAULT);
+    let cgroups = if Cgroups::are_available() {
+        ""
+    } else {
+        "\n  disable_cgroup = true"
+    };
     let of_runtime = format!(
         "  enable_selinux = false
   # Without CAP_SYS_RESOURCE the score cannot be lowered, and every pod would fail.
@@ -112,7 +118,7 @@ fn cri_settings(own: &ContainerdConfig, version: Version, may_lower_scores: bool
   tolerate_missing_hugetlb_controller = true
   max_container_log_line_size = 16384
   enable_unprivileged_ports = true
-  enable_unprivileged_icmp = true",
+  enable_unprivileged_icmp = true{cgroups}",
         !may_lower_scores, !own.shares_namespaces
     );
     if version < SECOND {
