@@ -13,7 +13,7 @@ use clap::error::ErrorKind;
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use std::ffi::OsString;
 use trireme_config::{config_file, flags, simulated_nodes};
-use trireme_local::minikube;
+use trireme_local::{enclosure, minikube};
 use trireme_machines::doctor;
 use trireme_machines::given_flags::GivenFlags;
 
@@ -34,6 +34,8 @@ pub struct Cli {
     pub command: Command,
     #[arg(skip)]
     pub listing: Listing,
+    #[arg(skip)]
+    pub invocation: enclosure::Invocation,
 }
 
 #[derive(Debug, Subcommand)]
@@ -62,6 +64,9 @@ pub enum Command {
     Role(flags::Command),
     /// Run many nodes without containers in one process, to test a control plane at scale
     SimulatedNodes(simulated_nodes::SimulatedNodes),
+    /// The processes around a cluster without root or in a container; `up` starts them
+    #[command(subcommand, hide = true)]
+    Enclosure(enclosure::Command),
 }
 
 impl Cli {
@@ -101,6 +106,7 @@ impl Cli {
             *given = GivenFlags::of(command, matches);
         }
         cli.listing = Listing::of(&matches);
+        cli.invocation = enclosure::Invocation::of(&program, &matches);
         Ok(cli)
     }
 }

@@ -20,7 +20,7 @@ use trireme_config::kube_apiserver;
 use trireme_host::runtime::single_threaded;
 use trireme_host::{output, sudo};
 use trireme_local::cluster::Cluster;
-use trireme_local::{commands, minikube};
+use trireme_local::{commands, enclosure, minikube};
 use trireme_machines::commands::doctor;
 use trireme_machines::{bootstrap, daemon, foreground};
 use trireme_roles::{member, simulated_nodes};
@@ -58,11 +58,21 @@ fn main() -> ExitCode {
     }
 }
 
-fn run(Cli { command, listing }: Cli) -> anyhow::Result<ExitCode> {
+fn run(
+    Cli {
+        command,
+        listing,
+        invocation,
+    }: Cli,
+) -> anyhow::Result<ExitCode> {
     if !matches!(command, Command::Role(_) | Command::SimulatedNodes(_)) {
         output::end_with_reader();
     }
+    if let Some(code) = enclosure::divert(&invocation)? {
+        return Ok(code);
+    }
     match command {
+        Command::Enclosure(command) => enclosure::run(&command).map(|()| ExitCode::SUCCESS),
         Command::Local(command) => commands::run(command),
         Command::Dashboard(options) => single_threaded()?
             .block_on(dashboard::open(&options))

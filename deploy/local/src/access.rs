@@ -1,6 +1,7 @@
 //! Connects to the cluster that a command's flags select.
 
 use crate::cluster::Cluster;
+use crate::enclosure;
 use crate::visitor::UserAccess;
 use anyhow::Context as _;
 use kubeclient::Credentials;
@@ -47,7 +48,7 @@ pub fn as_user(target: &Target, context: Option<&str>) -> anyhow::Result<Selecti
         cluster.ensure_serving()?;
         let pki = Pki::new(&cluster.profile.pki());
         kubeconfig::Access {
-            server: cluster.profile.api_address(),
+            server: enclosure::api_address(&cluster.profile),
             ca_pem: pki.ca()?,
             credentials: Credentials::Certificate(pki.identity(Holder::Admin)?),
         }
@@ -72,7 +73,7 @@ pub fn with_keys(selection: &Selection, target: &Target) -> anyhow::Result<Acces
     }
     if let Some(name) = crate::profile::of_context(&selection.context)
         && let Ok(cluster) = Cluster::open(name)
-        && cluster.profile.api_address() == entry.server
+        && enclosure::api_address(&cluster.profile) == entry.server
     {
         return cluster.access();
     }

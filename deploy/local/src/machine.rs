@@ -30,7 +30,7 @@ pub const DIRECTORIES: &[&str] = &[
     "/var/log/pods",
 ];
 /// The data of add-ons. A node of an earlier release goes on sharing these with the host, where its data may be.
-const OF_ADD_ONS: [&str; 2] = ["/var/lib/calico", "/var/lib/longhorn"];
+pub const OF_ADD_ONS: [&str; 2] = ["/var/lib/calico", "/var/lib/longhorn"];
 /// Where network plugins write their configuration.
 const NETWORK_CONFIGURATION: &str = "/etc/cni/net.d";
 /// The agent's directory for sockets and other runtime state.
@@ -42,9 +42,10 @@ const BEHIND_STUB: &str = "/run/systemd/resolve/resolv.conf";
 const NAMESPACE_FILES: rustix::fs::FsWord = 0x6e73_6673;
 /// The script that runs in the new namespaces. Its arguments are the host name, then the source and target of each bind
 /// mount. It unmounts `/run/netns`, because copies of those mounts would keep other nodes' network namespaces alive.
-/// The directories in `/run` hold the namespaces of pods and the sockets of add-ons.
+/// The directories in `/run` hold the namespaces of pods and the sockets of add-ons. In a user namespace, only
+/// the system call sets the host name.
 const SET_UP: &str = "\
-    echo \"$1\" > /proc/sys/kernel/hostname; shift\n\
+    echo \"$1\" > /proc/sys/kernel/hostname || hostname \"$1\"; shift\n\
     mount --make-rshared /\n\
     umount --lazy --quiet /run/netns || true\n\
     for name in netns calico cilium flannel istio-cni nri ztunnel; do\n\

@@ -1,7 +1,8 @@
-//! The URLs at which this machine reaches a Service.
+//! The URLs at which this machine reaches a Service. For an enclosed cluster, they are ports of 127.0.0.1.
 
 use crate::cli;
 use crate::cluster::Cluster;
+use crate::enclosure::Enclosure;
 use crate::profile::Profile;
 use crate::visitor::{self, UserAccess};
 use anyhow::bail;
@@ -10,7 +11,7 @@ use kube::ResourceExt as _;
 use kube::api::{Api, ListParams};
 use serde::Serialize;
 use std::io::IsTerminal as _;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddrV4};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 use tokio::net::TcpStream;
@@ -30,9 +31,10 @@ const CONNECT: Duration = Duration::from_secs(1);
 /// When the Service doesn't exist, has no node ports, or gets no ready endpoint in time.
 pub async fn show(options: &cli::Service) -> anyhow::Result<()> {
     let client = connect(&options.selected.profile)?;
+    let way = Way(Enclosure::find(&options.selected.profile)?);
     // With `--url`, the word is the name of a Service.
     if options.name == "list" && !options.url {
-        return list(&client, options).await;
+        return list(&client, &way, options).await;
     }
     let (namespace, name) = (options.namespace.as_deref().unwrap_or("default"), &options.name);
     let service = api::service(&client, namespace, name).await?;
@@ -59,27 +61,52 @@ pub async fn show(options: &cli::Service) -> anyhow::Result<()> {
     let address = match ports.iter().find(|port| port.is_tcp) {
         Some(port) => {
             api::wait_for(Duration::from_secs(options.wait), || async {
-                Ok(answering(&nodes, port.number).await)
+                Ok(answering(&way, &nodes, port.number).await)
             })
             .await?
         }
         None => *first,
     };
+    let urls = way.urls(&ports, address).await?;
     if options.format.output == Output::Json {
-        return print_json(&Listed::of(&service, Some(address)));
+        return print_json(&Listed::of(&service, urls));
     }
-    let url = |port: &NodePort| port.url(address);
-    for port in &ports {
+    for (port, url) in ports.iter().zip(&urls) {
         if options.url {
-            println!("{}", url(port));
+            println!("{url}");
         } else {
-            println!("{namespace}/{name} {} {}", port.name, url(port));
+            println!("{namespace}/{name} {} {url}", port.name);
         }
     }
     if !options.url && std::io::stdout().is_terminal() && has_display() {
-        open(&url(&ports[0]));
+        open(&urls[0]);
     }
     Ok(())
+}
+
+/// The way to the nodes: through an enclosure, or directly.
+struct Way(Option<Enclosure>);
+
+impl Way {
+    async fn connects(&self, target: SocketAddrV4) -> bool {
+        match &self.0 {
+            Some(enclosure) => enclosure.dial(target).await.is_ok(),
+            None => TcpStream::connect(target).await.is_ok(),
+        }
+    }
+
+    /// Returns the URL of each port. Only TCP is relayed into an enclosure, so other ports keep the node's address.
+    async fn urls(&self, ports: &[NodePort], node: Ipv4Addr) -> anyhow::Result<Vec<String>> {
+        let mut urls = Vec::new();
+        for port in ports {
+            let mut address = SocketAddrV4::new(node, port.number);
+            if let Some(enclosure) = self.0.as_ref().filter(|_| port.is_tcp) {
+                address = enclosure.expose(address).await?;
+            }
+            urls.push(format!("http://{address}"));
+        }
+        Ok(urls)
+    }
 }
 
 /// A Service with the fields of `minikube service list -o json`.
@@ -94,7 +121,7 @@ struct Listed {
 }
 
 impl Listed {
-    fn of(service: &Service, node: Option<Ipv4Addr>) -> Self {
+    fn of(service: &Service, urls: Vec<String>) -> Self {
         let ports = node_ports(service);
         let port_name = |port: &NodePort| match port.of_service.to_string() {
             number if number == port.name => number,
@@ -103,7 +130,7 @@ impl Listed {
         Self {
             namespace: service.namespace().unwrap_or_default(),
             name: service.name_any(),
-            urls: ports.iter().filter_map(|port| Some(port.url(node?))).collect(),
+            urls,
             port_names: match &ports[..] {
                 [] => vec!["No node port".to_owned()],
                 ports => ports.iter().map(port_name).collect(),
@@ -113,14 +140,21 @@ impl Listed {
 }
 
 /// Prints all Services with their URLs on the first node. It doesn't wait for endpoints.
-async fn list(client: &kube::Client, options: &cli::Service) -> anyhow::Result<()> {
+async fn list(client: &kube::Client, way: &Way, options: &cli::Service) -> anyhow::Result<()> {
     let services: Api<Service> = match &options.namespace {
         Some(namespace) => Api::namespaced(client.clone(), namespace),
         None => Api::all(client.clone()),
     };
     let services = api::bounded(services.list(&ListParams::default())).await?;
     let node = visitor::node_addresses(client).await?.first().copied();
-    let listed = Vec::from_iter(services.iter().map(|service| Listed::of(service, node)));
+    let mut listed = Vec::new();
+    for service in &services {
+        let urls = match node {
+            Some(node) => way.urls(&node_ports(service), node).await?,
+            None => Vec::new(),
+        };
+        listed.push(Listed::of(service, urls));
+    }
     if options.format.output == Output::Json {
         return print_json(&listed);
     }
@@ -152,9 +186,9 @@ fn connect(name: &str) -> anyhow::Result<kube::Client> {
 
 /// Returns the first node that accepts connections to the port. Not every node does: nodes learn of a new endpoint with
 /// a delay, and with `externalTrafficPolicy: Local` only nodes that run one of the Service's pods accept connections.
-async fn answering(nodes: &[Ipv4Addr], port: u16) -> Result<Ipv4Addr, String> {
+async fn answering(way: &Way, nodes: &[Ipv4Addr], port: u16) -> Result<Ipv4Addr, String> {
     for node in nodes {
-        if let Ok(Ok(_)) = timeout(CONNECT, TcpStream::connect((*node, port))).await {
+        if let Ok(true) = timeout(CONNECT, way.connects(SocketAddrV4::new(*node, port))).await {
             return Ok(*node);
         }
     }
@@ -181,12 +215,6 @@ pub struct NodePort {
     /// The Service port that this node port maps to.
     pub of_service: u16,
     pub is_tcp: bool,
-}
-
-impl NodePort {
-    fn url(&self, node: Ipv4Addr) -> String {
-        format!("http://{node}:{}", self.number)
-    }
 }
 
 pub fn node_ports(service: &Service) -> Vec<NodePort> {

@@ -1,5 +1,7 @@
 //! Access to a local cluster for non-root users, through the context that `sudo trireme up` added to their kubeconfig.
+//! Outside of its enclosure, a cluster is reached in the same way.
 
+use crate::enclosure::Enclosure;
 use crate::{network, profile};
 use anyhow::{Context as _, ensure};
 use k8s_openapi::api::core::v1::Node;
@@ -15,6 +17,7 @@ pub struct UserAccess {
     name: String,
     pub context: String,
     pub entry: kubeconfig::Access,
+    pub enclosure: Option<Enclosure>,
 }
 
 impl UserAccess {
@@ -24,32 +27,43 @@ impl UserAccess {
     /// # Errors
     /// When the user's kubeconfig has no context for the cluster.
     pub fn of(name: &str) -> anyhow::Result<Option<Self>> {
-        if !profile::is_hidden(name) {
+        let enclosure = Enclosure::find(name)?;
+        if enclosure.is_none() && !profile::is_hidden(name) {
             return Ok(None);
         }
         let context = profile::context(name);
         let entry = kubeconfig::read_context(&kubeconfig::path()?, &context).with_context(|| {
-            format!(
-                "your kubeconfig has no cluster `{name}`; use sudo, or add it with `sudo trireme update-context -p {name}`"
-            )
+            let remedy = match enclosure {
+                Some(_) => format!("`trireme update-context -p {name}` adds it"),
+                None => format!(
+                    "`trireme up -p {name}` creates one of your own. For root's, use sudo, or add it with \
+                     `sudo trireme update-context -p {name}`"
+                ),
+            };
+            format!("your kubeconfig has no cluster `{name}`; {remedy}")
         })?;
         Ok(Some(Self {
             name: name.to_owned(),
             context,
             entry,
+            enclosure,
         }))
     }
 
     pub fn is_stopped(&self) -> bool {
-        !network::namespace_exists(&profile::lan_namespace(&self.name))
+        match &self.enclosure {
+            Some(enclosure) => !enclosure.is_open(),
+            None => !network::namespace_exists(&profile::lan_namespace(&self.name)),
+        }
     }
 
     /// # Errors
     /// When the cluster is stopped.
     pub fn ensure_started(&self) -> anyhow::Result<()> {
+        let sudo = if self.enclosure.is_some() { "" } else { "sudo " };
         ensure!(
             !self.is_stopped(),
-            "cluster `{0}` is stopped; `sudo trireme start -p {0}` starts it",
+            "cluster `{0}` is stopped; `{sudo}trireme start -p {0}` starts it",
             self.name
         );
         Ok(())

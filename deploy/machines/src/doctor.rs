@@ -227,7 +227,18 @@ pub fn require_ports(subject: &Subject) -> anyhow::Result<()> {
 /// # Errors
 /// Fails if a program is missing that local clusters need.
 pub fn require_for_local_clusters() -> anyhow::Result<()> {
-    enforce(&[programs::of_local_clusters(), programs::kubectl()])
+    let mut findings = vec![programs::of_local_clusters(), programs::kubectl()];
+    findings.extend(system::lack_of_cgroups());
+    enforce(&findings)
+}
+
+/// Whether this process's root is an ordinary user of the machine.
+pub fn is_rootless() -> bool {
+    nodeagent_server::Cgroups::is_rootless()
+}
+
+pub fn is_installed(program: &str) -> bool {
+    programs::find(program).is_some()
 }
 
 /// Prints a warning for the first of `directories` that is low on disk space.

@@ -4,6 +4,7 @@ use super::Subject;
 use super::finding::{Check, Finding};
 use super::programs::{self, Version};
 use crate::systemd;
+use nodeagent_server::Cgroups;
 use std::path::Path;
 
 /// The first kernel version with `pidfd_open`.
@@ -17,7 +18,7 @@ pub const SET_CLOCK: &str = "run `timedatectl set-ntp true`, or install chrony";
 pub fn examine(subject: &Subject) -> Vec<Finding> {
     let read = |path: &str| std::fs::read_to_string(path).ok();
     let mut findings = vec![kernel(read("/proc/sys/kernel/osrelease").as_deref())];
-    if subject.node.is_some() {
+    if subject.node.is_some() && Cgroups::are_available() {
         let unified = read(&format!("{CGROUPS}/cgroup.controllers"));
         findings.push(cgroups(unified.as_deref(), |name| {
             Path::new(CGROUPS).join(name).is_dir()
@@ -27,6 +28,16 @@ pub fn examine(subject: &Subject) -> Vec<Finding> {
     let ask = || programs::output("timedatectl", &["show", "--property=NTPSynchronized", "--value"]);
     findings.push(ntp(systemd::is_running().then(ask).flatten().as_deref()));
     findings
+}
+
+/// Warns in a user namespace without cgroups. The machines of a local cluster leave that to `trireme up`.
+pub fn lack_of_cgroups() -> Option<Finding> {
+    (!Cgroups::are_available()).then(|| {
+        Check("cgroups").warning(
+            "none is delegated to this user, so the limits of pods aren't enforced, and their usage isn't measured",
+            "use cgroup v2 and let systemd delegate cpu, memory and pids to users, or use sudo",
+        )
+    })
 }
 
 fn kernel(release: Option<&str>) -> Finding {

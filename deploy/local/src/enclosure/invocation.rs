@@ -1,0 +1,77 @@
+//! What a command line says about the cluster that it works on.
+//!
+//! Flags are found by their names, so a new command for local clusters works in enclosures without an entry here.
+
+use crate::cli::minikube::Driver;
+use clap::parser::ValueSource;
+use clap::{ArgMatches, Command};
+use std::path::PathBuf;
+
+#[derive(Debug, Default)]
+pub struct Invocation {
+    /// The command and its subcommands.
+    pub(super) words: Vec<String>,
+    /// Whether the command can work on a local cluster.
+    pub(super) takes_profile: bool,
+    pub(super) profile: Option<String>,
+    /// Whether `--kubeconfig` or `--context` selects a cluster.
+    pub(super) names_other_cluster: bool,
+    pub(super) names_keys: bool,
+    pub(super) driver: Option<Driver>,
+    pub(super) has_store_disk: bool,
+    /// The files that the command reads or writes.
+    pub(super) paths: Vec<PathBuf>,
+    /// The directory that the command fills with reports.
+    pub(super) report: Option<PathBuf>,
+}
+
+impl Invocation {
+    pub fn of(mut command: &Command, mut matches: &ArgMatches) -> Self {
+        let mut invocation = Self::default();
+        while let Some((name, inner)) = matches.subcommand()
+            && let Some(subcommand) = command.find_subcommand(name)
+        {
+            (command, matches) = (subcommand, inner);
+            invocation.words.push(name.to_owned());
+            for argument in command.get_arguments() {
+                invocation.note(argument.get_id().as_str(), matches);
+            }
+        }
+        invocation
+    }
+
+    fn note(&mut self, id: &str, matches: &ArgMatches) {
+        let is_given = matches
+            .value_source(id)
+            .is_some_and(|source| source != ValueSource::DefaultValue);
+        match id {
+            "profile" => (self.takes_profile, self.profile) = (true, value(matches, id)),
+            "kubeconfig" | "context" => self.names_other_cluster |= is_given,
+            "pki" => self.names_keys = is_given,
+            "driver" => self.driver = value(matches, id),
+            "store_disk" => self.has_store_disk = is_given,
+            "report" if value(matches, "dry_run") != Some(true) => self.report = value(matches, id),
+            _ => {}
+        }
+        if let Ok(Some(paths)) = matches.try_get_many::<PathBuf>(id) {
+            let of_user = paths.filter(|path| is_given || path.is_relative());
+            self.paths.extend(of_user.cloned());
+        }
+    }
+
+    pub(super) fn is(&self, words: &[&str]) -> bool {
+        self.words.iter().take(words.len()).eq(words)
+    }
+
+    pub(super) fn starts(&self) -> bool {
+        self.is(&["up"]) || self.is(&["start"])
+    }
+
+    pub(super) fn deletes(&self) -> bool {
+        self.is(&["delete"])
+    }
+}
+
+fn value<T: Clone + Send + Sync + 'static>(matches: &ArgMatches, id: &str) -> Option<T> {
+    matches.try_get_one(id).ok().flatten().cloned()
+}

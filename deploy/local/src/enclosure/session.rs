@@ -1,0 +1,206 @@
+//! A command's stay in an enclosure: opens it, runs the command there, and closes it if nothing needs it.
+//!
+//! Enclosures are created, opened and closed under an exclusive lock on their parent directory. Each session has a
+//! shared lock on its enclosure's directory.
+
+use super::invocation::Invocation;
+use super::record::{self, Enclosure, HOLDER, KEEPER, Kind};
+use super::wire::{self, Contents, Greeting, Job, ToHolder, ToKeeper};
+use super::{INSIDE, container, keeper, namespaces};
+use anyhow::{Context as _, bail};
+use rustix::fs::{FlockOperation, flock};
+use std::ffi::OsString;
+use std::fs::File;
+use std::os::fd::{AsFd as _, BorrowedFd};
+use std::path::Path;
+use std::process::{Command, Stdio};
+use tokio::io::{AsyncWriteExt as _, Interest};
+use tokio::net::UnixStream;
+use tokio::signal::unix::{SignalKind, signal};
+use trireme_host::files;
+
+/// Standard input and output.
+pub type Streams<'a> = [BorrowedFd<'a>; 2];
+
+pub struct Session {
+    enclosure: Enclosure,
+    greeting: Greeting,
+    presence: File,
+}
+
+impl Session {
+    /// Opens the enclosure. If it doesn't exist, creates one of the kind `new`.
+    pub async fn begin(name: &str, new: Option<Kind>, invocation: &Invocation) -> anyhow::Result<Self> {
+        let _turn = take_turn()?;
+        let found = Enclosure::find(name)?;
+        let is_new = found.is_none();
+        let mut enclosure = match found {
+            Some(enclosure) => enclosure,
+            None => Enclosure::create(name, new.with_context(|| format!("no cluster `{name}`"))?)?,
+        };
+        if let Err(error) = open(&mut enclosure, invocation) {
+            if is_new {
+                // If the engine doesn't work, this fails too, and there is no volume.
+                let _no_volume = remove_volume(&enclosure);
+                enclosure.forget()?;
+            }
+            return Err(error);
+        }
+        Ok(Self {
+            presence: lock(&enclosure.directory, FlockOperation::LockShared)?,
+            greeting: wire::ask(&enclosure, KEEPER, &ToKeeper::Greet).await?.0,
+            enclosure,
+        })
+    }
+
+    /// Prints what the cluster can't do in this enclosure.
+    pub fn warn(&self) {
+        for warning in &self.greeting.warnings {
+            eprintln!("warning: {warning}");
+        }
+    }
+
+    /// Runs `trireme` inside, and returns its exit code.
+    pub async fn run(&self, arguments: Vec<OsString>, [input, output]: Streams<'_>) -> anyhow::Result<u8> {
+        let job = self.job(arguments)?;
+        let mut stream = wire::connect(&self.enclosure, HOLDER)?;
+        let errors = std::io::stderr();
+        wire::send(&mut stream, &ToHolder::Run(job), &[input, output, errors.as_fd()]).await?;
+        pass_signals(&mut stream).await?;
+        let reply = wire::receive_reply(&mut stream).await;
+        let (code, _) = reply
+            .with_context(|| format!("failed to run the command in cluster `{}`", self.enclosure.name))?;
+        Ok(code)
+    }
+
+    fn job(&self, arguments: Vec<OsString>) -> anyhow::Result<Job> {
+        let (program, mut environment) = match self.enclosure.record.kind {
+            Kind::Namespaces => (Some(std::env::current_exe()?.into()), namespaces::environment()),
+            Kind::Container(_) => (None, container::environment()),
+        };
+        environment.extend([
+            (
+                INSIDE.into(),
+                format!("127.0.0.1:{}", self.greeting.api_port).into(),
+            ),
+            // With this variable, containerd and the agent don't try to load AppArmor profiles.
+            ("container".into(), "trireme".into()),
+        ]);
+        Ok(Job {
+            program,
+            arguments,
+            environment,
+            directory: std::env::current_dir().unwrap_or_default().into(),
+        })
+    }
+
+    /// Closes the enclosure unless its cluster runs. Other sessions keep it open, except after a deletion.
+    pub async fn end(self, has_deleted: bool) -> anyhow::Result<()> {
+        let _turn = take_turn()?;
+        let is_last = flock(&self.presence, FlockOperation::NonBlockingLockExclusive).is_ok();
+        // The next session must not find this one's lock when it gets its turn.
+        drop(self.presence);
+        let enclosure = &self.enclosure;
+        if !(is_last || has_deleted) || !enclosure.is_open() {
+            return Ok(());
+        }
+        let (contents, _): (Contents, _) = wire::ask(enclosure, HOLDER, &ToHolder::Describe).await?;
+        if contents.is_running {
+            return Ok(());
+        }
+        wire::ask::<()>(enclosure, KEEPER, &ToKeeper::Close).await?;
+        if !contents.has_files {
+            remove_volume(enclosure)?;
+            enclosure.forget()?;
+        }
+        Ok(())
+    }
+}
+
+fn remove_volume(enclosure: &Enclosure) -> anyhow::Result<()> {
+    match enclosure.record.kind {
+        Kind::Namespaces => Ok(()),
+        Kind::Container(_) => container::remove_volume(enclosure),
+    }
+}
+
+/// Starts the keeper unless it runs.
+fn open(enclosure: &mut Enclosure, invocation: &Invocation) -> anyhow::Result<()> {
+    let is_open = enclosure.is_open();
+    if let Kind::Container(_) = enclosure.record.kind {
+        if !is_open {
+            container::plan(enclosure, invocation)?;
+        }
+        container::admit(enclosure, invocation)?;
+    }
+    if is_open {
+        return Ok(());
+    }
+    let mut command = Command::new("setsid");
+    command.arg(std::env::current_exe()?);
+    command
+        .args(["enclosure", "keep", &enclosure.name])
+        .current_dir("/");
+    command.stdin(Stdio::null()).stdout(Stdio::piped());
+    let started = command.stderr(files::create_secret(&enclosure.log())?).spawn();
+    let mut child = started.context("failed to start setsid")?;
+    if keeper::read_line(&mut child)? != wire::READY {
+        child.wait()?;
+        let log = files::read(&enclosure.log())?;
+        let said = Vec::from_iter(log.lines().map(|line| line.trim_start_matches("trireme: ")));
+        let place = match enclosure.record.kind {
+            Kind::Namespaces => "user namespace",
+            Kind::Container(_) => "container",
+        };
+        bail!(
+            "failed to start the {place} of cluster `{}`: {}",
+            enclosure.name,
+            said.join("\n")
+        );
+    }
+    Ok(())
+}
+
+/// Sends this process's signals to the command, until the holder replies.
+async fn pass_signals(stream: &mut UnixStream) -> anyhow::Result<()> {
+    let mut kinds = vec![
+        SignalKind::interrupt(),
+        SignalKind::terminate(),
+        SignalKind::quit(),
+    ];
+    kinds.extend((!ignores_hangup()).then(SignalKind::hangup));
+    let signals: Result<Vec<_>, _> = kinds.iter().copied().map(signal).collect();
+    let mut signals = signals.context("failed to install the signal handlers")?;
+    loop {
+        let next = futures::future::select_all(signals.iter_mut().map(|signal| Box::pin(signal.recv())));
+        let has_reply = || Ok(rustix::net::recv(&*stream, &mut [0], rustix::net::RecvFlags::PEEK).map(drop)?);
+        let index = tokio::select! {
+            _ = stream.async_io(Interest::READABLE, has_reply) => return Ok(()),
+            (_, index, _) = next => index,
+        };
+        let _has_ended = stream.write_u8(u8::try_from(kinds[index].as_raw_value())?).await;
+    }
+}
+
+/// Whether this process runs under `nohup`: SIGHUP is the lowest bit of the `SigIgn` mask (proc_pid_status(5)).
+fn ignores_hangup() -> bool {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok())
+        .is_some_and(|mask| mask & 1 == 1)
+}
+
+fn take_turn() -> anyhow::Result<File> {
+    let root = record::root()?;
+    files::private_directory(&root)?;
+    lock(&root, FlockOperation::LockExclusive)
+}
+
+fn lock(directory: &Path, operation: FlockOperation) -> anyhow::Result<File> {
+    let attempt = || {
+        let file = File::open(directory)?;
+        flock(&file, operation)?;
+        std::io::Result::Ok(file)
+    };
+    attempt().with_context(|| format!("failed to lock {}", directory.display()))
+}

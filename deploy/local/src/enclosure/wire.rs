@@ -1,0 +1,152 @@
+//! The messages of the keeper and the holder. A connection has one request and one reply.
+//!
+//! A message is one byte that carries file descriptors, a length of four bytes, and JSON.
+
+use super::record::Enclosure;
+use anyhow::{Context as _, anyhow, ensure};
+use rustix::net::{
+    RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage,
+    SendFlags, recvmsg, sendmsg,
+};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use std::ffi::OsString;
+use std::io::{self, IoSlice, IoSliceMut};
+use std::mem::MaybeUninit;
+use std::net::SocketAddrV4;
+use std::os::fd::{BorrowedFd, OwnedFd};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, Interest};
+use tokio::net::UnixStream;
+
+/// More than the arguments and the environment of a process need.
+const MOST_BYTES: u32 = 32 << 20;
+const CONTROL_BYTES: usize = rustix::cmsg_space!(ScmRights(3));
+/// The line with which the keeper and the holder say that they listen.
+pub const READY: &str = "ready";
+
+#[derive(Debug, Serialize, Deserialize)]
+pub enum ToHolder {
+    /// Carries the three standard streams. Each further byte is a signal, and the reply is the exit code.
+    Run(Job),
+    /// The reply carries a connected socket.
+    Dial(SocketAddrV4),
+    /// The reply carries a socket that listens on this port of the enclosure's 127.0.0.1.
+    Listen(u16),
+    /// The reply is [`Contents`].
+    Describe,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub enum ToKeeper {
+    /// The reply is a [`Greeting`].
+    Greet,
+    /// The reply is the port of 127.0.0.1 that leads to this address.
+    Expose(SocketAddrV4),
+    /// The reply comes when the enclosure has ended.
+    Close,
+}
+
+/// A run of `trireme`.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Job {
+    /// `None` means the holder's program.
+    pub program: Option<OsString>,
+    pub arguments: Vec<OsString>,
+    pub environment: Vec<(OsString, OsString)>,
+    pub directory: OsString,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Contents {
+    pub is_running: bool,
+    pub has_files: bool,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Greeting {
+    pub api_port: u16,
+    pub warnings: Vec<String>,
+}
+
+pub fn connect(enclosure: &Enclosure, socket: &str) -> anyhow::Result<UnixStream> {
+    let attempt = || {
+        let stream = enclosure.with_socket(socket, std::os::unix::net::UnixStream::connect)?;
+        stream.set_nonblocking(true)?;
+        UnixStream::from_std(stream)
+    };
+    attempt().with_context(|| format!("failed to reach the {socket} of cluster `{}`", enclosure.name))
+}
+
+/// Sends a request on a new connection, and returns the reply with its file descriptors.
+pub async fn ask<T: DeserializeOwned>(
+    enclosure: &Enclosure,
+    socket: &str,
+    request: &(impl Serialize + Sync),
+) -> anyhow::Result<(T, Vec<OwnedFd>)> {
+    let mut stream = connect(enclosure, socket)?;
+    send(&mut stream, request, &[]).await?;
+    receive_reply(&mut stream).await
+}
+
+pub async fn reply<T: Serialize + Send + Sync>(
+    stream: &mut UnixStream,
+    outcome: anyhow::Result<T>,
+    files: &[BorrowedFd<'_>],
+) -> anyhow::Result<()> {
+    send(stream, &outcome.map_err(|error| format!("{error:#}")), files).await
+}
+
+pub async fn receive_reply<T: DeserializeOwned>(
+    stream: &mut UnixStream,
+) -> anyhow::Result<(T, Vec<OwnedFd>)> {
+    let (outcome, files): (Result<T, String>, _) = receive(stream).await?;
+    Ok((outcome.map_err(|error| anyhow!(error))?, files))
+}
+
+pub async fn send(
+    stream: &mut UnixStream,
+    message: &(impl Serialize + Sync),
+    files: &[BorrowedFd<'_>],
+) -> anyhow::Result<()> {
+    let body = serde_json::to_vec(message)?;
+    let first = || {
+        let mut space = [MaybeUninit::uninit(); CONTROL_BYTES];
+        let mut control = SendAncillaryBuffer::new(&mut space);
+        if !files.is_empty() && !control.push(SendAncillaryMessage::ScmRights(files)) {
+            return Err(io::Error::other("too many file descriptors"));
+        }
+        Ok(sendmsg(
+            &*stream,
+            &[IoSlice::new(&[0])],
+            &mut control,
+            SendFlags::NOSIGNAL,
+        )?)
+    };
+    stream.async_io(Interest::WRITABLE, first).await?;
+    stream.write_u32(u32::try_from(body.len())?).await?;
+    Ok(stream.write_all(&body).await?)
+}
+
+pub async fn receive<T: DeserializeOwned>(stream: &mut UnixStream) -> anyhow::Result<(T, Vec<OwnedFd>)> {
+    let first = || {
+        let (mut byte, mut space) = ([0], [MaybeUninit::uninit(); CONTROL_BYTES]);
+        let mut control = RecvAncillaryBuffer::new(&mut space);
+        let flags = RecvFlags::CMSG_CLOEXEC;
+        recvmsg(&*stream, &mut [IoSliceMut::new(&mut byte)], &mut control, flags)?;
+        let mut files = Vec::new();
+        for message in control.drain() {
+            if let RecvAncillaryMessage::ScmRights(received) = message {
+                files.extend(received);
+            }
+        }
+        Ok(files)
+    };
+    let files = stream.async_io(Interest::READABLE, first).await?;
+    let length = stream.read_u32().await.context("the connection has ended")?;
+    ensure!(length <= MOST_BYTES, "the message is too long");
+    let mut body = vec![0; usize::try_from(length)?];
+    stream.read_exact(&mut body).await?;
+    let message = serde_json::from_slice(&body)
+        .context("failed to read a message; the image may be of another release")?;
+    Ok((message, files))
+}
