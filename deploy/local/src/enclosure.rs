@@ -81,8 +81,13 @@ pub fn divert(invocation: &Invocation) -> anyhow::Result<Option<ExitCode>> {
         );
         return Ok(None);
     }
-    let Route::Inside { name, new } = route::of(invocation)? else {
-        return Ok(None);
+    let (name, new) = match route::of(invocation)? {
+        Route::Here => return Ok(None),
+        Route::Absent(name) => {
+            println!("there is no cluster `{name}`");
+            return Ok(Some(ExitCode::SUCCESS));
+        }
+        Route::Inside { name, new } => (name, new),
     };
     single_threaded()?.block_on(async {
         let session = Session::begin(&name, new, invocation).await?;

@@ -20,8 +20,15 @@ const TREES: [&str; 10] = [
     "/bin", "/dev", "/etc", "/lib", "/lib64", "/proc", "/run", "/sbin", "/sys", "/usr",
 ];
 const NEEDED: [&str; 3] = [STATE_INSIDE, "/var/log", "/opt/cni"];
-/// Variables that name programs or libraries of this machine.
-const OF_THIS_MACHINE: [&str; 5] = ["PATH", "SHELL", "LD_LIBRARY_PATH", "LD_PRELOAD", "LOCPATH"];
+/// Variables that name programs, libraries or directories of this machine.
+const OF_THIS_MACHINE: [&str; 6] = [
+    "PATH",
+    "SHELL",
+    "TMPDIR",
+    "LD_LIBRARY_PATH",
+    "LD_PRELOAD",
+    "LOCPATH",
+];
 
 /// Records the image and the directories for the next start.
 pub fn plan(enclosure: &mut Enclosure, invocation: &Invocation) -> anyhow::Result<()> {
@@ -87,14 +94,17 @@ pub fn start(enclosure: &Enclosure) -> anyhow::Result<Child> {
     let engine = record.kind.driver();
     ensure!(doctor::is_installed(engine), "{engine} isn't installed");
     let image = record.image.clone().unwrap_or_else(|| own_image(version::get()));
-    run(engine, &["image", "inspect", "--", &image]).with_context(|| {
+    let found = run(engine, &["image", "inspect", "--", &image]);
+    if found.is_err() {
+        run(engine, &["version"]).with_context(|| format!("failed to reach {engine}"))?;
+    }
+    found.with_context(|| {
         format!(
             "failed to find the image {image}; load it with `{engine} load --input trireme-VERSION-ARCH-linux.oci.tar`, \
              or name another one in {IMAGE}"
         )
     })?;
-    // A crash of the engine may have left the last container behind.
-    let _none_is_left = run(engine, &["rm", "--force", &name]);
+    remove_leftover(enclosure);
     let mut command = Command::new(engine);
     command.args([
         "run",
@@ -127,7 +137,16 @@ pub fn start(enclosure: &Enclosure) -> anyhow::Result<Child> {
     started.with_context(|| format!("failed to start {engine}"))
 }
 
+/// Removes the container that a failed start or a crash of the engine has left behind.
+fn remove_leftover(enclosure: &Enclosure) {
+    let _none_is_left = run(
+        enclosure.record.kind.driver(),
+        &["rm", "--force", &name(enclosure)],
+    );
+}
+
 pub fn remove_volume(enclosure: &Enclosure) -> anyhow::Result<()> {
+    remove_leftover(enclosure);
     run(
         enclosure.record.kind.driver(),
         &["volume", "rm", "--force", &name(enclosure)],

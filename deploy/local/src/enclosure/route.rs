@@ -21,6 +21,8 @@ const OUTSIDE: [&[&str]; 5] = [
 #[derive(Debug, PartialEq, Eq)]
 pub enum Route {
     Here,
+    /// The command deletes a cluster that doesn't exist, which needs no root.
+    Absent(String),
     Inside {
         name: String,
         /// The enclosure to create.
@@ -32,6 +34,8 @@ pub enum Route {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Existing {
     Nothing,
+    /// The user has no such cluster, and can't tell whether root has.
+    Unknown,
     Enclosed(Kind),
     /// A cluster of the machine's root, or of another driver.
     Other,
@@ -43,7 +47,8 @@ pub fn of(invocation: &Invocation) -> anyhow::Result<Route> {
     };
     let existing = match Enclosure::find(name)? {
         Some(enclosure) => Existing::Enclosed(enclosure.record.kind),
-        None if invocation.starts() && is_taken(name) => Existing::Other,
+        None if (invocation.starts() || invocation.deletes()) && is_taken(name) => Existing::Other,
+        None if profile::is_hidden(name) => Existing::Unknown,
         None => Existing::Nothing,
     };
     decide(invocation, name, existing, rustix::process::geteuid().is_root())
@@ -85,8 +90,9 @@ fn decide(invocation: &Invocation, name: &str, existing: Existing, is_root: bool
         (Existing::Other, Some(Kind::Container(_))) => {
             bail!("cluster `{name}` exists, with another driver; {ways_out}")
         }
-        (Existing::Nothing, Some(kind)) if invocation.starts() => inside(Some(kind)),
-        (Existing::Nothing | Existing::Other, _) => Ok(Route::Here),
+        (Existing::Nothing | Existing::Unknown, Some(kind)) if invocation.starts() => inside(Some(kind)),
+        (Existing::Nothing, _) if invocation.deletes() && !is_root => Ok(Route::Absent(name.to_owned())),
+        (Existing::Nothing | Existing::Unknown | Existing::Other, _) => Ok(Route::Here),
     }
 }
 
@@ -142,6 +148,14 @@ mod tests {
             ("up", Existing::Nothing, true, Some(Route::Here)),
             ("up", Existing::Other, false, Some(Route::Here)),
             ("up", Existing::Enclosed(PODMAN), true, inside(None)),
+            ("up", Existing::Unknown, false, inside(Some(Kind::Namespaces))),
+            (
+                "delete",
+                Existing::Nothing,
+                false,
+                Some(Route::Absent("a".to_owned())),
+            ),
+            ("delete", Existing::Unknown, false, Some(Route::Here)),
             ("stop", Existing::Nothing, false, Some(Route::Here)),
             (
                 "up --driver podman",

@@ -78,6 +78,8 @@ impl Session {
             Kind::Namespaces => (Some(std::env::current_exe()?.into()), namespaces::environment()),
             Kind::Container(_) => (None, container::environment()),
         };
+        // containerd would keep files there, but a container lacks this directory, and a logout removes it.
+        environment.retain(|(name, _)| name != "XDG_RUNTIME_DIR");
         environment.extend([
             (
                 INSIDE.into(),
