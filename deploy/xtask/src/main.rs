@@ -11,6 +11,7 @@ mod bill_of_materials;
 mod console;
 mod edges;
 mod fuzz;
+mod image;
 mod package;
 mod paths;
 mod platform;
@@ -56,8 +57,9 @@ tasks:
   bench store|api|scheduler|cluster|footprint --binary FILE  compare a build with etcd, Kubernetes or another build;
                    --help lists the options; needs root
   tables           generate the tables of the README and the manual from docs/results
-  package          build a Debian package, an archive with an installer and a bill of materials;
-                   [--debug] [--target TARGET]
+  package          build a Debian package, an archive with an installer, a bill of materials and a container image;
+                   [--debug] [--target TARGET] [--no-image]
+  image --binary FILE  make only the container image; [--check docker|podman] also tests a cluster in it
   gen-proto, gen-kubeschema, gen-openapi  write the generated files from upstream's source and server; see --help";
 
 fn main() -> ExitCode {
@@ -97,6 +99,7 @@ fn run() -> anyhow::Result<()> {
         ["bench", rest @ ..] => bench::run(root, rest),
         ["tables"] => tables::run(root),
         ["package", options @ ..] => package::run(root, options),
+        ["image", options @ ..] => image::run(root, options),
         ["fix"] => verify::fix(root),
         all @ ["gen-proto" | "gen-kubeschema" | "gen-openapi", ..] => run_crate(root, "generators", all),
         all @ ["apidiff" | "nodediff" | "e2e", ..] => run_crate(root, "chaos-compat", all),

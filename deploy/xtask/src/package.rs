@@ -1,11 +1,12 @@
-//! `cargo xtask package`: a Debian package, an archive for other distributions with an installer, and a bill of materials.
+//! `cargo xtask package`: a Debian package, an archive for other distributions with an installer, a bill of materials,
+//! and a container image.
 //!
 //! Packages are reproducible: the same commit and toolchain give the same bytes on every machine. The binary contains no
 //! path of the machine (see [`Paths`]); packed files are sorted, belong to root and have the time of the last commit.
 
 use crate::paths::Paths;
 use crate::platform::Platform;
-use crate::{bill_of_materials, rocksdb, shell};
+use crate::{bill_of_materials, image, rocksdb, shell};
 use anyhow::{Context as _, bail};
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -16,8 +17,9 @@ const DESCRIPTION: &str = "highly available Kubernetes in one program
  Control plane, node agent and replicated store of a Kubernetes cluster.
  `trireme up` starts a cluster on this machine, `trireme init` and
  `trireme join` make one of several machines.";
-/// The packages that nodes need. Machines that only run a store member don't need them.
-const RECOMMENDS: &str = "containerd, runc, containernetworking-plugins, iptables, kubernetes-client";
+/// The packages that nodes and clusters without root need. Machines that only run a store member don't need them.
+const RECOMMENDS: &str =
+    "containerd, runc, containernetworking-plugins, iptables, kubernetes-client, uidmap, slirp4netns";
 const DEPENDS: &str = "iproute2, mount, nftables, procps, util-linux";
 /// The maintainer scripts of the Debian package. They are in the directory `PACKAGING`.
 const SCRIPTS: [&str; 3] = ["postinst", "prerm", "postrm"];
@@ -39,9 +41,25 @@ struct Release {
 /// # Errors
 /// On an unknown option or when a step fails.
 pub fn run(root: &Path, options: &[&str]) -> anyhow::Result<()> {
-    let (is_release, platform) = parse(options)?;
+    let (without_image, options): (Vec<&str>, Vec<&str>) =
+        options.iter().partition(|option| **option == "--no-image");
+    let (is_release, platform) = parse(&options)?;
     platform.check_tools(root)?;
-    pack(root, build(root, is_release, platform)?, platform).map(drop)
+    let binary = build(root, is_release, platform)?;
+    let package = pack(root, binary.clone(), platform)?;
+    if without_image.is_empty() && platform.is_native() {
+        add_image(&binary, package.parent().context("a file is in a folder")?)?;
+    }
+    Ok(())
+}
+
+fn add_image(binary: &Path, directory: &Path) -> anyhow::Result<()> {
+    let name = shell::step("image", || image::make(binary, directory))
+        .context("`--no-image` leaves the image out")?;
+    let sum = shell::output(Command::new("sha256sum").current_dir(directory).arg(name))?;
+    let sums = directory.join("SHA256SUMS");
+    println!("{sum}");
+    Ok(fs::write(&sums, fs::read_to_string(&sums)? + &sum)?)
 }
 
 /// Packs `binary`, and returns the path of the Debian package.
@@ -145,7 +163,7 @@ fn parse(options: &[&str]) -> anyhow::Result<(bool, Platform)> {
                 let target = options.next().context("`--target` needs a value")?;
                 platform = Some(Platform::of_target(target)?);
             }
-            other => bail!("unknown option `{other}`; options: --debug, --target TARGET"),
+            other => bail!("unknown option `{other}`; options: --debug, --target TARGET, --no-image"),
         }
     }
     Ok((is_release, platform.map_or_else(Platform::native, Ok)?))
@@ -329,7 +347,7 @@ fn kibibytes(directory: &Path) -> anyhow::Result<u64> {
 
 /// Returns `SOURCE_DATE_EPOCH`, or else the time of the program's commit, so that packages don't depend on when they are
 /// built.
-fn commit_time(about: &serde_json::Value) -> anyhow::Result<String> {
+pub fn commit_time(about: &serde_json::Value) -> anyhow::Result<String> {
     if let Ok(time) = std::env::var("SOURCE_DATE_EPOCH") {
         return Ok(time);
     }

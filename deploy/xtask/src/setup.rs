@@ -38,7 +38,10 @@ const FOR_TESTS: &[Package] = &[
     ("chromium", "tests visit the console"),
     ("chromium-driver", "tests visit the console"),
     ("python3-venv", "tests use the Python client"),
-    ("mmdebstrap", "tests unpack a current Python for that client"),
+    (
+        "mmdebstrap",
+        "a current Python for that client, and the container image",
+    ),
     ("python3-yaml", "apidiff reads its cases"),
     ("python3-typeshed", "the types of that library"),
     ("python3-grpcio", "nodediff records CRI and CSI calls"),
@@ -52,6 +55,8 @@ const FOR_TESTS: &[Package] = &[
     ("postgresql", "tests run it as users do, in a StatefulSet"),
     ("wireguard-tools", "tests encrypt the pod network"),
     ("wireguard-go", "the same where the kernel has no WireGuard"),
+    ("uidmap", "a test runs a cluster without root"),
+    ("slirp4netns", "connects that cluster"),
     ("systemd", "tests run the units that `trireme init` installs"),
 ];
 /// The additional packages that `cargo xtask vm` needs.
