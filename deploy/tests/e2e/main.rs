@@ -35,6 +35,7 @@ mod registry;
 mod released;
 mod restart;
 mod roles;
+mod rootless;
 mod scenarios;
 mod security_settings;
 mod several_nodes;
