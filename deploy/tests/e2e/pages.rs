@@ -103,6 +103,12 @@ const ELSEWHERE: &[(&str, &str, &str)] = &[
     ),
     ("docs/security.md", "Certificates", "tests/machines/keys.rs"),
     ("docs/upgrades.md", "", "tests/machines/day_two.rs"),
+    ("docs/without-root.md", "Without root", "rootless.rs"),
+    (
+        "docs/without-root.md",
+        "In a container",
+        "cargo xtask image --check",
+    ),
 ];
 
 /// A command, and what is typed into it.
