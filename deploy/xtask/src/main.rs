@@ -11,7 +11,6 @@ mod bill_of_materials;
 mod console;
 mod edges;
 mod fuzz;
-mod image;
 mod package;
 mod paths;
 mod platform;
@@ -99,7 +98,7 @@ fn run() -> anyhow::Result<()> {
         ["bench", rest @ ..] => bench::run(root, rest),
         ["tables"] => tables::run(root),
         ["package", options @ ..] => package::run(root, options),
-        ["image", options @ ..] => image::run(root, options),
+        ["image", options @ ..] => package::image::run(root, options),
         ["fix"] => verify::fix(root),
         all @ ["gen-proto" | "gen-kubeschema" | "gen-openapi", ..] => run_crate(root, "generators", all),
         all @ ["apidiff" | "nodediff" | "e2e", ..] => run_crate(root, "chaos-compat", all),

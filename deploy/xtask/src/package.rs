@@ -4,9 +4,11 @@
 //! Packages are reproducible: the same commit and toolchain give the same bytes on every machine. The binary contains no
 //! path of the machine (see [`Paths`]); packed files are sorted, belong to root and have the time of the last commit.
 
+pub mod image;
+
 use crate::paths::Paths;
 use crate::platform::Platform;
-use crate::{bill_of_materials, image, rocksdb, shell};
+use crate::{bill_of_materials, rocksdb, shell};
 use anyhow::{Context as _, bail};
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -347,7 +349,7 @@ fn kibibytes(directory: &Path) -> anyhow::Result<u64> {
 
 /// Returns `SOURCE_DATE_EPOCH`, or else the time of the program's commit, so that packages don't depend on when they are
 /// built.
-pub fn commit_time(about: &serde_json::Value) -> anyhow::Result<String> {
+fn commit_time(about: &serde_json::Value) -> anyhow::Result<String> {
     if let Ok(time) = std::env::var("SOURCE_DATE_EPOCH") {
         return Ok(time);
     }

@@ -4,7 +4,7 @@
 //! that also has the manifest of `docker save`, so every version of both engines loads it.
 
 use crate::platform::Platform;
-use crate::{package, shell};
+use crate::shell;
 use anyhow::{Context as _, bail};
 use serde_json::{Value, json};
 use std::fs;
@@ -58,7 +58,7 @@ pub fn make(binary: &Path, directory: &Path) -> anyhow::Result<String> {
         Command::new(binary).args(["version", "-o", "json"]),
     )?)?;
     let version = about["version"].as_str().context("the program has a version")?;
-    let time = package::commit_time(&about)?;
+    let time = super::commit_time(&about)?;
     let name = format!("trireme-{version}-{}-linux.oci.tar", platform.machine);
     let stage = directory.join("oci-layout.partial");
     disk::remove_tree(&stage)?;
@@ -68,7 +68,7 @@ pub fn make(binary: &Path, directory: &Path) -> anyhow::Result<String> {
 
     fs::copy(system()?, layout.next()).context("failed to copy the Debian system")?;
     let system = layout.add("layer.v1.tar")?;
-    package::strip(binary, &files.join("usr/bin/trireme"), platform)?;
+    super::strip(binary, &files.join("usr/bin/trireme"), platform)?;
     tar(&files, &["usr"], &time, &layout.next())?;
     let layers = [system, layout.add("layer.v1.tar")?];
     let config = json!({
