@@ -238,7 +238,7 @@ impl Cluster {
         let pki = Pki::new(&self.profile.pki());
         let entry = kubeconfig::Entry {
             name: &self.profile.context(),
-            server: &self.profile.api_address(),
+            server: &crate::enclosure::api_address(&self.profile),
             ca_pem: &pki.ca()?,
             identity: &pki.identity(Holder::Admin)?,
         };

@@ -240,7 +240,7 @@ async fn examine<'a>(name: &'a str, cluster: &Cluster) -> Report<'a> {
     Report {
         profile: name,
         state,
-        server: Some(format!("https://{}", profile.api_address())),
+        server: Some(format!("https://{}", crate::enclosure::api_address(profile))),
         context: Some(profile.context()),
         components,
         faults: fault::list(profile).unwrap_or_else(|error| vec![explain(&error)]),

@@ -129,26 +129,31 @@ pub fn images(options: &Shown) -> anyhow::Result<()> {
 }
 
 pub async fn profiles(output: Output) -> anyhow::Result<()> {
-    #[derive(Serialize)]
+    #[derive(Serialize, serde::Deserialize)]
     struct Listed {
         name: String,
-        state: &'static str,
+        state: String,
         nodes: usize,
         server: String,
     }
-    let mut listed = Vec::new();
-    for profile in profile::list()? {
+    let mut listed: Vec<Listed> = crate::enclosure::profiles().await?;
+    // Only root may list root's clusters.
+    let are_hidden = profile::is_hidden(trireme_machines::cli::DEFAULT_PROFILE);
+    if are_hidden && is_for_person() {
+        eprintln!("`sudo trireme profile list` lists the clusters of root");
+    }
+    for profile in if are_hidden { Vec::new() } else { profile::list()? } {
         listed.push(Listed {
-            state: health::word(&Cluster::open(&profile.name)?).await,
+            state: health::word(&Cluster::open(&profile.name)?).await.to_owned(),
             nodes: profile.with_runtime().count(),
-            server: format!("https://{}", profile.api_address()),
+            server: format!("https://{}", crate::enclosure::api_address(&profile)),
             name: profile.name,
         });
     }
     match output {
         Output::Json => print_json(&listed)?,
         Output::Text if is_for_person() => {
-            let row = |one: Listed| [one.name, one.state.to_owned(), one.nodes.to_string(), one.server];
+            let row = |one: Listed| [one.name, one.state, one.nodes.to_string(), one.server];
             print!(
                 "{}",
                 table(

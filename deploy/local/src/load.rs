@@ -2,6 +2,7 @@
 
 use crate::access;
 use crate::cluster::Cluster;
+use crate::enclosure;
 use crate::image::full_name;
 use trireme_host::runtime::single_threaded;
 use trireme_machines::cli::{Cluster as Which, Target};
@@ -10,6 +11,9 @@ use trireme_machines::images;
 /// Loads an image archive into all nodes and prints the names of its images.
 pub fn load_archive(target: &Target, archive: Vec<u8>) -> anyhow::Result<()> {
     let names = match target.cluster() {
+        Which::Local(profile) if enclosure::exists(&profile) => {
+            return enclosure::load_image(&profile, &archive);
+        }
         Which::Local(profile) => {
             let cluster = Cluster::open(&profile)?;
             cluster.ensure_started()?;

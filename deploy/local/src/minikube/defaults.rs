@@ -66,7 +66,11 @@ pub fn expand(mut arguments: Vec<OsString>) -> anyhow::Result<Vec<OsString>> {
         return Ok(arguments);
     };
     let name = given.get_one::<String>("profile");
-    if name.is_none_or(|name| !matches!(Profile::load(name), Ok(None))) {
+    let is_new = |name: &String| {
+        !crate::enclosure::exists(name)
+            && (crate::profile::is_hidden(name) || matches!(Profile::load(name), Ok(None)))
+    };
+    if !name.is_some_and(is_new) {
         return Ok(arguments);
     }
     let Ok(path) = path() else {
