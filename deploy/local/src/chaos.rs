@@ -3,7 +3,6 @@
 //! Errors in printing are ignored, so that a test continues when the terminal is gone.
 
 mod check;
-mod interrupts;
 mod machines;
 mod namespaces;
 mod operator;

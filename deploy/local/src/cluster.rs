@@ -240,7 +240,8 @@ impl Cluster {
     /// Makes the cluster the current context of the user's kubeconfig.
     pub fn write_kubeconfig(&self) -> anyhow::Result<()> {
         let profile = &self.profile;
-        context::write(&profile.name, &profile.api_address(), &Pki::new(&profile.pki()))
+        let address = crate::enclosure::api_address(profile);
+        context::write(&profile.name, &address, &Pki::new(&profile.pki()))
     }
 
     /// Installs the CNI plugin, if one was given, and waits until all nodes are ready. A node without a pod network

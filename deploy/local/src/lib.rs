@@ -12,6 +12,7 @@ pub mod enclosure;
 mod firewall;
 mod health;
 mod image;
+mod interrupts;
 mod listings;
 mod load;
 mod logs;

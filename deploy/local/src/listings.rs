@@ -5,7 +5,7 @@
 use crate::cli::Shown;
 use crate::cluster::{Cluster, open_for_images};
 use crate::profile::{self, Profile, Role};
-use crate::{health, image, simulated};
+use crate::{enclosure, health, image, simulated};
 use anyhow::Context as _;
 use serde::Serialize;
 use serde_json::json;
@@ -129,15 +129,21 @@ pub fn images(options: &Shown) -> anyhow::Result<()> {
 }
 
 pub async fn profiles(output: Output) -> anyhow::Result<()> {
-    #[derive(Serialize)]
+    #[derive(Serialize, serde::Deserialize)]
     struct Listed {
         name: String,
-        state: &'static str,
+        state: String,
         nodes: usize,
         server: String,
     }
-    let mut listed = Vec::new();
-    for cluster in simulated::Cluster::all()? {
+    let mut listed: Vec<Listed> = enclosure::profiles().await?;
+    // An enclosure lists only the cluster in it.
+    let is_outside = !enclosure::is_inside();
+    for cluster in if is_outside {
+        simulated::Cluster::all()?
+    } else {
+        Vec::new()
+    } {
         listed.push(Listed {
             state: health::word(&cluster.name).await?,
             nodes: cluster.nodes().len(),
@@ -145,8 +151,11 @@ pub async fn profiles(output: Output) -> anyhow::Result<()> {
             name: cluster.name,
         });
     }
-    // Root's clusters don't keep a user from listing their own.
-    let are_hidden = !listed.is_empty() && profile::is_hidden(DEFAULT_PROFILE);
+    // Only root may list root's clusters.
+    let are_hidden = profile::is_hidden(DEFAULT_PROFILE);
+    if are_hidden && is_for_person() {
+        eprintln!("`sudo trireme profile list` lists the clusters of root");
+    }
     let profiles = if are_hidden { Vec::new() } else { profile::list()? };
     for profile in profiles
         .into_iter()
@@ -155,7 +164,7 @@ pub async fn profiles(output: Output) -> anyhow::Result<()> {
         listed.push(Listed {
             state: health::word(&profile.name).await?,
             nodes: profile.with_runtime().count(),
-            server: format!("https://{}", profile.api_address()),
+            server: format!("https://{}", enclosure::api_address(&profile)),
             name: profile.name,
         });
     }
@@ -163,7 +172,7 @@ pub async fn profiles(output: Output) -> anyhow::Result<()> {
     match output {
         Output::Json => print_json(&listed)?,
         Output::Text if is_for_person() => {
-            let row = |one: Listed| [one.name, one.state.to_owned(), one.nodes.to_string(), one.server];
+            let row = |one: Listed| [one.name, one.state, one.nodes.to_string(), one.server];
             print!(
                 "{}",
                 table(

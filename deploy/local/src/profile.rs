@@ -41,7 +41,8 @@ const FOUNDED: u32 = 2;
 const PLACED: u32 = 3;
 /// The format version of profiles with simulated nodes. Earlier releases would leave their processes running.
 const SIMULATING: u32 = 4;
-/// The format version of profiles with API faults or a size for their nodes. Earlier releases would drop both.
+/// The format version of profiles with API faults, volume disks or a size for their nodes. Earlier releases would drop
+/// them.
 const FORMAT: u32 = 5;
 /// The maximum number of local clusters. Each takes one slot, which is a /24 subnet of 10.200.0.0/16.
 const SLOTS: u8 = 255;
@@ -338,7 +339,7 @@ impl Profile {
         if !self.simulators.is_empty() || self.large_pod_range {
             stored.version = SIMULATING;
         }
-        if self.api_faults || !self.node_size.is_unlimited() {
+        if self.api_faults || self.volume_disk_mib.is_some() || !self.node_size.is_unlimited() {
             stored.version = FORMAT;
         }
         Ok(state::file(&self.name).save(&stored)?)
@@ -608,6 +609,14 @@ pub(crate) fn of_context(context: &str) -> Option<&str> {
 /// Name of the network namespace of a profile's switch.
 pub fn lan_namespace(name: &str) -> String {
     format!("trireme-{name}-lan")
+}
+
+/// Returns the directory for the clusters that are the user's own: `$XDG_STATE_HOME/trireme`.
+pub fn user_state() -> anyhow::Result<PathBuf> {
+    let absolute = |name| Some(PathBuf::from(std::env::var_os(name)?)).filter(|path| path.is_absolute());
+    let home = absolute("XDG_STATE_HOME").or_else(|| Some(absolute("HOME")?.join(".local/state")));
+    let home = home.context("neither XDG_STATE_HOME nor HOME is an absolute path")?;
+    Ok(home.join("trireme"))
 }
 
 /// Whether the current user lacks permission to read the profile's files.

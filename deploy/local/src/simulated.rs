@@ -142,13 +142,5 @@ fn directory(name: &str) -> anyhow::Result<PathBuf> {
 }
 
 fn root() -> anyhow::Result<PathBuf> {
-    let variable = |name| {
-        std::env::var_os(name)
-            .map(PathBuf::from)
-            .filter(|path| path.is_absolute())
-    };
-    let state = variable("XDG_STATE_HOME").or_else(|| Some(variable("HOME")?.join(".local/state")));
-    Ok(state
-        .context("neither XDG_STATE_HOME nor HOME is an absolute path")?
-        .join("trireme/simulated"))
+    Ok(profile::user_state()?.join("simulated"))
 }

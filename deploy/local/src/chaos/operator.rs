@@ -8,11 +8,11 @@ mod process;
 mod session;
 mod trial;
 
-use super::interrupts::Interrupts;
 use super::reports::{self, FAILED_SCENARIO, SHRUNK_SCENARIO};
 use super::say;
 use crate::access;
 use crate::cli::chaos::Operator;
+use crate::interrupts::Interrupts;
 use accounts::Accounts;
 use anyhow::{Context as _, anyhow, bail};
 use chaos_engine::operator::{
@@ -93,12 +93,12 @@ pub async fn test(options: &Operator) -> anyhow::Result<Verdict> {
     let ended = tokio::select! {
         ended = testing => ended,
         ended = session.serve(notices, &process) => ended,
-        () = interrupts.next() => Err(anyhow!("the test was interrupted")),
+        _ = interrupts.next() => Err(anyhow!("the test was interrupted")),
     };
     // The session has ended with its notices, and so have all faults.
     let cleaned = tokio::select! {
         cleaned = async { bench.clean_up().await.and(accounts.delete().await) } => cleaned,
-        () = interrupts.next() => Ok(()),
+        _ = interrupts.next() => Ok(()),
     };
     if let Err(error) = cleaned {
         say(&explain(&error));

@@ -5,7 +5,6 @@
 //! - A run holds the cluster's lock, so no other command changes the cluster meanwhile.
 
 use super::check::{self, Check};
-use super::interrupts::Interrupts;
 use super::machines::{self, Machines};
 use super::oracles::Oracles;
 use super::probe::Probe;
@@ -15,6 +14,7 @@ use super::writes::{LABEL, Writes};
 use super::{namespaces, problems, say};
 use crate::cli::chaos::Run;
 use crate::cluster::{Cluster, fault};
+use crate::interrupts::Interrupts;
 use crate::profile;
 use anyhow::{Context as _, anyhow, bail, ensure};
 use chaos_engine::{
@@ -118,7 +118,7 @@ async fn reduce(options: &Run, failed: &Report, interrupts: &mut Interrupts) -> 
             shell.env("TRIREME_PROFILE", name);
             tokio::select! {
                 reset = check::run(shell, RESET_PATIENCE) => reset.map_err(|error| anyhow!("--reset has failed: {error}"))?,
-                () = interrupts.next() => bail!("it was interrupted"),
+                _ = interrupts.next() => bail!("it was interrupted"),
             }
         }
         let (_guard, cluster) = (profile::lock(name)?, Cluster::open(name)?);
@@ -171,7 +171,7 @@ async fn execute(
     };
     let (application, writes, namespace) = tokio::select! {
         prepared = preparing => prepared?,
-        () = interrupts.next() => bail!("the run was interrupted"),
+        _ = interrupts.next() => bail!("the run was interrupted"),
     };
 
     let (setting, journal) = (
@@ -192,7 +192,7 @@ async fn execute(
     let mut reason = "";
     let interrupt = async {
         reason = tokio::select! {
-            () = interrupts.next() => "the run was interrupted",
+            _ = interrupts.next() => "the run was interrupted",
             _ = observers.join_next() => "an observer has crashed",
             () = keep_pods_known(plan, &machines) => "an observer has ended",
         };
@@ -233,7 +233,7 @@ async fn execute(
     let durability;
     (durability, record.findings) = tokio::select! {
         checked = checking => checked,
-        () = interrupts.next() => (Durability::Unchecked("the check was interrupted".to_owned()), Vec::new()),
+        _ = interrupts.next() => (Durability::Unchecked("the check was interrupted".to_owned()), Vec::new()),
     };
     let report = Report::new(setting, &layout, record, &durability, cut_short.as_deref());
     say(&format!("\n{report}"));

@@ -5,7 +5,7 @@
 use super::Config;
 use crate::cli::Cli;
 use crate::profile::{self, Profile};
-use crate::simulated;
+use crate::{enclosure, simulated};
 use anyhow::{Context as _, bail};
 use clap::parser::ValueSource;
 use clap::{ArgMatches, CommandFactory as _};
@@ -70,7 +70,7 @@ pub fn expand(mut arguments: Vec<OsString>) -> anyhow::Result<Vec<OsString>> {
         return Ok(arguments);
     };
     let name = given.get_one::<String>("profile");
-    if name.is_none_or(|name| !is_new(name)) {
+    if !name.is_some_and(|name| is_new(name)) {
         return Ok(arguments);
     }
     let Ok(path) = path() else {
@@ -87,7 +87,8 @@ pub fn expand(mut arguments: Vec<OsString>) -> anyhow::Result<Vec<OsString>> {
 }
 
 fn is_new(name: &str) -> bool {
-    !simulated::exists(name) && (profile::is_hidden(name) || matches!(Profile::load(name), Ok(None)))
+    let is_of_user = simulated::exists(name) || enclosure::exists(name);
+    !is_of_user && (profile::is_hidden(name) || matches!(Profile::load(name), Ok(None)))
 }
 
 fn is_given(up: &clap::Command, given: &ArgMatches, flag: &str) -> bool {

@@ -1,9 +1,10 @@
-//! Catches the signals that would otherwise terminate this process while faults are active.
+//! Catches the signals that would otherwise terminate this process, such as while faults are active.
 
 use anyhow::Context as _;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 pub struct Interrupts {
+    kinds: Vec<SignalKind>,
     signals: Vec<Signal>,
     has_come: bool,
 }
@@ -17,16 +18,19 @@ impl Interrupts {
         ];
         // Under `nohup`, keep ignoring SIGHUP, so that the run continues without its terminal.
         kinds.extend((!ignores_hangup()).then(SignalKind::hangup));
-        let signals: std::io::Result<Vec<Signal>> = kinds.into_iter().map(signal).collect();
+        let signals: std::io::Result<Vec<Signal>> = kinds.iter().copied().map(signal).collect();
         Ok(Self {
             signals: signals.context("failed to install the signal handlers")?,
+            kinds,
             has_come: false,
         })
     }
 
-    pub async fn next(&mut self) {
-        futures::future::select_all(self.signals.iter_mut().map(|signal| Box::pin(signal.recv()))).await;
+    pub async fn next(&mut self) -> SignalKind {
+        let all = self.signals.iter_mut().map(|signal| Box::pin(signal.recv()));
+        let (_, index, _) = futures::future::select_all(all).await;
         self.has_come = true;
+        self.kinds[index]
     }
 
     /// Whether [`Self::next`] has ever returned.
