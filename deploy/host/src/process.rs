@@ -78,6 +78,7 @@ impl Identity {
 /// The fields of `/proc/PID/stat` that this module uses (proc_pid_stat(5)).
 struct Stat {
     parent: i32,
+    group: u32,
     start_time: u64,
     /// Whether all threads have exited, but the process hasn't been reaped yet.
     ended: bool,
@@ -99,9 +100,18 @@ impl Stat {
             ended: matches!(state, "Z" | "X") && threads <= 1,
             stopped: state == "T",
             parent: fields.get(1)?.parse().ok()?,
+            // A process that is being reaped has -1.
+            group: fields.get(2)?.parse().unwrap_or(0),
             start_time: fields.get(19)?.parse().ok()?,
         })
     }
+}
+
+/// Whether a process of this process group is still running.
+pub fn is_group_alive(group: u32) -> bool {
+    pids()
+        .filter_map(Stat::read)
+        .any(|stat| stat.group == group && !stat.ended)
 }
 
 /// How to start a process.

@@ -15,7 +15,7 @@ mod run;
 mod work;
 mod writes;
 
-use crate::cli::chaos::Command;
+use crate::cli::chaos::{Command, NO_VERDICT};
 use anyhow::Context as _;
 use chaos_engine::Verdict;
 use std::io::Write as _;
@@ -24,8 +24,6 @@ use std::time::Duration;
 use trireme_host::output::explain;
 
 const FAILED: u8 = 1;
-/// The exit code when the run couldn't start or ended early. Invalid flags give the same code.
-const NO_VERDICT: u8 = 2;
 
 /// Runs a chaos test, prints any error, and returns the exit code.
 pub fn run(command: Command) -> ExitCode {

@@ -575,9 +575,8 @@ pub async fn delete(name: &str) -> anyhow::Result<()> {
     for machine in cluster.profile.machines() {
         cluster.forget_machine(machine)?;
     }
-    for path in kubeconfig::paths()? {
-        kubeconfig::remove(&path, &cluster.profile.context())?;
-    }
+    let address = crate::enclosure::api_address(&cluster.profile);
+    context::remove(name, &address, &Pki::new(&cluster.profile.pki()))?;
     for path in cluster.profile.remove()? {
         println!("  kept {}", path.display());
     }

@@ -76,7 +76,13 @@ fn needing_machines(command: &Command) -> Option<String> {
         | Command::Node(Node::Add { selected } | Node::Delete { selected, .. }) => selected,
         Command::Node(Node::Stop(node) | Node::Start(node)) => &node.selected,
         Command::Service(service) => &service.selected,
-        Command::Fault(Fault::Kill(on) | Fault::Pause(on) | Fault::FullDisk(on)) => &on.selected,
+        Command::Fault(
+            Fault::Kill(on)
+            | Fault::Pause(on)
+            | Fault::FullDisk(on)
+            | Fault::HungDisk(on)
+            | Fault::PowerCut(on),
+        ) => &on.selected,
         Command::Fault(Fault::SlowDisk(slow)) => &slow.machines.selected,
         Command::Fault(Fault::Cut(links)) => &links.selected,
         Command::Fault(Fault::Slow(slow)) => &slow.links.selected,

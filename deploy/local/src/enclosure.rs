@@ -41,6 +41,7 @@ use std::io::{self, Seek as _, Write as _};
 use std::os::fd::AsFd as _;
 use std::path::PathBuf;
 use std::process::ExitCode;
+use trireme_host::output::explain;
 use trireme_host::runtime::single_threaded;
 use trireme_machines::doctor;
 
@@ -74,6 +75,17 @@ pub fn run(command: &Command) -> anyhow::Result<()> {
 
 /// Runs the command in its cluster's enclosure, and returns its exit code. Returns `None` if it is to run here.
 pub fn divert(invocation: &Invocation) -> anyhow::Result<Option<ExitCode>> {
+    match run_inside(invocation) {
+        // The usual exit code of an error would be a verdict.
+        Err(error) if invocation.is(&["chaos"]) => {
+            eprintln!("trireme: {}", explain(&error));
+            Ok(Some(ExitCode::from(crate::cli::chaos::NO_VERDICT)))
+        }
+        diverted => diverted,
+    }
+}
+
+fn run_inside(invocation: &Invocation) -> anyhow::Result<Option<ExitCode>> {
     if is_inside() {
         ensure!(
             !(invocation.has_disks && doctor::is_rootless()),
@@ -104,7 +116,7 @@ pub fn divert(invocation: &Invocation) -> anyhow::Result<Option<ExitCode>> {
 
 /// Whether this user has an enclosure for the cluster.
 pub(crate) fn exists(name: &str) -> bool {
-    matches!(Enclosure::find(name), Ok(Some(_)))
+    !matches!(Enclosure::find(name), Ok(None))
 }
 
 /// Returns `host:port` of the API for the user's kubeconfig. In an enclosure, it works on both sides.

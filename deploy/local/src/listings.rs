@@ -145,7 +145,7 @@ pub async fn profiles(output: Output) -> anyhow::Result<()> {
         Vec::new()
     } {
         listed.push(Listed {
-            state: health::word(&cluster.name).await?,
+            state: health::word(&cluster.name).await?.to_owned(),
             nodes: cluster.nodes().len(),
             server: format!("https://{}", cluster.api_address()),
             name: cluster.name,
@@ -162,7 +162,7 @@ pub async fn profiles(output: Output) -> anyhow::Result<()> {
         .filter(|profile| !simulated::exists(&profile.name))
     {
         listed.push(Listed {
-            state: health::word(&profile.name).await?,
+            state: health::word(&profile.name).await?.to_owned(),
             nodes: profile.with_runtime().count(),
             server: format!("https://{}", enclosure::api_address(&profile)),
             name: profile.name,

@@ -196,8 +196,7 @@ pub fn run(command: Command) -> anyhow::Result<()> {
         Command::DockerEnv(_) => engine::docker_env(),
         Command::Tunnel => {
             println!(
-                "no tunnel is needed: this machine reaches the nodes directly; `trireme service NAME --url` prints where a \
-                 Service answers"
+                "no tunnel is needed: `trireme service NAME --url` prints where this machine reaches a Service"
             );
             Ok(())
         }

@@ -616,7 +616,12 @@ pub fn user_state() -> anyhow::Result<PathBuf> {
     let absolute = |name| Some(PathBuf::from(std::env::var_os(name)?)).filter(|path| path.is_absolute());
     let home = absolute("XDG_STATE_HOME").or_else(|| Some(absolute("HOME")?.join(".local/state")));
     let home = home.context("neither XDG_STATE_HOME nor HOME is an absolute path")?;
-    Ok(home.join("trireme"))
+    let state = home.join("trireme");
+    // With `sudo --preserve-env`, root has the user's variables, but means its own clusters.
+    let is_foreign =
+        rustix::fs::stat(&state).is_ok_and(|found| found.st_uid != rustix::process::geteuid().as_raw());
+    ensure!(!is_foreign, "{} belongs to another user", state.display());
+    Ok(state)
 }
 
 /// Whether the current user lacks permission to read the profile's files.

@@ -10,7 +10,7 @@ pub use lifecycle::{delete, serve, stop, up};
 
 use crate::profile::{self, Guard};
 use crate::shelf::Shelf;
-use anyhow::{Context as _, ensure};
+use anyhow::ensure;
 use kubeclient::Credentials;
 use settings::Settings;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -99,7 +99,7 @@ impl Cluster {
         crate::context::write(&self.name, &self.api_address().to_string(), &self.pki())
     }
 
-    fn pki(&self) -> Pki {
+    pub(crate) fn pki(&self) -> Pki {
         Pki::new(&self.directory.join(PKI))
     }
 }

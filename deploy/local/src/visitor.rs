@@ -42,6 +42,11 @@ impl UserAccess {
             };
             format!("your kubeconfig has no cluster `{name}`; {remedy}")
         })?;
+        // An enclosure is reached only through its relay.
+        anyhow::ensure!(
+            enclosure.is_none() || entry.server.starts_with("127.0.0.1:"),
+            crate::context::taken(name)
+        );
         Ok(Some(Self {
             name: name.to_owned(),
             context,

@@ -3,14 +3,14 @@
 use crate::profile::Profile;
 use anyhow::bail;
 use chaos_engine::{Journal, SeriesId, Source};
-use rustix::process::{Pid, Signal, getpgid, kill_process_group};
+use rustix::process::{Pid, Signal, kill_process_group};
 use std::fmt;
 use std::process::Stdio;
 use std::time::Duration;
 use tokio::io::AsyncReadExt as _;
 use tokio::process::{Child, ChildStderr, Command};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
-use trireme_host::process::{Identity, pids};
+use trireme_host::process::is_group_alive;
 
 /// The minimum time from the start of one run to the start of the next.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -153,12 +153,7 @@ impl Group {
     /// signalled as its group.
     pub async fn ended(&mut self) {
         let Some(leader) = self.0.id() else { return };
-        let is_member = |pid: i32| {
-            let group = Pid::from_raw(pid).and_then(|pid| getpgid(Some(pid)).ok());
-            group.is_some_and(|group| group.as_raw_nonzero().get().unsigned_abs() == leader)
-                && Identity::of(pid).is_some()
-        };
-        while pids().any(is_member) {
+        while is_group_alive(leader) {
             sleep(Duration::from_millis(20)).await;
         }
         let _reaped = self.0.wait().await;

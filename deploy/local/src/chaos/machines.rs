@@ -15,8 +15,8 @@ use kube::Api;
 use parking_lot::Mutex;
 use std::cell::{OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
 use std::net::Ipv4Addr;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -54,7 +54,8 @@ pub fn layout(profile: &Profile) -> Layout {
         .is_none()
         .then_some(NO_OWN_DISKS);
     let no_throttle = Throttle::find().is_none().then_some(Throttle::MISSING);
-    let no_tap = (!Path::new("/dev/net/tun").exists()).then_some("this machine has no /dev/net/tun");
+    let tap = File::options().read(true).write(true).open("/dev/net/tun");
+    let no_tap = tap.is_err().then_some("/dev/net/tun can't be opened");
     let impossible = [
         (Kind::Wipe, Some("local clusters don't support wiping a disk")),
         (Kind::FullDisk, none_at_all),

@@ -46,6 +46,8 @@ pub struct Oracles {
 #[derive(Default)]
 struct Census {
     counts: usize,
+    /// The most pods that one count has found.
+    most: usize,
     breach: Option<Breach>,
 }
 
@@ -169,12 +171,16 @@ impl Oracles {
                     ))
                 },
             ),
-            finding("no pod runs twice", &|_| {
-                census
-                    .breach
-                    .clone()
-                    .map_or_else(|| Ok(format!("counted {} times", census.counts)), Err)
-            }),
+            Finding {
+                promise: "no pod runs twice",
+                result: match (&census.breach, census.most) {
+                    (Some(breach), _) => Judgement::Broken(breach.to_string()),
+                    (None, 0) => Judgement::Unchecked("failed to find the processes of any pod".to_owned()),
+                    (None, most) => {
+                        Judgement::Kept(format!("up to {most} pods, counted {} times", census.counts))
+                    }
+                },
+            },
         ]
     }
 }
@@ -193,18 +199,18 @@ async fn count_pods(profile: Profile, journal: Journal, census: Arc<Mutex<Census
             .iter()
             .zip(processes)
             .filter(|(_, processes)| !processes.is_empty());
-        running::check(
-            running.map(|((node, sandbox), _)| (*node, sandbox.name.clone())),
-            journal.now(),
-        )
+        let running = Vec::from_iter(running.map(|((node, sandbox), _)| (*node, sandbox.name.clone())));
+        let number = running.len();
+        running::check(running.into_iter(), journal.now()).map(|()| number)
     };
     loop {
         // A count takes time, in which one pod can end and its successor start. So a breach must show twice.
-        let breach = tokio::task::block_in_place(|| count().or_else(|_| count())).err();
+        let counted = tokio::task::block_in_place(|| count().or_else(|_| count()));
         {
             let mut census = census.lock();
             census.counts += 1;
-            census.breach = census.breach.take().or(breach);
+            census.most = census.most.max(*counted.as_ref().unwrap_or(&0));
+            census.breach = census.breach.take().or(counted.err());
         }
         sleep(CENSUS_INTERVAL).await;
     }

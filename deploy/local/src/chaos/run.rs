@@ -44,8 +44,9 @@ const REPORTS: [&str; 3] = ["report.html", "report.json", "junit.xml"];
 
 /// Runs the chaos test. Returns `None` for a dry run, which has no verdict.
 pub async fn test(options: &Run) -> anyhow::Result<Option<Verdict>> {
-    sudo::require_root()?;
     let name = &options.selected.profile;
+    crate::simulated::refuse(name)?;
+    sudo::require_root()?;
     let guard = (!options.dry_run).then(|| profile::lock(name)).transpose()?;
     let cluster = Cluster::open(name)?;
     let (plan, source) = plan(options, &machines::layout(&cluster.profile))?;

@@ -10,6 +10,9 @@ use kuberules::names::{is_dns1123_label, is_dns1123_subdomain};
 use std::path::PathBuf;
 use std::time::Duration;
 
+/// The exit code when the run couldn't start or ended early. Invalid flags give the same code.
+pub const NO_VERDICT: u8 = 2;
+
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Inject a series of faults and judge the outcome; exits with 0 if passed, 1 if failed, 2 without a verdict

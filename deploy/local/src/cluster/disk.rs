@@ -12,6 +12,7 @@ use disk::is_mount_point;
 use rustix::fs::{FallocateFlags, fallocate, major, minor};
 use rustix::io::Errno;
 use std::fs::{self, File};
+use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -112,6 +113,7 @@ impl<'a> Disk<'a> {
     /// Fails if the disk isn't mounted, or on any I/O error other than running out of space.
     pub fn fill(&self) -> anyhow::Result<()> {
         self.ensure_mounted()?;
+        ensure!(!self.is_frozen(), "failed to fill the disk, because it hangs");
         let filler = File::options().create(true).append(true).open(self.filler())?;
         let mut piece = u64::from(self.mebibytes) << 20;
         while piece >= BLOCK_BYTES {
@@ -132,13 +134,12 @@ impl<'a> Disk<'a> {
         self.ensure_mounted()?;
         // The mark comes first, so that no frozen disk is ever without it.
         files::write(&self.frozen(), b"", files::PUBLIC)?;
-        run("fsfreeze", &["--freeze", &self.top.to_string_lossy()]).map(drop)
+        ioctls::ext4::freeze(&File::open(&self.top)?).context("failed to freeze the disk")
     }
 
     pub fn thaw(&self) -> anyhow::Result<()> {
         if self.is_frozen() {
-            // This fails if the command that set the mark was interrupted before the freeze.
-            let _not_frozen = run("fsfreeze", &["--unfreeze", &self.top.to_string_lossy()]);
+            ioctls::ext4::thaw(&File::open(&self.top)?).context("failed to thaw the disk")?;
             files::remove(&self.frozen())?;
         }
         Ok(())
@@ -158,9 +159,15 @@ impl<'a> Disk<'a> {
     }
 
     /// Mounts the disk again after [`Disk::lose_power`], which replays its journal. Its machine's mount namespace must
-    /// be gone.
+    /// be gone. It can be repeated after an interruption.
     pub async fn recover(&self) -> anyhow::Result<()> {
         for point in [&self.data, &self.top] {
+            if point
+                .symlink_metadata()
+                .is_err_and(|error| error.kind() == ErrorKind::NotFound)
+            {
+                continue;
+            }
             disk::mounts::unmount_below(point)?;
             // The namespaces of other machines have copies of the mount. Only removing its directory detaches those.
             fs::remove_dir(point).with_context(|| format!("failed to remove {}", point.display()))?;

@@ -42,14 +42,35 @@ pub async fn kill(profile: &Profile, machine: &str) -> anyhow::Result<()> {
 
 /// Like [`kill`], but the machine's own disks lose what wasn't synced, and its mounts are gone as after a boot.
 pub async fn cut_power(profile: &Profile, name: &str) -> anyhow::Result<()> {
-    let (machine, disks) = (profile.known_machine(name)?, disks(profile, name)?);
+    let disks = disks(profile, name)?;
+    restore_power(profile, name).await?;
     kill(profile, name).await?;
+    files::write(&power_mark(profile, name), b"", files::PUBLIC)?;
     disks.iter().try_for_each(Disk::lose_power)?;
-    machine::remove(profile, machine)?;
-    for disk in &disks {
-        disk.recover().await?;
+    restore_power(profile, name).await
+}
+
+/// Gives a machine its disks and namespaces back after [`cut_power`], also if that was interrupted.
+pub async fn restore_power(profile: &Profile, name: &str) -> anyhow::Result<()> {
+    if lacks_power(profile, name) {
+        let machine = profile.known_machine(name)?;
+        machine::remove(profile, machine)?;
+        for disk in own_disks(profile, name) {
+            disk.recover().await?;
+        }
+        machine::make(profile, machine)?;
+        files::remove(&power_mark(profile, name))?;
     }
-    machine::make(profile, machine)
+    Ok(())
+}
+
+/// Whether a power cut is unfinished. The machine must not start then: it would use the host's directories.
+pub fn lacks_power(profile: &Profile, machine: &str) -> bool {
+    power_mark(profile, machine).exists()
+}
+
+fn power_mark(profile: &Profile, machine: &str) -> PathBuf {
+    profile.run_directory().join(format!("{machine}.power-cut"))
 }
 
 /// Makes the wall clock of a machine's components go ahead by `seconds`. Zero sets it right.
@@ -151,6 +172,7 @@ pub async fn end_all(cluster: &Cluster) -> anyhow::Result<()> {
     let mut healed = set_links_and_rates(cluster, &Links::default()).await;
     healed = healed.and(pods::end_all(&cluster.profile));
     for machine in names(&cluster.profile) {
+        healed = healed.and(restore_power(&cluster.profile, &machine).await);
         healed = healed.and(heal_disk(&cluster.profile, &machine));
         healed = healed.and(shift_clock(&cluster.profile, &machine, 0));
         resume(&cluster.profile, &machine);
@@ -172,6 +194,7 @@ pub fn list(profile: &Profile) -> anyhow::Result<Vec<String>> {
                 .exists()
                 .then(|| format!("the clock of {machine} is wrong")),
         );
+        lines.extend(lacks_power(profile, &machine).then(|| format!("{machine} has no power")));
         for disk in own_disks(profile, &machine) {
             lines.extend(disk.is_frozen().then(|| format!("the disk of {machine} hangs")));
             lines.extend(disk.is_full().then(|| format!("the disk of {machine} is full")));

@@ -240,6 +240,12 @@ impl Cluster {
     /// Starts a machine's process unless it is already running. A new machine joins with `token`.
     pub(super) fn start_machine(&self, machine: &Machine, token: Option<&str>) -> anyhow::Result<()> {
         let profile = &self.profile;
+        anyhow::ensure!(
+            !super::fault::lacks_power(profile, &machine.name),
+            "the power cut of {} is unfinished; run `trireme fault heal -p {}`",
+            machine.name,
+            profile.name
+        );
         if machine.has_runtime() {
             self.give_images(machine)?;
         }

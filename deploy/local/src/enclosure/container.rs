@@ -42,7 +42,8 @@ pub fn plan(enclosure: &mut Enclosure, invocation: &Invocation) -> anyhow::Resul
     ];
     let around = used_files(invocation)?.into_iter().filter_map(|file| {
         let directory = file.ancestors().find(|directory| directory.is_dir())?;
-        Some(directory.to_owned())
+        let is_plain = !directory.iter().any(|part| part == "..");
+        is_plain.then(|| directory.to_owned())
     });
     let wanted = usual.into_iter().flatten().filter(|directory| directory.is_dir());
     record.shared = shareable(wanted.chain(around).collect());
@@ -51,6 +52,11 @@ pub fn plan(enclosure: &mut Enclosure, invocation: &Invocation) -> anyhow::Resul
 
 /// Checks that the container sees the files of a command.
 pub fn admit(enclosure: &Enclosure, invocation: &Invocation) -> anyhow::Result<()> {
+    ensure!(
+        !invocation.is(&["upgrade"]),
+        "cluster `{}` runs the release of its image; load the new image, then run `trireme stop` and `trireme start`",
+        enclosure.name
+    );
     let shared = &enclosure.record.shared;
     for file in used_files(invocation)? {
         ensure!(
@@ -69,9 +75,8 @@ pub fn admit(enclosure: &Enclosure, invocation: &Invocation) -> anyhow::Result<(
 }
 
 fn used_files(invocation: &Invocation) -> anyhow::Result<Vec<PathBuf>> {
-    let named = invocation.paths.iter().filter(|path| *path != Path::new("-"));
-    let files = kubeconfig::paths()?.into_iter().chain(named.cloned());
-    files.map(|file| Ok(std::path::absolute(file)?)).collect()
+    let kubeconfigs = kubeconfig::paths()?.into_iter().map(std::path::absolute);
+    Ok([kubeconfigs.collect::<Result<_, _>>()?, invocation.files()?].concat())
 }
 
 /// Leaves out the directories that the container needs for itself, and those inside of others.

@@ -5,7 +5,7 @@
 use crate::cli::minikube::Driver;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Command};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 #[derive(Debug, Default)]
 pub struct Invocation {
@@ -50,6 +50,17 @@ impl Invocation {
             "pki" => self.names_keys = is_given,
             "driver" => self.driver = value(matches, id),
             "store_disk" | "volume_disk" => self.has_disks |= is_given,
+            // One side of `cp` is on this machine: the source, unless that is `NODE:/PATH`.
+            "target" if self.is(&["cp"]) => {
+                let sides = ["source", "target"].map(|id| value::<String>(matches, id));
+                let own = sides.into_iter().flatten().find(|side| !side.contains(":/"));
+                self.paths.extend(own.map(PathBuf::from));
+            }
+            "directories" if self.is(&["mount"]) => {
+                let given = value::<String>(matches, id).unwrap_or_default();
+                self.paths
+                    .extend(given.rsplit_once(':').map(|(source, _)| source.into()));
+            }
             "report" if value(matches, "dry_run") != Some(true) => self.report = value(matches, id),
             _ => {}
         }
@@ -57,6 +68,21 @@ impl Invocation {
             let of_user = paths.filter(|path| is_given || path.is_relative());
             self.paths.extend(of_user.cloned());
         }
+    }
+
+    /// Returns the absolute paths of the command's files: as given, and with the links and `..` of their directories resolved.
+    pub(super) fn files(&self) -> std::io::Result<Vec<PathBuf>> {
+        let named = self.paths.iter().filter(|path| *path != Path::new("-"));
+        let resolve = |path: &PathBuf| {
+            let path = std::path::absolute(path)?;
+            let resolved = path
+                .ancestors()
+                .skip(1)
+                .find_map(|known| Some(known.canonicalize().ok()?.join(path.strip_prefix(known).ok()?)));
+            Ok([Some(path), resolved])
+        };
+        let pairs: std::io::Result<Vec<_>> = named.map(resolve).collect();
+        Ok(pairs?.into_iter().flatten().flatten().collect())
     }
 
     pub(super) fn is(&self, words: &[&str]) -> bool {

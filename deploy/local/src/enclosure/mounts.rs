@@ -46,6 +46,17 @@ pub fn make(directory: &Path) -> anyhow::Result<()> {
     fs::write(RESOLV_CONF, NAME_SERVER).with_context(|| format!("failed to write {RESOLV_CONF}"))
 }
 
+/// Checks that a new file of a command would outlive the enclosure.
+pub fn admit(file: &Path) -> anyhow::Result<()> {
+    let known = file.ancestors().find(|path| path.exists());
+    anyhow::ensure!(
+        !known.is_some_and(|known| COVERED.iter().any(|covered| known == Path::new(covered))),
+        "a cluster without root can't use {}; choose another directory",
+        file.display()
+    );
+    Ok(())
+}
+
 /// Shows the delegated cgroup as the root, and leaves it, so that its children can have controllers.
 pub fn make_cgroups() -> io::Result<()> {
     let root = Path::new("/sys/fs/cgroup");

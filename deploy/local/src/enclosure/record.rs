@@ -1,7 +1,7 @@
 //! An enclosure's directory, `$XDG_STATE_HOME/trireme/enclosures/NAME`, and the record in it.
 
 use crate::profile;
-use anyhow::{Context as _, ensure};
+use anyhow::ensure;
 use disk::Checkpoint;
 use kuberules::names::is_dns1123_label;
 use serde::{Deserialize, Serialize};
@@ -82,7 +82,6 @@ impl Enclosure {
             return Ok(None);
         };
         let directory = root.join(name);
-        // With `sudo --preserve-env`, root has the user's variables, but means its own clusters.
         if !is_own(&directory) {
             return Ok(None);
         }
@@ -109,7 +108,8 @@ impl Enclosure {
         let entries = files::entries(&root)?;
         let names = entries.iter().filter_map(|entry| entry.file_name()?.to_str());
         Ok(names
-            .filter(|name| super::exists(name))
+            // A damaged record must show in a listing.
+            .filter(|name| !matches!(Self::find(name), Ok(None)))
             .map(str::to_owned)
             .collect())
     }

@@ -43,7 +43,12 @@ enum Existing {
 }
 
 pub fn of(invocation: &Invocation) -> anyhow::Result<Route> {
-    let Some(name) = selected(invocation, || Path::new("/etc/trireme/admin.conf").exists()) else {
+    let current = invocation
+        .is(&["chaos", "operator"])
+        .then(current_cluster)
+        .flatten();
+    let is_server = || Path::new("/etc/trireme/admin.conf").exists();
+    let Some(name) = selected(invocation, current.as_deref(), is_server) else {
         return Ok(Route::Here);
     };
     let existing = match Enclosure::find(name)? {
@@ -56,15 +61,26 @@ pub fn of(invocation: &Invocation) -> anyhow::Result<Route> {
 }
 
 /// Returns the local cluster that the command would work on from inside.
-fn selected(invocation: &Invocation, is_server: impl Fn() -> bool) -> Option<&str> {
+fn selected<'a>(
+    invocation: &'a Invocation,
+    current: Option<&'a str>,
+    is_server: impl Fn() -> bool,
+) -> Option<&'a str> {
     let stays = OUTSIDE.iter().any(|words| invocation.is(words));
     if !invocation.takes_profile || invocation.names_other_cluster || stays {
         return None;
     }
-    // Without a name, `why` asks kubectl's current cluster.
-    let has_default = || !invocation.is(&["why"]) && !invocation.names_keys && !is_server();
-    let name = invocation.profile.as_deref();
+    // Without a name, these commands use kubectl's current cluster.
+    let follows_kubectl = invocation.is(&["why"]) || invocation.is(&["chaos", "operator"]);
+    let has_default = || !follows_kubectl && !invocation.names_keys && !is_server();
+    let name = invocation.profile.as_deref().or(current);
     name.or_else(|| has_default().then_some(DEFAULT_PROFILE))
+}
+
+/// Returns the local cluster of kubectl's current context.
+fn current_cluster() -> Option<String> {
+    let selection = kubeconfig::select(None, None).ok()??;
+    profile::of_context(&selection.context).map(str::to_owned)
 }
 
 fn decide(invocation: &Invocation, name: &str, existing: Existing, is_root: bool) -> anyhow::Result<Route> {
@@ -131,9 +147,10 @@ mod tests {
             ("image ls -p a", false, Some("a")),
             ("image load -p a f", false, None),
             ("service web", false, None),
+            ("chaos operator --user u --step s", false, None),
             ("profile list", false, None),
         ] {
-            assert_eq!(selected(&typed(line), || is_server), name, "{line}");
+            assert_eq!(selected(&typed(line), None, || is_server), name, "{line}");
         }
     }
 

@@ -6,7 +6,7 @@
 use super::invocation::Invocation;
 use super::record::{self, Enclosure, HOLDER, KEEPER, Kind};
 use super::wire::{self, Contents, Greeting, Job, ToHolder, ToKeeper};
-use super::{INSIDE, container, keeper, namespaces};
+use super::{INSIDE, container, keeper, mounts, namespaces};
 use crate::interrupts::Interrupts;
 use anyhow::{Context as _, bail};
 use rustix::fs::{FlockOperation, flock};
@@ -134,6 +134,11 @@ fn open(enclosure: &mut Enclosure, invocation: &Invocation) -> anyhow::Result<()
             container::plan(enclosure, invocation)?;
         }
         container::admit(enclosure, invocation)?;
+    } else {
+        invocation
+            .files()?
+            .iter()
+            .try_for_each(|file| mounts::admit(file))?;
     }
     if is_open {
         return Ok(());

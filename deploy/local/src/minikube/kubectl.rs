@@ -15,7 +15,7 @@ use std::process::Command;
 pub fn run(options: &Kubectl) -> anyhow::Result<()> {
     let name = &options.selected.profile;
     if let Some(cluster) = simulated::Cluster::find(name)? {
-        cluster.entry()?;
+        crate::context::ensure_own(name, &cluster.entry()?.server, &cluster.pki())?;
     } else if let Some(visitor) = UserAccess::of(name)? {
         visitor.ensure_started()?;
     } else {

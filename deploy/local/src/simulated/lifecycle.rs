@@ -13,6 +13,7 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::api::{Api, ListParams, Patch, PatchParams};
 use kuberules::status::node_readiness;
 use serde_json::json;
+use std::fs::File;
 use std::path::Path;
 use std::time::Duration;
 use support::Random;
@@ -61,9 +62,7 @@ pub async fn delete(name: &str) -> anyhow::Result<()> {
     let _guard = lock(name)?;
     let cluster = Cluster::open(name)?;
     cluster.rest().await?;
-    for path in kubeconfig::paths()? {
-        kubeconfig::remove(&path, &profile::context(name))?;
-    }
+    crate::context::remove(name, &cluster.api_address().to_string(), &cluster.pki())?;
     cluster.shelf().remove_all()?;
     for entry in ENTRIES {
         files::remove_tree(&cluster.directory.join(entry))?;
@@ -85,6 +84,7 @@ pub fn serve(directory: &Path) -> anyhow::Result<()> {
         directory: directory.to_owned(),
         settings: Settings::read(&directory.join(settings::FILE))?,
     };
+    let _serving = cluster.lock_for_serving()?;
     let size = cluster.settings.node_size;
     let process = SimulatedCluster {
         pki: directory.join(PKI),
@@ -125,6 +125,26 @@ impl Cluster {
         files::private_directory(&self.directory)
     }
 
+    /// The process has this lock while it runs. Unlike its id, the lock also shows in other PID namespaces.
+    fn lock_for_serving(&self) -> anyhow::Result<File> {
+        files::private_directory(&self.directory.join(RUN))?;
+        let directory = File::open(self.directory.join(RUN))?;
+        directory.try_lock().with_context(|| {
+            format!(
+                "cluster `{}` runs outside of this container; run the command there",
+                self.name
+            )
+        })?;
+        Ok(directory)
+    }
+
+    async fn stop_within(&self, patience: Duration) -> anyhow::Result<()> {
+        if self.process().is_none() {
+            self.lock_for_serving()?;
+        }
+        self.processes().stop(PROCESS, patience).await
+    }
+
     /// Starts the process unless it runs, and waits until the cluster is ready.
     async fn launch(&mut self) -> anyhow::Result<()> {
         let steps = Steps::begin_quietly(&format!("starting simulated cluster `{}`", self.name));
@@ -158,6 +178,7 @@ impl Cluster {
 
     /// Returns the API server's port, which must stay reserved until the server listens.
     fn start(&mut self, now: Timestamp) -> anyhow::Result<Reservation> {
+        self.lock_for_serving()?;
         let port = Reservation::preferring(self.settings.port)?;
         self.settings.port = port.address.port();
         self.settings.save(&self.directory)?;
@@ -229,11 +250,11 @@ impl Subject for Cluster {
     }
 
     async fn rest(&self) -> anyhow::Result<()> {
-        self.processes().stop(PROCESS, STOP_PATIENCE).await
+        self.stop_within(STOP_PATIENCE).await
     }
 
     async fn abandon(&self) -> anyhow::Result<()> {
-        self.processes().stop(PROCESS, Duration::ZERO).await
+        self.stop_within(Duration::ZERO).await
     }
 
     async fn resume(&self) -> anyhow::Result<()> {

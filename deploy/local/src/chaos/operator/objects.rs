@@ -18,6 +18,9 @@ pub struct Written {
     path: String,
     /// The UID, if the trial has created the object.
     created: Option<String>,
+    is_created_by_step: bool,
+    namespace: String,
+    name: String,
 }
 
 /// Returns the objects that the steps of a trial have written so far, or the operator during them.
@@ -44,7 +47,13 @@ pub fn written(trace: &Trace) -> Vec<Written> {
                 resource,
                 path,
                 created: None,
+                is_created_by_step: false,
+                namespace: namespace(request).to_owned(),
+                name: name.clone(),
             });
+            if created.is_some() {
+                object.is_created_by_step = !entry.is_of_operator;
+            }
             object.created = created
                 .map(|created| created.uid.clone())
                 .or(object.created.take());
@@ -75,12 +84,22 @@ pub async fn touch(client: &kube::Client, request: &Request) -> anyhow::Result<(
         .map(drop)
 }
 
-/// Deletes the objects that the trial has created, without waiting for their finalizers. The UIDs protect all others.
-pub async fn remove(client: &kube::Client, objects: &[Written]) -> anyhow::Result<()> {
-    for (path, uid) in objects
-        .iter()
-        .filter_map(|object| Some((&object.path, object.created.as_ref()?)))
-    {
+/// Deletes the trial's objects, without waiting for their finalizers. Returns the paths of the other objects that the
+/// operator has created, because it may also serve others.
+pub async fn remove(
+    client: &kube::Client,
+    objects: &[Written],
+    namespace: &str,
+) -> anyhow::Result<Vec<String>> {
+    let mut created = Vec::new();
+    for object in objects {
+        let Some(uid) = &object.created else { continue };
+        let found = send(client, Method::GET, &object.path, &Value::Null).await?;
+        let found = found.filter(|found| found["metadata"]["uid"] == **uid);
+        created.push((object, uid.as_str(), found.map(|found| found.to_string())));
+    }
+    let (own, others) = separate(created, namespace);
+    for (Written { path, .. }, uid, _) in own.into_iter().filter(|(.., text)| text.is_some()) {
         let options = json!({"apiVersion": "v1", "kind": "DeleteOptions", "preconditions": {"uid": uid}});
         let left = send(client, Method::DELETE, path, &options).await?;
         if left.is_some_and(|left| left["metadata"]["finalizers"].is_array()) {
@@ -93,7 +112,31 @@ pub async fn remove(client: &kube::Client, objects: &[Written]) -> anyhow::Resul
             .await?;
         }
     }
-    Ok(())
+    let left = others.into_iter().filter(|(.., text)| text.is_some());
+    Ok(left.map(|(object, ..)| object.path.clone()).collect())
+}
+
+/// An object with its UID, and its text if it still exists.
+type Created<'a> = (&'a Written, &'a str, Option<String>);
+
+/// Returns the trial's objects, and the others. An object is the trial's if a step has created it, if it is in one of the
+/// trial's namespaces, or if it mentions the trial's first namespace or the UID of one of its objects.
+fn separate<'a>(mut others: Vec<Created<'a>>, namespace: &str) -> (Vec<Created<'a>>, Vec<Created<'a>>) {
+    let mut own: Vec<Created<'a>> = Vec::new();
+    loop {
+        let belongs = |(object, _, text): &Created<'_>| {
+            let mentions = |word: &str| text.as_ref().is_some_and(|text| text.contains(word));
+            let is_in = |parent: &Written| parent.resource == "namespaces" && parent.name == object.namespace;
+            object.is_created_by_step
+                || object.namespace == namespace
+                || mentions(namespace)
+                || own.iter().any(|(parent, uid, _)| is_in(parent) || mentions(uid))
+        };
+        match others.iter().position(belongs) {
+            Some(index) => own.push(others.remove(index)),
+            None => return (own, others),
+        }
+    }
 }
 
 /// Returns `None` if the object doesn't exist, or isn't the one that the request means.
@@ -155,4 +198,40 @@ fn path(request: &Request, name: &str) -> String {
         _ => format!("%{byte:02X}"),
     });
     format!("{path}/{}/{}", request.resource, String::from_iter(escaped))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Written, separate};
+
+    #[test]
+    fn what_the_operator_creates_for_others_is_not_the_trials() {
+        let objects = [
+            ("grandchild", "secrets", "prod", false, "owner: uid-child"),
+            ("child", "secrets", "prod", false, "owner: uid-fleet"),
+            ("fleet", "fleets", "trial-7", true, ""),
+            ("labelled", "clusterroles", "", false, "for: trial-7"),
+            ("tenant", "namespaces", "", true, ""),
+            ("quota", "resourcequotas", "tenant", false, ""),
+            ("data", "persistentvolumeclaims", "prod", false, ""),
+            ("replica", "pods", "prod", false, "owner: uid-database"),
+        ]
+        .map(|(name, resource, namespace, is_created_by_step, text)| {
+            let object = Written {
+                resource: resource.to_owned(),
+                path: String::new(),
+                created: None,
+                is_created_by_step,
+                namespace: namespace.to_owned(),
+                name: name.to_owned(),
+            };
+            (object, format!("uid-{name}"), text)
+        });
+        let created = objects
+            .iter()
+            .map(|(object, uid, text)| (object, &**uid, Some((*text).to_owned())));
+        let (_, others) = separate(created.collect(), "trial-7");
+        let names = Vec::from_iter(others.iter().map(|(object, ..)| &*object.name));
+        assert_eq!(names, ["data", "replica"]);
+    }
 }

@@ -195,12 +195,19 @@ async fn kill_pods(
     for (pod, sandbox) in running {
         // The pod must not act on the deletion's SIGTERM, and its container must not be restarted before that deletion.
         sandbox.signal(Signal::STOP);
-        let deleted = match pod.owner_references() {
-            [] => Ok(()),
-            _ => pods::delete(client, &sandbox, DeleteParams::default().grace_period(0)).await,
-        };
-        sandbox.signal(Signal::KILL);
-        deleted?;
+        let doomed = Doomed(sandbox);
+        if !pod.owner_references().is_empty() {
+            pods::delete(client, &doomed.0, DeleteParams::default().grace_period(0)).await?;
+        }
     }
     Ok(())
+}
+
+/// Kills a pod when it is dropped, so that no error or interrupt leaves the pod suspended.
+struct Doomed(crate::cluster::fault::pods::Sandbox);
+
+impl Drop for Doomed {
+    fn drop(&mut self) {
+        self.0.signal(Signal::KILL);
+    }
 }

@@ -268,14 +268,20 @@ impl<'a> Bench<'a> {
         let namespaces: Api<Namespace> = Api::all(self.client.clone());
         let gone = api::wait_for(START_PATIENCE, || async {
             let written = objects::written(self.session.director.borrow().trace());
-            objects::remove(self.client, &written).await?;
+            let kept = objects::remove(self.client, &written, &namespace).await?;
             let left = api::bounded(namespaces.get_opt(&namespace)).await?;
-            Ok(left.map_or(Ok(()), |_| {
+            Ok(left.map_or(Ok(kept), |_| {
                 Err(format!("`trireme why namespace/{namespace}` says what is left"))
             }))
         });
-        gone.await
+        let kept = gone
+            .await
             .with_context(|| format!("failed to delete namespace {namespace}"))?;
+        for path in kept {
+            crate::chaos::say(&format!(
+                "         kept, because nothing links it to the trial: {path}"
+            ));
+        }
         self.namespace.take();
         Ok(())
     }

@@ -95,6 +95,7 @@ pub async fn run(command: Fault) -> anyhow::Result<()> {
             links.heal(&machines);
             set_links_and_rates(&cluster, &links).await?;
             for machine in machines {
+                fault::restore_power(profile, &machine).await?;
                 fault::heal_disk(profile, &machine)?;
                 fault::shift_clock(profile, &machine, 0)?;
                 fault::revive(&cluster, &machine)?;
