@@ -97,7 +97,12 @@ fn is_interrupted(pod: &Pod, outage: Timestamp) -> bool {
                     .terminated
                     .as_ref()
                     .and_then(|ended| ended.reason.as_deref());
-                started.is_some_and(|time| time.0.as_second() < outage.as_second())
+                let waits_for = state
+                    .waiting
+                    .as_ref()
+                    .and_then(|waiting| waiting.reason.as_deref());
+                waits_for == Some("Interrupted")
+                    || started.is_some_and(|time| time.0.as_second() < outage.as_second())
                     || matches!(ended, Some("Unknown" | "ContainerStatusUnknown"))
             }))
 }
@@ -144,6 +149,7 @@ mod tests {
             ("Running", stopped("2026-01-01T00:00:10Z"), true),
             ("Running", stopped("2026-01-01T00:00:11Z"), false),
             ("Running", unknown.clone(), true),
+            ("Running", json!({"waiting": {"reason": "Interrupted"}}), true),
             ("Failed", unknown, false),
             ("Pending", json!({"waiting": {"reason": "ErrImagePull"}}), false),
         ] {

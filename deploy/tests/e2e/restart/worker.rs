@@ -41,6 +41,8 @@ pub fn start(world: &World) {
 
 pub fn has_resumed(world: &World) {
     notes_become(world, "start hook start");
+    let status = "-o=jsonpath={.status.containerStatuses[0]['ready','restartCount']}";
+    world.kubectl_until(&["get", "pod", "worker", status], |said| said == "true 1");
 }
 
 pub fn returns_to_a_snapshot(world: &World) {

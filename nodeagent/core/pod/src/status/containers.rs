@@ -17,6 +17,7 @@ pub(super) const RESTARTING_ALL: &str = "RestartingAllContainers";
 const REMOVED_FOR_RESTART: &str = "The container is removed because RestartAllContainers in place";
 const LOST: &str =
     "The container could not be located when the pod was deleted.  The container used to be Running";
+const INTERRUPTED: &str = "The container was stopped with its node, and starts again with it";
 const NEVER_ENDED: &str = "The container could not be located when the pod was terminated";
 
 /// The limit for all termination messages of one pod together, in bytes.
@@ -258,6 +259,17 @@ impl Builder<'_> {
         container: &PodContainer,
         latest: &ObservedContainer,
     ) -> Option<(String, String)> {
+        // The API server doesn't let a container of an `OnFailure` pod leave the state `terminated` after an exit with 0.
+        let ends =
+            self.state.cause.is_some() || self.model.is_deleted() || self.model.api_phase_is_terminal();
+        let failure = self
+            .state
+            .containers
+            .get(container.name())
+            .and_then(|tracked| tracked.waiting.as_ref());
+        if self.state.interrupted.contains(&latest.id) && !ends && failure.is_none() {
+            return Some(("Interrupted".to_owned(), INTERRUPTED.to_owned()));
+        }
         if self.state.is_terminating(self.model) {
             return None;
         }

@@ -188,6 +188,10 @@ fn a_suspended_pod_that_restarts_on_failure_goes_on_whatever_its_exit_code() {
             (story.phase(), story.condition("DisruptionTarget")),
             ("Running", "absent")
         );
+        assert_eq!(
+            story.reported("/containerStatuses/0/state/waiting/reason"),
+            "Interrupted"
+        );
         story.state = PodState {
             interrupted: story.state.interrupted.clone(),
             ..PodState::default()
