@@ -148,10 +148,11 @@ impl Processes {
         allow_many_open_files();
         // setsid and nsenter both exec the next program, so the pid stays the same. `ip netns exec` isn't used, because
         // it would also change the mount namespace and hide the cgroups.
-        let child = Command::new("setsid")
-            .arg("nsenter")
-            .args(&launch.entrance)
-            .arg("--")
+        let mut command = Command::new("setsid");
+        if !launch.entrance.is_empty() {
+            command.arg("nsenter").args(&launch.entrance).arg("--");
+        }
+        let child = command
             .arg(launch.program)
             .args(&launch.args)
             .envs(launch.environment.iter().map(|(name, value)| (name, value)))

@@ -1,6 +1,7 @@
 //! Connects to the cluster that a command's flags select.
 
 use crate::cluster::Cluster;
+use crate::simulated;
 use crate::visitor::UserAccess;
 use anyhow::Context as _;
 use kubeclient::Credentials;
@@ -13,6 +14,9 @@ use trireme_machines::cli::{Cluster as Which, Target};
 /// When there is no such cluster, or its keys can't be read.
 pub fn open(target: &Target) -> anyhow::Result<Access> {
     match target.cluster() {
+        Which::Local(profile) if simulated::exists(&profile) => {
+            Access::remote(&simulated::Cluster::open(&profile)?.entry()?)
+        }
         Which::Local(profile) => match UserAccess::of(&profile)? {
             Some(visitor) => visitor.access(),
             None => Cluster::open(&profile)?.access(),
@@ -39,7 +43,9 @@ pub fn as_user(target: &Target, context: Option<&str>) -> anyhow::Result<Selecti
         Which::Any(file) => return Selection::of_file(&file),
         Which::Local(profile) => profile,
     };
-    let access = if let Some(visitor) = UserAccess::of(&profile)? {
+    let access = if let Some(cluster) = simulated::Cluster::find(&profile)? {
+        cluster.entry()?
+    } else if let Some(visitor) = UserAccess::of(&profile)? {
         visitor.ensure_started()?;
         visitor.entry
     } else {
@@ -75,6 +81,12 @@ pub fn with_keys(selection: &Selection, target: &Target) -> anyhow::Result<Acces
         && cluster.profile.api_address() == entry.server
     {
         return cluster.access();
+    }
+    if let Some(name) = crate::profile::of_context(&selection.context)
+        && let Some(cluster) = simulated::Cluster::find(name)?
+        && cluster.api_address().to_string() == entry.server
+    {
+        return Access::remote(&cluster.entry()?);
     }
     Access::remote(entry)
 }

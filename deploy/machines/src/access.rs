@@ -4,7 +4,7 @@ use anyhow::Context as _;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::api::Api;
 use kubeclient::Credentials;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use support::Env;
 use trireme_config::flags::Server;
@@ -17,6 +17,8 @@ use trireme_host::files;
 pub struct Access {
     pub env: Env,
     pub client: kube::Client,
+    /// `host:port` to which `client` connects.
+    server: String,
     ca_pem: String,
     credentials: Credentials,
     /// A server's PKI directory, if there is one on this machine.
@@ -32,7 +34,13 @@ impl Access {
         let (env, pki) = (Env::production(), Pki::new(keys));
         let (ca_pem, credentials) = (pki.ca()?, Credentials::Certificate(pki.identity(Holder::Admin)?));
         Ok(Self {
-            client: api::client(&env, &[api_server], &ca_pem, credentials.clone())?,
+            client: api::client(
+                &env,
+                std::slice::from_ref(&api_server),
+                &ca_pem,
+                credentials.clone(),
+            )?,
+            server: api_server,
             env,
             ca_pem,
             credentials,
@@ -66,6 +74,7 @@ impl Access {
                 credentials.clone(),
             )?,
             env,
+            server: entry.server.clone(),
             ca_pem: entry.ca_pem.clone(),
             credentials,
             stores: Vec::new(),
@@ -101,7 +110,15 @@ impl Access {
     /// Returns `host:port` of every API server in the `kubernetes` EndpointSlice.
     pub async fn api_servers(&self) -> anyhow::Result<Vec<String>> {
         let slices: Api<EndpointSlice> = Api::namespaced(self.client.clone(), "default");
-        let slice = api::bounded(slices.get("kubernetes")).await?;
+        let is_loopback = self
+            .server
+            .parse()
+            .is_ok_and(|server: SocketAddr| server.ip().is_loopback());
+        let slice = match api::bounded(slices.get("kubernetes")).await {
+            // A server doesn't publish a loopback address.
+            Err(error) if is_loopback && api::is_status(&error, 404) => return Ok(vec![self.server.clone()]),
+            slice => slice?,
+        };
         let port = slice.ports.into_iter().flatten().find_map(|port| port.port);
         let port = port.unwrap_or(i32::from(trireme_config::configuration::API_PORT));
         let endpoints = slice.endpoints.into_iter().flatten();
