@@ -1,7 +1,6 @@
 //! Connects to the cluster that a command's flags select.
 
 use crate::cluster::Cluster;
-use crate::simulated;
 use crate::visitor::UserAccess;
 use crate::{enclosure, simulated};
 use anyhow::Context as _;
