@@ -97,7 +97,7 @@ pub async fn test(options: &Operator) -> anyhow::Result<Verdict> {
     };
     // The session has ended with its notices, and so have all faults.
     let cleaned = tokio::select! {
-        cleaned = async { bench.clean_up().await.and(accounts.delete().await) } => cleaned,
+        cleaned = async { bench.finish().await.and(accounts.delete().await) } => cleaned,
         _ = interrupts.next() => Ok(()),
     };
     if let Err(error) = cleaned {

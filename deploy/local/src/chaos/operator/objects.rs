@@ -84,13 +84,16 @@ pub async fn touch(client: &kube::Client, request: &Request) -> anyhow::Result<(
         .map(drop)
 }
 
-/// Deletes the trial's objects, without waiting for their finalizers. Returns the paths of the other objects that the
-/// operator has created, because it may also serve others.
-pub async fn remove(
-    client: &kube::Client,
-    objects: &[Written],
-    namespace: &str,
-) -> anyhow::Result<Vec<String>> {
+/// The paths of the objects that [`remove`] has found.
+pub struct Found {
+    /// The trial's objects. They are being deleted.
+    pub own: Vec<String>,
+    /// The other objects that the operator has created. They stay, because it may also serve others.
+    pub others: Vec<String>,
+}
+
+/// Deletes the trial's objects, without waiting for their finalizers.
+pub async fn remove(client: &kube::Client, objects: &[Written], namespace: &str) -> anyhow::Result<Found> {
     let mut created = Vec::new();
     for object in objects {
         let Some(uid) = &object.created else { continue };
@@ -99,7 +102,7 @@ pub async fn remove(
         created.push((object, uid.as_str(), found.map(|found| found.to_string())));
     }
     let (own, others) = separate(created, namespace);
-    for (Written { path, .. }, uid, _) in own.into_iter().filter(|(.., text)| text.is_some()) {
+    for (Written { path, .. }, uid, _) in own.iter().filter(|(.., text)| text.is_some()) {
         let options = json!({"apiVersion": "v1", "kind": "DeleteOptions", "preconditions": {"uid": uid}});
         let left = send(client, Method::DELETE, path, &options).await?;
         if left.is_some_and(|left| left["metadata"]["finalizers"].is_array()) {
@@ -112,8 +115,11 @@ pub async fn remove(
             .await?;
         }
     }
-    let left = others.into_iter().filter(|(.., text)| text.is_some());
-    Ok(left.map(|(object, ..)| object.path.clone()).collect())
+    let [own, others] = [own, others].map(|all| {
+        let existing = all.into_iter().filter(|(.., text)| text.is_some());
+        existing.map(|(object, ..)| object.path.clone()).collect()
+    });
+    Ok(Found { own, others })
 }
 
 /// An object with its UID, and its text if it still exists.

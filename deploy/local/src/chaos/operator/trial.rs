@@ -4,10 +4,10 @@ use super::accounts::{Accounts, LABEL, OPERATOR, STEPS};
 use super::objects;
 use super::process::Process;
 use super::session::Session;
-use crate::chaos::{check, namespaces};
+use crate::chaos::{check, namespaces, say};
 use crate::cli::chaos::Operator;
 use anyhow::{Context as _, anyhow, ensure};
-use chaos_engine::operator::{ApiFault, Difference, Expectation, Failure, State, Trace};
+use chaos_engine::operator::{ApiFault, Difference, Entry, Expectation, Failure, State, Trace};
 use k8s_openapi::api::core::v1::{Namespace, ServiceAccount};
 use kube::api::{Api, ListParams};
 use std::cell::{Cell, RefCell};
@@ -31,6 +31,8 @@ pub struct Bench<'a> {
     process: &'a Process,
     /// The namespace of the current trial.
     namespace: RefCell<Option<String>>,
+    /// The namespaces of earlier trials that may still exist.
+    deleted: RefCell<Vec<String>>,
     /// The last trial may have left the operator broken.
     has_failed: Cell<bool>,
 }
@@ -48,6 +50,7 @@ impl<'a> Bench<'a> {
             session,
             process,
             namespace: RefCell::default(),
+            deleted: RefCell::default(),
             has_failed: Cell::default(),
         }
     }
@@ -259,30 +262,55 @@ impl<'a> Bench<'a> {
     }
 
     /// Ends the current trial, if there is one. The next trial must not see its objects.
-    pub async fn clean_up(&self) -> anyhow::Result<()> {
+    async fn clean_up(&self) -> anyhow::Result<()> {
         self.process.stop().await;
         let Some(namespace) = self.namespace.borrow().clone() else {
             return Ok(());
         };
         namespaces::delete(self.client, &namespace).await?;
-        let namespaces: Api<Namespace> = Api::all(self.client.clone());
+        self.deleted.borrow_mut().push(namespace.clone());
         let gone = api::wait_for(START_PATIENCE, || async {
             let written = objects::written(self.session.director.borrow().trace());
-            let kept = objects::remove(self.client, &written, &namespace).await?;
-            let left = api::bounded(namespaces.get_opt(&namespace)).await?;
-            Ok(left.map_or(Ok(kept), |_| {
-                Err(format!("`trireme why namespace/{namespace}` says what is left"))
-            }))
+            let found = objects::remove(self.client, &written, &namespace).await?;
+            Ok(found
+                .own
+                .first()
+                .map_or(Ok(found.others), |path| Err(format!("{path} is left"))))
         });
-        let kept = gone
-            .await
-            .with_context(|| format!("failed to delete namespace {namespace}"))?;
+        let kept = gone.await.context("failed to delete the objects of a trial")?;
         for path in kept {
-            crate::chaos::say(&format!(
+            say(&format!(
                 "         kept, because nothing links it to the trial: {path}"
             ));
         }
         self.namespace.take();
+        // A namespace takes 5 s to go. That is worth waiting for only if the operator would see it.
+        let trace = self.trace();
+        let is_of_namespaces = |entry: &Entry| entry.is_of_operator && entry.request.resource == "namespaces";
+        if trace.watched.contains("namespaces") || trace.entries.iter().any(is_of_namespaces) {
+            self.await_deletions().await?;
+        }
+        Ok(())
+    }
+
+    /// Ends the current trial, and waits until nothing of any trial is left.
+    pub async fn finish(&self) -> anyhow::Result<()> {
+        self.clean_up().await?;
+        self.await_deletions().await
+    }
+
+    async fn await_deletions(&self) -> anyhow::Result<()> {
+        let namespaces: Api<Namespace> = Api::all(self.client.clone());
+        for namespace in self.deleted.take() {
+            let gone = api::wait_for(START_PATIENCE, || async {
+                let left = api::bounded(namespaces.get_opt(&namespace)).await?;
+                Ok(left.map_or(Ok(()), |_| {
+                    Err(format!("`trireme why namespace/{namespace}` says what is left"))
+                }))
+            });
+            gone.await
+                .with_context(|| format!("failed to delete namespace {namespace}"))?;
+        }
         Ok(())
     }
 }
