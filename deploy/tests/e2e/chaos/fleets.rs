@@ -40,7 +40,10 @@ impl Fleets {
             .arg("--report")
             .arg(self.reports())
             .current_dir(examples());
-        let output = command.env("HOME", self.reports()).output().expect("trireme");
+        let output = command
+            .env("KUBECACHEDIR", self.reports())
+            .output()
+            .expect("trireme");
         let said = text(&output.stdout) + &text(&output.stderr);
         println!("{said}");
         let report = std::fs::read(self.reports().join("report.json")).expect("a report");

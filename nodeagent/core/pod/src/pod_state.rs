@@ -304,9 +304,11 @@ impl PodState {
                 let name = container.name().to_owned();
                 let state = self.containers.entry(name).or_default();
                 if latest.spec_hash == container.hash() && !self.interrupted.contains(&latest.id) {
-                    state
-                        .crash
-                        .note(latest, state.replaced.as_ref() == Some(&latest.id));
+                    let mut sandboxes = observed.sandboxes.iter();
+                    let has_sandbox =
+                        sandboxes.any(|sandbox| sandbox.ready && sandbox.id == latest.sandbox_id);
+                    let was_stopped = state.replaced.as_ref() == Some(&latest.id);
+                    state.crash.note(latest, was_stopped, has_sandbox);
                 } else {
                     state.crash.start_over(latest);
                 }

@@ -10,7 +10,8 @@ const RESET_AFTER: SignedDuration = SignedDuration::from_mins(10);
 
 /// The restart delay of a container: none after its first exit, then 10 s, doubling up to 300 s.
 ///
-/// After a restart of the agent, the delay is derived from the attempt number, which the runtime stores.
+/// After a restart of the agent, the delay is derived from the attempt number, which the runtime stores. After a
+/// reboot, which has ended the sandbox too, it starts anew, as the kubelet's does.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct CrashBackoff {
     counted: Option<String>,
@@ -26,7 +27,7 @@ impl CrashBackoff {
     ///
     /// The kubelet replaces a container that it has stopped before it sees the exit. So the first such exit doesn't
     /// count, and the delay of a later one runs from the end of the attempt before.
-    pub fn note(&mut self, container: &ObservedContainer, was_stopped: bool) {
+    pub fn note(&mut self, container: &ObservedContainer, was_stopped: bool, has_sandbox: bool) {
         if container.state != ContainerState::Exited || self.counted.as_deref() == Some(&container.id) {
             return;
         }
@@ -41,7 +42,7 @@ impl CrashBackoff {
         self.level = if std::mem::take(&mut self.is_new) || ran > RESET_AFTER {
             0
         } else if self.counted.is_none() {
-            container.attempt
+            if has_sandbox { container.attempt } else { 0 }
         } else {
             self.level.saturating_add(1)
         };

@@ -42,6 +42,23 @@ fn a_crashing_container_backs_off_from_ten_seconds_to_five_minutes() {
 }
 
 #[test]
+fn a_container_starts_at_once_after_each_reboot() {
+    let mut story = Story::new(one(json!({})));
+    story.settle();
+    for attempt in 0..5 {
+        story.exit(&format!("c-{attempt}"), 255);
+        story
+            .observed
+            .sandboxes
+            .iter_mut()
+            .for_each(|sandbox| sandbox.ready = false);
+        story.state = PodState::default();
+        let said = story.settle();
+        assert!(said.contains(&format!("start c {}", attempt + 1)), "{said:?}");
+    }
+}
+
+#[test]
 fn a_failed_liveness_probe_restarts_and_readiness_only_reports() {
     let mut story = Story::new(json!({"containers": [{
         "name": "c", "image": "b",
