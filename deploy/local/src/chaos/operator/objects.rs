@@ -75,6 +75,27 @@ pub async fn read(client: &kube::Client, objects: &[Written]) -> anyhow::Result<
     Ok(found.into_iter().flatten().collect())
 }
 
+/// Whether the garbage collector has yet to delete one of the objects. It learns of a new CRD only after a while.
+pub async fn has_garbage(client: &kube::Client, objects: &[Written]) -> anyhow::Result<bool> {
+    let existing = read(client, objects).await?;
+    let is_gone = |owner: &Value| {
+        let uid = owner["uid"].as_str();
+        objects
+            .iter()
+            .any(|object| object.created.is_some() && object.created.as_deref() == uid)
+            && !existing
+                .iter()
+                .any(|(_, object)| object["metadata"]["uid"].as_str() == uid)
+    };
+    let is_garbage = |metadata: &Value| {
+        let owners = metadata["ownerReferences"]
+            .as_array()
+            .map_or(&[][..], Vec::as_slice);
+        metadata["deletionTimestamp"].is_null() && !owners.is_empty() && owners.iter().all(is_gone)
+    };
+    Ok(existing.iter().any(|(_, object)| is_garbage(&object["metadata"])))
+}
+
 /// Changes the request's object in a way that means nothing.
 pub async fn touch(client: &kube::Client, request: &Request) -> anyhow::Result<()> {
     let patch =

@@ -68,7 +68,9 @@ impl<'a> Bench<'a> {
             ran.map_err(|error| anyhow!("step {number} fails without any fault: {error}"))?;
             let (mut state, mut since, began) =
                 (self.state(&namespace).await?, Instant::now(), Instant::now());
-            while since.elapsed() < self.options.settle * times {
+            while since.elapsed() < self.options.settle * times
+                || (began.elapsed() < STEP_PATIENCE && self.has_garbage().await?)
+            {
                 sleep(POLL).await;
                 let next = self.state(&namespace).await?;
                 if next != state {
@@ -84,7 +86,8 @@ impl<'a> Bench<'a> {
                     (state, since) = (next, Instant::now());
                 }
             }
-            states.push(state);
+            // The collector may have finished since the last look.
+            states.push(self.state(&namespace).await?);
         }
         let trace = self.trace();
         self.clean_up().await?;
@@ -250,6 +253,10 @@ impl<'a> Bench<'a> {
 
     fn trace(&self) -> Trace {
         self.session.director.borrow().trace().clone()
+    }
+
+    async fn has_garbage(&self) -> anyhow::Result<bool> {
+        objects::has_garbage(self.client, &objects::written(&self.trace())).await
     }
 
     async fn state(&self, namespace: &str) -> anyhow::Result<State> {
