@@ -47,7 +47,7 @@ impl Shelf {
     /// Fails if a user has put a link or a disk at `path`. A snapshot would lack its data, or a restore would detach it.
     pub fn ensure_plain(path: &Path) -> anyhow::Result<()> {
         ensure!(
-            !path.is_symlink() && !(path.is_dir() && disk::is_mount_point(path)?),
+            !(path.is_symlink() || (path.is_dir() && disk::is_mount_point(path)?)),
             "{} is a link or a mount point; snapshots need a cluster whose files are all in its directory",
             path.display()
         );

@@ -201,7 +201,7 @@ async fn count_pods(profile: Profile, journal: Journal, census: Arc<Mutex<Census
             .filter(|(_, processes)| !processes.is_empty());
         let running = Vec::from_iter(running.map(|((node, sandbox), _)| (*node, sandbox.name.clone())));
         let number = running.len();
-        running::check(running.into_iter(), journal.now()).map(|()| number)
+        running::check(running, journal.now()).map(|()| number)
     };
     loop {
         // A count takes time, in which one pod can end and its successor start. So a breach must show twice.

@@ -82,9 +82,11 @@ fn of_pod(pod: &Value) -> Option<String> {
         .iter()
         .map(|container| number(container, "/restartCount"))
         .sum();
-    let restarts = (restarts > 0)
-        .then(|| format!(", restart count {restarts}"))
-        .unwrap_or_default();
+    let restarts = if restarts > 0 {
+        format!(", restart count {restarts}")
+    } else {
+        String::new()
+    };
     let is_starting = text(pod, "/status/phase") == "Pending" && troubles.is_empty();
     (!is_starting).then(|| {
         format!(
