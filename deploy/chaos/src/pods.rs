@@ -51,9 +51,10 @@ impl Pods {
         // The prefix of a label's key ends with a slash too, but it is a domain.
         let named = text.split_once('/').filter(|(first, _)| is_dns1123_label(first));
         let (namespace, rest) = named.unwrap_or(("default", text));
+        let is_selector = !rest.trim().is_empty() && kuberules::selector::parse(rest).is_ok();
         let (choice, is_valid) = match word {
-            "pod" => (Choice::One(rest.to_owned()), !rest.trim().is_empty()),
-            "pods" => (Choice::All(rest.to_owned()), !rest.trim().is_empty()),
+            "pod" => (Choice::One(rest.to_owned()), is_selector),
+            "pods" => (Choice::All(rest.to_owned()), is_selector),
             "lease" => (Choice::Holder(rest.to_owned()), is_dns1123_subdomain(rest)),
             _ => return None,
         };

@@ -146,15 +146,24 @@ impl OperatorReport {
     fn promises(&self) -> [Promise; 2] {
         const STATE: &str = "each step leads to the same state as without faults";
         const FAULTS: &str = "the faults have an effect";
+        // After a failure, most kinds haven't been tried.
         let counts = self
             .survived
             .iter()
-            .map(|(kind, count)| format!("{count} {kind}"));
-        let counts = format!("survived: {}", Vec::from_iter(counts).join(", "));
+            .filter(|(_, count)| self.failure.is_none() || **count > 0);
+        let counts = counts.map(|(kind, count)| format!("{count} {kind}"));
+        let counts = match Vec::from_iter(counts).join(", ") {
+            none if none.is_empty() => "the first trial has failed".to_owned(),
+            counts => format!("survived: {counts}"),
+        };
         let violations = Vec::from_iter(self.failure.iter().map(Failure::violation));
         let is_idle = self.failure.is_none() && self.survived.values().all(|count| *count == 0);
         [
-            Promise::checked(STATE, format!("{} trials with faults", self.trials), violations),
+            match self.trials {
+                0 => Promise::unchecked(STATE, "no trial with faults has run"),
+                1 => Promise::checked(STATE, "1 trial with faults".to_owned(), violations),
+                trials => Promise::checked(STATE, format!("{trials} trials with faults"), violations),
+            },
             match &self.unchecked {
                 Some(reason) => Promise::unchecked(FAULTS, reason),
                 None if is_idle => Promise::unchecked(FAULTS, "no fault has hit a request of the operator"),

@@ -123,7 +123,7 @@ impl Violation {
 }
 
 /// Returns the faults that were active during `onset`, with the words "caused by" for use in a message. If none was
-/// active, returns the fault that ended last, with the word "after".
+/// active, returns the fault that ended last, with the word "after". One without effect isn't blamed beside another.
 pub fn causes(onset: Period, incidents: &[Incident]) -> (&'static str, Vec<&Incident>) {
     let begun = || incidents.iter().filter(|incident| incident.at <= onset.to);
     let is_active = |incident: &&Incident| incident.until.is_none_or(|until| onset.from < until);
@@ -132,7 +132,13 @@ pub fn causes(onset: Period, incidents: &[Incident]) -> (&'static str, Vec<&Inci
             "after",
             Vec::from_iter(begun().max_by_key(|incident| incident.until)),
         ),
-        active => ("caused by", active),
+        mut active => {
+            let has_effect = |incident: &&Incident| incident.without_effect.is_none();
+            if active.iter().any(has_effect) {
+                active.retain(has_effect);
+            }
+            ("caused by", active)
+        }
     }
 }
 

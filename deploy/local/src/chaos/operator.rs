@@ -109,6 +109,12 @@ pub async fn test(options: &Operator) -> anyhow::Result<Verdict> {
         .or(report.unchecked.take());
     report.duration = session.now();
     say(&format!("\n{report}"));
+    if report.failure.is_some() {
+        let seconds = options.max_recovery.as_secs();
+        say(&format!(
+            "the operator had {seconds} s to recover; if it backs off for longer, raise --max-recovery"
+        ));
+    }
     reports::write(&options.report, REPORTS[0], &report.json())?;
     reports::write(&options.report, REPORTS[1], &report.junit())?;
     say(&format!("reports: {}", options.report.join(REPORTS[0]).display()));

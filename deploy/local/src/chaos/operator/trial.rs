@@ -138,12 +138,15 @@ impl<'a> Bench<'a> {
         (watches, is_last): (usize, bool),
     ) -> anyhow::Result<Vec<Difference>> {
         let (mut disturbed, mut unsettled) = (Instant::now(), Instant::now());
+        let mut hits = 0;
         loop {
             let differences = expectation.differences(&self.state(namespace).await?);
             let (is_disturbing, is_back, has_doubt) = {
                 let director = self.session.director.borrow();
+                // A kill or a lost response takes no time, but the recovery begins anew after it.
+                let earlier = std::mem::replace(&mut hits, director.trace().effective.len());
                 (
-                    director.is_disturbing(),
+                    director.is_disturbing() || hits > earlier,
                     director.open_watches() >= watches,
                     director.has_left_doubt(),
                 )
