@@ -24,7 +24,7 @@ expect() {
 }
 
 if [ "$driver" = none ]; then
-    expect 1 'needs root' trireme up --topology single --store-disk 256Mi
+    expect 1 'need root' trireme up --topology single --store-disk 256Mi
     [ ! -e "state/trireme/enclosures/$TRIREME_PROFILE" ]
 fi
 expect 0 'is ready' trireme up --driver "$driver" --nodes 2

@@ -27,6 +27,28 @@ const ELSEWHERE: &[(&str, &str, &str)] = &[
     ("docs/addons.md", "Registry", "cargo xtask addons"),
     ("docs/addons.md", "Monitoring", "cargo xtask addons"),
     ("docs/addons.md", "Logging", "cargo xtask addons"),
+    (
+        "docs/chaos-databases.md",
+        "Start the database",
+        "cargo xtask verdicts",
+    ),
+    (
+        "docs/chaos-databases.md",
+        "With asynchronous replication",
+        "cargo xtask verdicts",
+    ),
+    (
+        "docs/chaos-databases.md",
+        "With synchronous replication",
+        "cargo xtask verdicts",
+    ),
+    ("docs/chaos-operators.md", "A first test", "chaos/fleets.rs"),
+    ("docs/local-clusters.md", "Snapshots", "restart/worker.rs"),
+    (
+        "docs/local-clusters.md",
+        "Simulated clusters",
+        "restart/simulated_driver.rs",
+    ),
     ("docs/chaos.md", "A first run", "chaos.rs runs a shorter scenario"),
     (
         "docs/chaos.md",

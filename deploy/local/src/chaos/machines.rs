@@ -136,6 +136,16 @@ impl<'a> Machines<'a> {
         })
     }
 
+    /// Waits a moment for [`Self::watch_leaders`] to see them all, because the first fault may hide them.
+    pub async fn await_leaders(&self) {
+        let seen = async {
+            while self.sightings.leaders().len() < Duty::ALL.len() {
+                sleep(LOOK).await;
+            }
+        };
+        let _one_has_no_leader = timeout(ANSWER * 2, seen).await;
+    }
+
     fn address(&self, name: &str) -> Ipv4Addr {
         let profile = &self.cluster.profile;
         let of_machine = |machine: &Machine| profile.address_of(machine);

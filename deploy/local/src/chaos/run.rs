@@ -190,6 +190,7 @@ async fn execute(
     observers.spawn(show_progress(journal.clone()));
     observers.spawn(machines.watch_leaders()?);
     observers.spawn(problems::watch(cluster.client()?, journal.clone()));
+    machines.await_leaders().await;
     let mut reason = "";
     let interrupt = async {
         reason = tokio::select! {

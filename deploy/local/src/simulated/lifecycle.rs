@@ -151,7 +151,15 @@ impl Cluster {
         let since = self.process().is_none().then(Timestamp::now);
         let _port = since.map(|now| self.start(now)).transpose()?;
         self.write_kubeconfig()?;
-        let (client, processes) = (Access::remote(&self.entry()?)?.client, self.processes());
+        let processes = self.processes();
+        let failure = || {
+            format!(
+                "failed to start cluster `{}`{}",
+                self.name,
+                processes.last_words(PROCESS)
+            )
+        };
+        let client = Access::remote(&self.entry().with_context(failure)?)?.client;
         let ready = api::wait_for(START_PATIENCE, || async {
             ensure!(self.process().is_some(), "its process has ended");
             Ok(self
@@ -159,13 +167,7 @@ impl Cluster {
                 .await
                 .map_err(|error| explain(&error)))
         });
-        ready.await.with_context(|| {
-            format!(
-                "failed to start cluster `{}`{}",
-                self.name,
-                processes.last_words(PROCESS)
-            )
-        })?;
+        ready.await.with_context(failure)?;
         self.publish_endpoint(&client).await?;
         steps.finish(&format!(
             "cluster `{}` is ready; kubectl uses it as context `{}` of {}",

@@ -7,7 +7,7 @@ const FAULTS: &str = "
 rest: 0s
 faults:
 - {fault: power-cut, target: leader, for: 1s}
-- {fault: clock, target: 'leader:controllers', shift: -5m, overlap: 0s, for: 3s}
+- {fault: clock, target: 'leader:controllers', shift: -5m, for: 3s}
 - {fault: delay, target: 'pods:app=web', delay: 20ms, overlap: 0s, for: 4s}
 - {fault: pause, target: 'pod:app=solo', overlap: 0s, for: 1s}
 - {fault: dns, target: 'pod:app=web', overlap: 0s, for: 1s}

@@ -2,7 +2,6 @@
 
 use crate::world::{GO_SETTINGS, succeed, text, wait};
 use std::os::unix::fs::MetadataExt as _;
-use std::path::Path;
 use std::process::Command;
 
 const USER: u32 = 65534;
@@ -41,12 +40,7 @@ impl User {
             .env("HOME", self.0.path())
             .env("TRIREME_PROFILE", PROFILES[0])
             .envs(GO_SETTINGS);
-        // The user may have no access to the directories above the program.
-        command.current_dir(
-            Path::new(env!("CARGO_BIN_EXE_trireme"))
-                .parent()
-                .expect("a directory"),
-        );
+        command.current_dir(self.0.path());
         command
     }
 
@@ -84,6 +78,12 @@ impl Drop for User {
 fn a_user_without_privileges_has_whole_clusters_side_by_side() {
     let user = User(tempfile::tempdir().expect("a directory"));
     std::os::unix::fs::chown(user.0.path(), Some(USER), Some(USER)).expect("the user's");
+    // The user may have no access to the directories above the program.
+    let (program, copy) = (env!("CARGO_BIN_EXE_trireme"), user.0.path().join("trireme"));
+    let linked = std::fs::hard_link(program, &copy);
+    linked
+        .or_else(|_| std::fs::copy(program, &copy).map(drop))
+        .expect("a copy");
     let state = user.0.path().join(".local/state/trireme/simulated/e2e-one");
     user.types("up --driver simulated -n 2 --cpus 4");
     user.types("start --driver simulated -p e2e-two");
