@@ -22,6 +22,9 @@ pub fn run(mut command: Command) -> anyhow::Result<()> {
         Command::Keys(options) => keys::run(&options, |profile, pki| {
             Ok(local_cluster(profile, pki)?.map(|cluster| cluster.profile.pki()))
         }),
+        Command::Remove(options) => {
+            single_threaded()?.block_on(trireme_machines::revocation::remove(&options))
+        }
         Command::Backup(Backup::Save(options)) => {
             single_threaded()?.block_on(commands::save(&options, access::open))
         }

@@ -34,6 +34,7 @@ pub mod webhook;
 
 pub use expressions::Inputs;
 pub use plugins::{Plugin, PluginError, Plugins};
+pub use pod_security::{PodSecurityConfig, PodSecurityConfigError};
 pub use quota::QuotaCharge;
 pub use reinvocation::Reinvocation;
 pub use review::{Matched, Review, User};
@@ -102,6 +103,7 @@ pub struct Context<'a> {
     /// Returns a random five-character suffix for a generated name.
     pub suffix: &'a mut dyn FnMut() -> String,
     pub tolerations: DefaultTolerations,
+    pub pod_security: &'a PodSecurityConfig,
     pub warnings: Vec<String>,
 }
 

@@ -17,7 +17,7 @@ use apiserver_core::{RequestInfo, tree};
 use bytes::Bytes;
 use http::HeaderMap;
 use http_body_util::BodyExt as _;
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use kubeview::meta_v1::ObjectMeta;
 use kubeview::{Object, View};
 use parking_lot::Mutex;
@@ -33,7 +33,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use support::Env;
 
-/// The size at which the log is rotated (upstream's `--audit-log-maxsize`), and the number of rotated files to keep.
+/// The defaults for the size at which the log is rotated, and for the number of rotated files to keep.
 const LARGEST_FILE: u64 = 100 << 20;
 const KEPT_FILES: usize = 10;
 /// On a small file system, the log is rotated earlier, but not below this size.
@@ -49,11 +49,23 @@ pub struct AuditLog {
     queue: Queue,
 }
 
+/// When the log is rotated, and which rotated files are kept: upstream's `--audit-log-max*`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct AuditRotation {
+    /// The size of a file in MiB; 0 turns rotation off. By default, it depends on the size of the disk.
+    pub max_mebibytes: Option<u32>,
+    /// The number of rotated files; 0 keeps all.
+    pub max_backups: Option<u32>,
+    /// The age of rotated files in days; 0 keeps all, which is the default.
+    pub max_days: Option<u32>,
+}
+
 struct LogFile {
     path: PathBuf,
     file: File,
     size: u64,
     largest: u64,
+    rotation: AuditRotation,
 }
 
 impl AuditLog {
@@ -62,6 +74,11 @@ impl AuditLog {
     /// # Errors
     /// When the policy is invalid, or the file can't be opened.
     pub fn open(policy: &str, path: &Path) -> anyhow::Result<Self> {
+        Self::open_with(policy, path, AuditRotation::default())
+    }
+
+    /// Like [`AuditLog::open`], with other limits for the files.
+    pub fn open_with(policy: &str, path: &Path, rotation: AuditRotation) -> anyhow::Result<Self> {
         let yaml::Object {
             value: policy,
             ignored,
@@ -74,7 +91,12 @@ impl AuditLog {
         if file.path.is_file()
             && let Ok(disk) = rustix::fs::fstatvfs(&file.file)
         {
-            file.largest = largest_file(disk.f_blocks.saturating_mul(disk.f_frsize));
+            file.rotation = rotation;
+            file.largest = match rotation.max_mebibytes {
+                None => largest_file(disk.f_blocks.saturating_mul(disk.f_frsize)),
+                Some(0) => u64::MAX,
+                Some(size) => u64::from(size) << 20,
+            };
         }
         let queue = Queue::start(move |line, now| {
             if let Err(error) = file.append(line, now) {
@@ -98,6 +120,15 @@ impl AuditLog {
     }
 }
 
+impl AuditRotation {
+    /// Whether a rotated file is kept that has this age, and so many newer ones.
+    fn keeps(&self, newer: usize, age: SignedDuration) -> bool {
+        let backups = self.max_backups.map_or(KEPT_FILES, |count| count as usize);
+        let days = i64::from(self.max_days.unwrap_or(0));
+        (backups == 0 || newer < backups) && (days == 0 || age <= SignedDuration::from_hours(24 * days))
+    }
+}
+
 impl LogFile {
     fn open(path: &Path, largest: u64) -> std::io::Result<Self> {
         if path == Path::new(STANDARD_OUTPUT) {
@@ -106,6 +137,7 @@ impl LogFile {
                 file: File::from(std::io::stdout().as_fd().try_clone_to_owned()?),
                 size: 0,
                 largest: u64::MAX,
+                rotation: AuditRotation::default(),
             });
         }
         let file = OpenOptions::new()
@@ -123,6 +155,7 @@ impl LogFile {
             size: file.metadata()?.len(),
             file,
             largest,
+            rotation: AuditRotation::default(),
         })
     }
 
@@ -136,7 +169,7 @@ impl LogFile {
         Ok(())
     }
 
-    /// Renames the log with a timestamp, starts a new file, and removes the oldest rotated files.
+    /// Renames the log with a timestamp, starts a new file, and removes the rotated files that are too many or too old.
     fn rotate(&mut self, now: Timestamp) -> std::io::Result<()> {
         let name = self
             .path
@@ -147,18 +180,21 @@ impl LogFile {
         let directory = self.path.parent().unwrap_or(Path::new(".")).to_owned();
         let rotated = format!("{name}-{}", now.strftime(ROTATED_AT));
         std::fs::rename(&self.path, directory.join(rotated))?;
-        *self = Self::open(&self.path, self.largest)?;
-        let mut old = old_files(&self.path)?;
-        // Files such as `audit.log-copy` aren't ours to remove.
-        old.retain(|path| {
-            let time = path
-                .file_name()
-                .and_then(|file| file.to_str()?.get(name.len() + 1..));
-            time.is_some_and(|time| jiff::civil::DateTime::strptime(ROTATED_AT, time).is_ok())
-        });
-        let surplus = old.len().saturating_sub(KEPT_FILES);
-        for path in old.drain(..surplus) {
-            std::fs::remove_file(path)?;
+        *self = Self {
+            rotation: self.rotation,
+            ..Self::open(&self.path, self.largest)?
+        };
+        // Files such as `audit.log-copy` have no time, and aren't ours to remove.
+        let with_time = |path: PathBuf| {
+            let time = path.file_name()?.to_str()?.get(name.len() + 1..)?;
+            let time = jiff::civil::DateTime::strptime(ROTATED_AT, time).ok()?;
+            Some((path, jiff::tz::Offset::UTC.to_timestamp(time).ok()?))
+        };
+        let newest_first = old_files(&self.path)?.into_iter().rev().filter_map(with_time);
+        for (newer, (path, time)) in newest_first.enumerate() {
+            if !self.rotation.keeps(newer, now.duration_since(time)) {
+                std::fs::remove_file(path)?;
+            }
         }
         Ok(())
     }
@@ -459,6 +495,21 @@ mod tests {
         assert_eq!(files, KEPT_FILES + 1);
         let last = std::fs::read_to_string(directory.path().join("audit.log")).expect("a file");
         assert_eq!(last, "line 19\n");
+    }
+
+    #[test]
+    fn rotated_files_are_kept_by_number_and_by_age() {
+        for (max_backups, max_days, kept) in [(0, 0, 19), (3, 0, 3), (0, 4, 5), (2, 4, 2)] {
+            let directory = tempfile::tempdir().expect("a folder");
+            let mut log = LogFile::open(&directory.path().join("audit.log"), 10).expect("a log");
+            (log.rotation.max_backups, log.rotation.max_days) = (Some(max_backups), Some(max_days));
+            for day in 0..20 {
+                let now = Timestamp::from_second(day * 24 * 3600).expect("a time");
+                log.append("one line\n", now).expect("written");
+            }
+            let files = std::fs::read_dir(directory.path()).expect("a folder").count();
+            assert_eq!(files, kept + 1, "{max_backups} files, {max_days} days");
+        }
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! The configuration of an API server.
 
-use apiserver_core::admission::{DefaultTolerations, Plugins};
+use apiserver_core::admission::{DefaultTolerations, Plugins, PodSecurityConfig};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use support::tls::{ClientTls, Identity, IdentityFiles};
@@ -71,8 +71,9 @@ pub struct TokenSettings {
 }
 
 /// The settings of admission.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct AdmissionSettings {
+    pub pod_security: PodSecurityConfig,
     pub plugins: Plugins,
     /// The default tolerations of pods for not-ready and unreachable nodes.
     pub tolerations: DefaultTolerations,

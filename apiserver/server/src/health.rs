@@ -11,7 +11,6 @@ use crate::audit::{AuditLog, Hung};
 use crate::http::{Response, text_response};
 use crate::leaders;
 use crate::state::State;
-use apiserver_core::RequestInfo;
 use apiserver_core::request_info::query_pairs;
 use http::StatusCode;
 use indicators::Indicators;
@@ -45,12 +44,6 @@ const CHECKS: [(&str, &[&str]); 7] = [
     ("poststarthook/start-up-objects", &["healthz", "readyz"]),
     ("shutdown", &["readyz"]),
 ];
-
-/// Whether the request reads a health endpoint, or one of its checks.
-pub(crate) fn is_health_check(info: &RequestInfo) -> bool {
-    let endpoint = info.path.split('/').nth(1).unwrap_or_default();
-    !info.is_resource_request && info.verb == "get" && matches!(endpoint, "healthz" | "livez" | "readyz")
-}
 
 impl Health {
     pub(crate) fn new(state: Arc<State>, audit: Option<Arc<AuditLog>>) -> Self {
@@ -154,6 +147,9 @@ impl Health {
             "etcd" => check_store(&self.state).await,
             "informer-sync" if !self.state.authorizer.is_ready() => {
                 Err("the caches for authorization aren't filled yet".to_owned())
+            }
+            "informer-sync" if self.state.revocations.is_damaged() => {
+                Err("the list of revoked certificates is damaged".to_owned())
             }
             "stored-objects" if self.state.caches.unreadable_count() > 0 => {
                 Err("a stored value is unreadable; the log names its key".to_owned())

@@ -1,7 +1,9 @@
 //! The HTTP layer: connections, bodies, content negotiation and compression.
 
 mod body;
+mod client_certificate;
 mod gzip;
+mod health_check;
 mod listener;
 mod negotiation;
 mod response;
@@ -9,7 +11,9 @@ mod socket;
 mod websocket;
 
 pub(crate) use body::read_body;
+pub use client_certificate::ClientCertificate;
 pub(crate) use gzip::{Compressible, compress};
+pub(crate) use health_check::is_health_check;
 pub(crate) use listener::{Handler, Peer, serve};
 pub(crate) use negotiation::{
     Accepted, Encoding, MEDIA_TYPES, Offer, Protobuf, View, negotiate, negotiate_any,

@@ -9,7 +9,7 @@
 //! - `verbs` implements get, list, watch, create, update, patch and delete for all resources.
 //! - `admission`, `ownership`, `services` and `escalation` are steps of a write, whose user and options are in `writer`.
 //! - `objects` reads objects and converts their versions. `backend` connects to nodes, pods, Services and webhooks.
-//! - `state` holds what all requests share, including `authenticators`, `authz` and the clients in `webhook`.
+//! - `state` holds what all requests share, including `authenticators`, `authz`, `revocation` and the clients in `webhook`.
 //! - `budget` limits what is stored, by the figures that the caches and `metering` keep in the `ledger`. `clients` limits
 //!   what each client holds.
 //! - `history` keeps on disk what the store's compaction removes.
@@ -61,6 +61,7 @@ mod private_key;
 mod prometheus;
 mod reachability;
 mod reviews;
+mod revocation;
 mod scale;
 mod server;
 mod services;
@@ -78,10 +79,11 @@ mod writer;
 
 pub mod store_health;
 
+pub use self::http::ClientCertificate;
 pub use aggregation::FrontProxyCa;
-pub use apiserver_core::admission::{DefaultTolerations, Plugin, Plugins};
+pub use apiserver_core::admission::{DefaultTolerations, Plugin, Plugins, PodSecurityConfig};
 pub use apiserver_core::history::Retention;
-pub use audit::AuditLog;
+pub use audit::{AuditLog, AuditRotation};
 pub use authenticators::is_verified_by;
 pub use authenticators::{Anonymous, OidcConfig, TokenWebhookConfig};
 pub use authz::{AuthorizationWebhookConfig, AuthorizerConfig};
@@ -95,5 +97,6 @@ pub use metrics::MoreMetrics;
 pub use migration::{Migration, Translation, Untranslatable};
 pub use private_key::{KeyError, private_key};
 pub use reachability::REACHABILITY_PATH;
+pub use revocation::{Revocation, RevocationList, Revoked};
 pub use server::{ApiServer, BoundApiServer};
 pub use store::{Codec, EncryptionProviders, ProvidersError, SEALED_PREFIXES, Undecryptable, store_record};

@@ -189,7 +189,7 @@ async fn token(state: &State, review: &Value) -> Result<Value, ApiError> {
             "token is required for TokenReview in authentication",
         ));
     }
-    match crate::authn::authenticate_token(state, token, &audiences).await? {
+    match crate::authn::authenticate_token(state, token, &audiences, None).await? {
         Some((mut user, common)) => {
             user.groups.push("system:authenticated".to_owned());
             Ok(json!({"authenticated": true, "user": user.to_json(), "audiences": common}))

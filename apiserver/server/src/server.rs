@@ -17,13 +17,13 @@ use crate::metrics::MoreMetrics;
 use crate::state::State;
 use crate::store::{EncryptionProviders, StoreClient, run_compaction, sync_members};
 use anyhow::Context as _;
-use apiserver_core::admission::{DefaultTolerations, Plugins};
+use apiserver_core::admission::{DefaultTolerations, Plugins, PodSecurityConfig};
 use futures::future::BoxFuture;
 use kuberules::built_in::Disabled;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use support::tls::ServerTls;
+use support::tls::{ServerTls, TlsPolicy};
 use support::{Env, Listener};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -63,12 +63,7 @@ impl ApiServer {
             !config.store.endpoints.is_empty(),
             "no store endpoint is configured"
         );
-        let serving = config.serving.as_ref();
-        let client_ca = Some(config.client_ca_pem.as_str()).filter(|pem| !pem.is_empty());
-        let tls = serving
-            .map(|identity| ServerTls::new(identity, client_ca, false))
-            .transpose()
-            .context("failed to load the serving certificate or client CA")?;
+        let tls = server_tls(&config, TlsPolicy::default())?;
         let tokens = TokenKeys::new(&config.service_account)
             .context("failed to load the service account signing key")?;
         Ok(Self {
@@ -105,6 +100,22 @@ impl ApiServer {
     pub fn with_plugins(mut self, plugins: Plugins) -> Self {
         self.admission.plugins = plugins;
         self
+    }
+
+    /// Sets the Pod Security levels of namespaces without labels, and the exemptions.
+    #[must_use]
+    pub fn with_pod_security(mut self, config: PodSecurityConfig) -> Self {
+        self.admission.pod_security = config;
+        self
+    }
+
+    /// Restricts the versions and cipher suites of TLS.
+    ///
+    /// # Errors
+    /// When a cipher suite is unknown.
+    pub fn with_tls_policy(mut self, policy: TlsPolicy) -> anyhow::Result<Self> {
+        self.tls = server_tls(&self.config, policy)?;
+        Ok(self)
     }
 
     /// Sets further issuers of service account tokens, and the audiences of the API.
@@ -300,6 +311,15 @@ impl ApiServer {
     }
 }
 
+fn server_tls(config: &ApiServerConfig, policy: TlsPolicy) -> anyhow::Result<Option<ServerTls>> {
+    let client_ca = Some(config.client_ca_pem.as_str()).filter(|pem| !pem.is_empty());
+    let serving = config.serving.as_ref();
+    serving
+        .map(|identity| ServerTls::with_policy(identity, client_ca, false, policy))
+        .transpose()
+        .context("failed to load the serving certificate or client CA")
+}
+
 /// An API server whose listeners are open.
 pub struct BoundApiServer {
     server: ApiServer,
@@ -403,6 +423,11 @@ impl BoundApiServer {
         if server.syncs_members {
             background.run("store membership loop", &state.store, |store| async move {
                 sync_members(&store).await
+            });
+        }
+        if server.tls.is_some() {
+            background.run("revocation loop", &state, |state| async move {
+                state.revocations.follow(&state.store, &state.env).await
             });
         }
         crate::access::start_indexers(&state, &background);

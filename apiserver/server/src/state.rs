@@ -18,6 +18,7 @@ use crate::authz::{Authorizer, Authorizers};
 use crate::budget::{Budget, Pool};
 use crate::cache::{Accounting, Caches, Decoding, WatchCache};
 use crate::config::{AdmissionSettings, ApiServerConfig, Budgets};
+use crate::revocation::Revocations;
 use crate::store::{EventLeases, StoreClient};
 use absences::AbsenceCache;
 use aggregation::Aggregation;
@@ -55,6 +56,7 @@ pub(crate) struct State {
     pub absences: AbsenceCache,
     pub attempts: attempts::Attempts,
     pub tokens: TokenKeys,
+    pub revocations: Revocations,
     /// The configured external authenticators, and the chain of authorizers.
     pub authenticators: Authenticators,
     pub authorizers: Authorizers,
@@ -115,6 +117,7 @@ impl State {
             absences: AbsenceCache::default(),
             attempts: attempts::Attempts::default(),
             tokens,
+            revocations: Revocations::default(),
             authenticators,
             authorizers,
             authorizer: Authorizer::new(),

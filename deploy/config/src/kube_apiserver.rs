@@ -42,6 +42,7 @@ const ALWAYS_ALLOW: &str = "AlwaysAllow";
     mut_arg("default_unreachable_toleration_seconds", |flag| flag.default_value("300")),
     mut_arg("authorization_mode", |flag| flag.help("Authorizers, in order [default: AlwaysAllow]")),
     mut_arg("service_account_issuer", |flag| flag.required(true).help("Issuer of service account tokens; repeatable")),
+    mut_arg("hardened", |flag| flag.hide(true)),
     mut_arg("kubelet_insecure_tls", |flag| flag.hide(true)),
 )]
 pub struct KubeApiserver {

@@ -36,6 +36,9 @@ pub fn run(keys: &Keys, local: LocalKeys) -> anyhow::Result<()> {
         }
         (Some(KeyCommand::Renew { pki }), _) => renew(pki),
         (Some(KeyCommand::Rotate(options)), _) => crate::rotation::command::rotate(options),
+        (Some(KeyCommand::Revocation(command)), _) => {
+            trireme_host::runtime::single_threaded()?.block_on(crate::revocation::run(command))
+        }
         (None, Some(options)) => make(options),
         (None, None) => {
             bail!("give --pki and --address, or one of the commands `list`, `renew` and `rotate`")

@@ -6,7 +6,7 @@ mod store;
 mod taints;
 
 use crate::backup::schedule;
-use crate::{records, rotation};
+use crate::{records, revocation, rotation};
 use support::Env;
 use support::panics::supervise;
 use tokio_util::sync::CancellationToken;
@@ -32,6 +32,7 @@ pub async fn run(server: Server, cancel: CancellationToken) -> anyhow::Result<()
         let of_control_plane = async {
             let Some(client) = &client else { return };
             tokio::join!(
+                supervise(UNIT, || revocation::keep_valid(&env, &server)),
                 supervise(UNIT, || taints::apply(client)),
                 supervise(UNIT, || schedule::follow(&server.keys.pki)),
                 supervise(UNIT, || images::spread(&env, &server)),

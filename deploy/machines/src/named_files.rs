@@ -173,6 +173,10 @@ fn named_in(value: &Value) -> Vec<&str> {
             .iter()
             .flat_map(|(key, field)| match field.as_str() {
                 Some(path) if NAMING.contains(&key.as_str()) && !path.is_empty() => vec![path],
+                // In an AdmissionConfiguration. Elsewhere, `path` isn't a file.
+                Some(path) if key == "path" && value["name"] == "PodSecurity" && !path.is_empty() => {
+                    vec![path]
+                }
                 _ => named_in(field),
             })
             .collect(),

@@ -201,6 +201,7 @@ pub(crate) async fn remove(name: &str, directories: &Directories) -> anyhow::Res
         println!("{name} is no longer a server of the cluster");
     }
     if !name.starts_with(DEDICATED) {
+        crate::revocation::of_removed_server(&notes, name).await?;
         let client = client_of(&env, &directories.admin())?;
         api::forget_node(&client, name)
             .await

@@ -148,6 +148,7 @@ pub fn unit(part: Part, program: &Path, config: &Path) -> String {
         .to_string()
         .replace('%', "%%")
         .replace('\n', " ");
+    let sandbox = crate::sandbox::settings(part, program, config);
     let (program, config) = (quoted(program), argument(config));
     let body = format!(
         "[Unit]\n\
@@ -163,6 +164,7 @@ pub fn unit(part: Part, program: &Path, config: &Path) -> String {
          {COMMON}\
          OOMScoreAdjust={score}\n\
          {special}\
+         {sandbox}\
          {INSTALL}"
     );
     format!("{HEAD}{}\n{body}", digest(&body))

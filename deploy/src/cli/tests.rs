@@ -6,13 +6,14 @@ use trireme_machines::cli::Output;
 /// Commands that show text in a form of its own: a log, or a script.
 const WITHOUT_JSON: [&str; 2] = ["logs", "completion"];
 /// Commands that show something about this program or this machine, not about one cluster.
-const WITHOUT_CLUSTER: [&str; 6] = [
+const WITHOUT_CLUSTER: [&str; 7] = [
     "completion",
     "version",
     "profile list",
     "config get",
     "config view",
     "doctor",
+    "keys revoked",
 ];
 
 /// Returns the visible commands below `command`, each with the words that lead to it.

@@ -15,5 +15,6 @@ mod migration;
 mod network;
 mod no_anonymous;
 mod pages;
+mod revocation;
 mod stacked;
 mod systemd;

@@ -74,6 +74,11 @@ fn five_commands_make_a_cluster_that_survives_its_machines() {
     let removed = machines[1].trireme(&format!("server remove {name}"));
     assert!(removed.contains("has left the store"), "{removed}");
     machines[1].kubectl("create configmap after-removal");
+    // It boots, and its node stays out.
+    machines[2].start("agent --config /etc/trireme/agent.yaml");
+    crate::revocation::is_refused(&machines[2]);
+    assert!(!machines[1].kubectl("get nodes").contains(&name));
+    machines[2].kill();
     // It is cleaned without a flag, although its own server doesn't run.
     machines[2].trireme("leave");
     assert_eq!(machines[2].run("ls", &["-A", "/etc/trireme"]), "");

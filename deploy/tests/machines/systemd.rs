@@ -69,6 +69,8 @@ fn systemd_looks_after_a_machine() {
         "0"
     );
 
+    is_hardened_by_one_flag(&machine);
+
     // The package is removed and installed again.
     let scripts = std::env::var("CARGO_MANIFEST_DIR").expect("set by cargo") + "/packaging";
     machine.run(&format!(
@@ -93,6 +95,44 @@ fn systemd_looks_after_a_machine() {
         left.stdout.is_empty(),
         "{}",
         String::from_utf8_lossy(&left.stdout)
+    );
+}
+
+fn is_hardened_by_one_flag(machine: &Booted) {
+    machine.run("trireme init --hardened");
+    let status = machine.run("cat /proc/$(systemctl show --property MainPID --value trireme-server)/status");
+    assert!(
+        status.contains("NoNewPrivs:\t1") && status.contains("Seccomp:\t2"),
+        "{status}"
+    );
+    for port in [6443, 2379] {
+        let said = machine.run(&format!(
+            "openssl s_client -tls1_2 -connect $(hostname -I | cut -d' ' -f1):{port} </dev/null 2>&1 || true"
+        ));
+        assert!(said.contains("alert protocol version"), "{said}");
+    }
+    let privileged = "run root --image=trireme/hello:1 --privileged --dry-run=server";
+    let refused = machine.output(&format!(
+        "kubectl --kubeconfig /etc/trireme/admin.conf {privileged}"
+    ));
+    let refused = String::from_utf8_lossy(&refused.stderr);
+    assert!(
+        refused.contains("violates PodSecurity \"baseline:latest\""),
+        "{refused}"
+    );
+    kubectl(machine, &format!("{privileged} -n kube-system"));
+    kubectl(machine, "run plain --image=trireme/hello:1");
+    kubectl(machine, "wait --for=condition=Ready pod/plain --timeout=120s");
+    let uid = kubectl(machine, "get pod plain -o jsonpath={.metadata.uid}");
+    let limits = machine.run(&format!(
+        "find /sys/fs/cgroup/ -path '*pod{uid}/pids.max' -exec cat {{}} +"
+    ));
+    assert_eq!(limits, "4096\n");
+    kubectl(machine, "create secret generic audited --from-literal=key=value");
+    let event = machine.run("grep '\"secrets\"' /var/log/trireme-audit/audit.log | grep '\"create\"'");
+    assert!(
+        event.contains("kubernetes-admin") && !event.contains("dmFsdWU="),
+        "{event}"
     );
 }
 

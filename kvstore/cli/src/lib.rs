@@ -31,4 +31,5 @@ pub use options::{ConfigError, Options};
 pub use readiness::notify;
 pub use run::{Surroundings, main, options};
 pub use settings::Settings;
+pub use transport::UNSOUND_SUITES;
 pub use url::Url;

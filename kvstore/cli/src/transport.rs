@@ -15,7 +15,7 @@ use support::tls::{
 };
 
 /// Cipher suites that Go supports and rustls doesn't, because they are weak.
-const UNSOUND_SUITES: [&str; 16] = [
+pub const UNSOUND_SUITES: [&str; 16] = [
     "TLS_RSA_WITH_RC4_128_SHA",
     "TLS_RSA_WITH_3DES_EDE_CBC_SHA",
     "TLS_RSA_WITH_AES_128_CBC_SHA",

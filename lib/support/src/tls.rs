@@ -16,6 +16,7 @@ mod pem_text;
 mod policy;
 mod reload;
 mod revocation;
+mod serial;
 mod signing_request;
 mod subject;
 #[cfg(test)]

@@ -1,8 +1,11 @@
-//! Pod security standards, enforced by namespace labels.
+//! Pod security standards, enforced by namespace labels and the configured defaults.
 //! Follows `staging/src/k8s.io/pod-security-admission` of Kubernetes 1.36.
 
 mod checks;
+mod configuration;
 mod policy;
+
+pub use configuration::{PodSecurityConfig, PodSecurityConfigError};
 
 use super::{Context, Operation, Request};
 use apiserver_objects_core::pod::template_path;
@@ -41,6 +44,13 @@ pub(super) fn validate(
         Some(template) => template,
         None => return Ok(()),
     };
+    let PodSecurityConfig { defaults, exemptions } = context.pod_security;
+    if exemptions.has_namespace(request.namespace)
+        || exemptions.has_user(request.user.name)
+        || exemptions.has_class_of(pod)
+    {
+        return Ok(());
+    }
     if is_pod
         && request
             .old
@@ -56,7 +66,7 @@ pub(super) fn validate(
         }
         return Ok(());
     };
-    let (policies, _) = policy::from_namespace(&namespace);
+    let (policies, _) = policy::from_namespace(&namespace, *defaults);
     if is_pod && let Some(listed) = violations(pod, policies.enforce) {
         return Err(request.forbidden(format!("violates PodSecurity \"{}\": {listed}", policies.enforce)));
     }
@@ -89,10 +99,21 @@ fn is_significant(new: Pod<'_>, old: Pod<'_>) -> bool {
 
 /// Rejects invalid pod security labels. If the level gets stricter, warns about existing pods that violate it.
 fn namespace(request: &Request<'_>, new: &Value, context: &mut Context<'_>) -> Result<(), ApiError> {
-    let (policies, errors) = policy::from_namespace(new);
-    let before = request.old.map(policy::from_namespace);
+    let PodSecurityConfig { defaults, exemptions } = context.pod_security;
+    let (policies, errors) = policy::from_namespace(new, *defaults);
+    let before = request.old.map(|old| policy::from_namespace(old, *defaults));
     if !errors.is_empty() && before.as_ref().is_none_or(|(_, known)| *known != errors) {
         return Err(ApiError::invalid("", "Namespace", tree::name(new), &errors));
+    }
+    if exemptions.has_namespace(tree::name(new)) {
+        let (enforce, before) = (policies.enforce, before.map_or(*defaults, |(before, _)| before));
+        if enforce.level != Level::Privileged && enforce != before.enforce {
+            context.warnings.push(format!(
+                "namespace \"{}\" is exempt from Pod Security, and the policy (enforce={enforce}) will be ignored",
+                tree::name(new)
+            ));
+        }
+        return Ok(());
     }
     let Some((before, _)) = before else {
         return Ok(());
@@ -102,7 +123,8 @@ fn namespace(request: &Request<'_>, new: &Value, context: &mut Context<'_>) -> R
     if now.level == Level::Privileged || is_relaxed {
         return Ok(());
     }
-    let pods = context.objects.list("", "pods", tree::name(new));
+    let mut pods = context.objects.list("", "pods", tree::name(new));
+    pods.retain(|pod| !exemptions.has_class_of(pod));
     context.warnings.extend(existing(tree::name(new), pods, now));
     Ok(())
 }

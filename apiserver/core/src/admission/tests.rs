@@ -105,6 +105,7 @@ fn run_with(
         registry: &registry,
         plugins,
         suffix: &mut suffix,
+        pod_security: &super::PodSecurityConfig::default(),
         tolerations: DefaultTolerations {
             not_ready_seconds: 30,
             unreachable_seconds: 5,

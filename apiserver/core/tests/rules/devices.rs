@@ -282,6 +282,7 @@ fn admit(plural: &str, user: &str, object: &Value, namespace: Value) -> Result<(
             objects: &Cluster(namespace),
             registry: &apiserver_core::Registry::built_in(),
             plugins: admission::Plugins::default(),
+            pod_security: &admission::PodSecurityConfig::default(),
             suffix: &mut || "abcde".to_owned(),
             tolerations: DefaultTolerations {
                 not_ready_seconds: 30,

@@ -67,6 +67,7 @@ async fn run<T>(
                 plugins: state.admission.plugins,
                 suffix: &mut suffix,
                 tolerations: state.admission.tolerations,
+                pod_security: &state.admission.pod_security,
                 warnings: Vec::new(),
             };
             (plugins(writer, &mut context), context.warnings)

@@ -2,10 +2,10 @@
 
 use super::{bootstrap_token, service_account};
 use crate::backend::FOR_AGENT;
-use crate::http::Peer;
+use crate::http::{ClientCertificate, Peer};
 use crate::state::State;
 use crate::user::UserInfo;
-use apiserver_core::ApiError;
+use apiserver_core::{ApiError, Reason, RequestInfo};
 use http::header::AUTHORIZATION;
 use http::request::Parts;
 use support::tls::PeerIdentity;
@@ -15,16 +15,33 @@ const CREDENTIAL_ID: &str = "authentication.kubernetes.io/credential-id";
 /// Returns the user of a request. A request without credentials is `system:anonymous`.
 ///
 /// # Errors
-/// 401 for invalid credentials, and for missing ones where anonymous requests are disabled.
-pub(crate) async fn authenticate(state: &State, peer: &Peer, parts: &Parts) -> Result<UserInfo, ApiError> {
+/// 401 for invalid or revoked credentials, and for missing ones where anonymous requests are disabled.
+pub(crate) async fn authenticate(
+    state: &State,
+    peer: &Peer,
+    parts: &Parts,
+    info: &RequestInfo,
+) -> Result<UserInfo, ApiError> {
     if let Some(identity) = &peer.identity {
         if parts.headers.contains_key(FOR_AGENT) {
             return Err(ApiError::unauthorized());
         }
+        let certificate = ClientCertificate::from(&**identity);
+        if state
+            .revocations
+            .revokes(&state.store, &certificate, Some(info))
+            .await?
+        {
+            // A client that has renewed its certificate presents the new one only on a new connection.
+            peer.retire.cancel();
+            let text = "the client certificate has been revoked";
+            return Err(ApiError::new(401, Reason::Unauthorized, text.to_owned()));
+        }
+        state.revocations.guard(peer, certificate);
         return certificate_user(identity).ok_or_else(ApiError::unauthorized);
     }
     if let Some(token) = bearer_token(parts) {
-        return match authenticate_token(state, &token, state.tokens.audiences()).await? {
+        return match authenticate_token(state, &token, state.tokens.audiences(), Some(peer)).await? {
             Some((mut user, _)) => {
                 user.groups.push("system:authenticated".to_owned());
                 Ok(user)
@@ -96,11 +113,13 @@ fn static_user(state: &State, token: &str) -> Option<UserInfo> {
     found
 }
 
-/// Returns the token's user and the audiences for which it is valid, or `None` if the token is invalid.
+/// Returns the token's user and the audiences for which it is valid, or `None` if the token is invalid. `peer` is the
+/// connection that the token is to authenticate.
 pub(crate) async fn authenticate_token(
     state: &State,
     token: &str,
     audiences: &[String],
+    peer: Option<&Peer>,
 ) -> Result<Option<(UserInfo, Vec<String>)>, ApiError> {
     if let Some(user) = static_user(state, token) {
         return Ok(Some((user, audiences.to_vec())));
@@ -118,6 +137,17 @@ pub(crate) async fn authenticate_token(
     if !own.is_empty()
         && let Some(session) = crate::console::Session::of_token(state, token)
     {
+        let certificate = session.certificate();
+        if state
+            .revocations
+            .revokes(&state.store, &certificate, None)
+            .await?
+        {
+            return Ok(None);
+        }
+        if let Some(peer) = peer {
+            state.revocations.guard(peer, certificate);
+        }
         return Ok(session.user(state).await?.map(|user| (user, own)));
     }
     for issuer in &state.authenticators.issuers {
@@ -143,6 +173,8 @@ mod tests {
             organizations: vec!["dev".to_owned()],
             uids: uids.iter().map(|&uid| uid.to_owned()).collect(),
             fingerprint: "00ff".to_owned(),
+            serial: "1".to_owned(),
+            issued_at: jiff::Timestamp::MIN,
             expires_at: jiff::Timestamp::MAX,
         })
     }

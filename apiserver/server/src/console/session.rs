@@ -1,5 +1,5 @@
 //! Session tokens for the console. Browsers can't present the client certificate of a kubeconfig, so its user exchanges
-//! it for a token with the same permissions. The token expires after eight hours, or with the certificate.
+//! it for a token with the same permissions. The token expires after eight hours, or with the certificate, and is revoked with it.
 //!
 //! - Only client certificates are exchanged. If tokens were, a session could be extended forever.
 //! - The token is signed with the cluster's service-account key, so that every replica accepts it. The token names a
@@ -8,12 +8,13 @@
 //!   and checking a token need no quorum, and the console can show an outage.
 
 use crate::cache::stored_bytes;
-use crate::http::{Peer, Response, text_response};
+use crate::http::{ClientCertificate, Peer, Response, text_response};
 use crate::state::State;
 use crate::user::UserInfo;
 use apiserver_core::deletion::rfc3339;
 use apiserver_core::{ApiError, Reason};
 use http::StatusCode;
+use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
@@ -39,6 +40,11 @@ pub(crate) struct Session {
     /// Tokens of earlier releases have no ID.
     #[serde(default)]
     jti: String,
+    /// The serial number of the certificate and the time of its issue. Tokens of earlier releases have neither.
+    #[serde(default, rename = "trireme/serial")]
+    serial: String,
+    #[serde(default, rename = "trireme/issued")]
+    issued_at: Timestamp,
 }
 
 /// Issues a token for the user of a client certificate. The response is plain text, which the audit log doesn't record.
@@ -62,6 +68,8 @@ pub(crate) fn sign_in(state: &State, peer: &Peer, user: &UserInfo) -> Result<Res
         iat: now,
         exp: (now + LIVES_SECONDS).min(identity.expires_at.as_second()),
         jti: state.env.random.uuid(),
+        serial: identity.serial.clone(),
+        issued_at: identity.issued_at,
     };
     let token = state.tokens.sign(&claims);
     let token = token.map_err(|error| ApiError::internal(error.to_string()))?;
@@ -73,6 +81,15 @@ impl Session {
     pub(crate) fn of_token(state: &State, token: &str) -> Option<Self> {
         let session: Self = state.tokens.decode(token).ok()?;
         (session.iss == ISSUER && state.now().as_second() < session.exp).then_some(session)
+    }
+
+    /// Returns the certificate for which the token was issued.
+    pub(crate) fn certificate(&self) -> ClientCertificate {
+        ClientCertificate {
+            user: self.sub.clone(),
+            serial: self.serial.clone(),
+            issued_at: self.issued_at,
+        }
     }
 
     /// Returns the session's user, or `None` if the session has ended.

@@ -11,11 +11,12 @@ use crate::clients::{Claim, Load};
 use crate::diagnosis::{self, Diagnosis};
 use crate::faults::Faults;
 use crate::flow_control::{FlowController, Seat};
-use crate::health::{Health, is_health_check};
+use crate::health::Health;
 use crate::heartbeats::Heartbeats;
 use crate::history::History;
 use crate::http::{
-    Compressible, Handler, Peer, Response, bytes_response, compress, read_body, text_response,
+    Compressible, Handler, Peer, Response, bytes_response, compress, is_health_check, read_body,
+    text_response,
 };
 use crate::in_flight::{InFlight, Kind, Transfer};
 use crate::metrics::{Label, Metrics, MoreMetrics, delays, write_build_info};
@@ -364,7 +365,7 @@ impl HandlerChain {
         info: &RequestInfo,
         request_state: &mut RequestState,
     ) -> Result<UserInfo, ApiError> {
-        let user = authenticate(&self.state, peer, parts)
+        let user = authenticate(&self.state, peer, parts, info)
             .await
             .inspect_err(|error| {
                 if error.code == 401 {

@@ -1,6 +1,7 @@
 //! Accepts connections, speaks HTTP/1.1 or HTTP/2 on each, and ends them gracefully: when the server stops, and when the
 //! client's certificate expires.
 
+use super::ClientCertificate;
 use super::Response;
 use super::socket::Socket;
 use crate::clients::{Clients, Connection};
@@ -36,6 +37,10 @@ pub(crate) struct Peer {
     pub hang_up: CancellationToken,
     /// Closes the connection after the requests in progress have completed.
     pub retire: CancellationToken,
+    /// Breaks the socket, even after an upgrade. It is also cancelled when the socket is dropped.
+    pub closed: CancellationToken,
+    /// The certificates whose revocation closes the connection.
+    pub certificates: Arc<parking_lot::Mutex<Vec<ClientCertificate>>>,
     pub connected_at: tokio::time::Instant,
     /// `None` if the server has no budgets.
     pub connection: Option<Arc<Connection>>,
@@ -100,15 +105,14 @@ pub(crate) async fn serve<H: Handler>(
             connection: clients.as_ref().map(|clients| clients.accept(hang_up.clone())),
             hang_up: hang_up.clone(),
             retire: cancel.child_token(),
+            closed: CancellationToken::new(),
+            certificates: Arc::default(),
             connected_at: tokio::time::Instant::now(),
             remote: connection.info().remote,
             identity: connection.info().identity.clone(),
         };
         let ends = last_request(&*clock, peer.identity.as_deref(), peer.retire.clone());
-        let socket = Socket {
-            stream: connection,
-            _connection: peer.connection.clone(),
-        };
+        let socket = Socket::new(connection, peer.connection.clone(), &peer.closed);
         let (handler, requests) = (Arc::clone(&handler), connections.clone());
         let service = service_fn(move |request: Request<IncomingBody>| {
             let (handler, peer, requests) = (Arc::clone(&handler), peer.clone(), requests.clone());

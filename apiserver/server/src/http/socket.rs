@@ -1,16 +1,42 @@
-//! A connection's stream, which counts against its client for as long as it exists.
+//! A connection's stream, which counts against its client for as long as it exists, and which the server can break.
 
 use crate::clients::Connection;
-use std::io::{IoSlice, Result};
+use std::io::{ErrorKind, IoSlice, Result};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio_util::sync::{CancellationToken, DropGuard, WaitForCancellationFutureOwned};
 
 pub(super) struct Socket<S> {
-    pub stream: S,
-    pub _connection: Option<Arc<Connection>>,
+    stream: S,
+    _connection: Option<Arc<Connection>>,
+    /// One for reading and one for writing, because different tasks may wait for them.
+    closed: [Pin<Box<WaitForCancellationFutureOwned>>; 2],
+    _open: DropGuard,
 }
+
+impl<S> Socket<S> {
+    /// All reads and writes fail once `closed` is cancelled. Dropping the socket cancels it.
+    pub(super) fn new(stream: S, connection: Option<Arc<Connection>>, closed: &CancellationToken) -> Self {
+        Self {
+            stream,
+            _connection: connection,
+            closed: [(); 2].map(|()| Box::pin(closed.clone().cancelled_owned())),
+            _open: closed.clone().drop_guard(),
+        }
+    }
+
+    fn check_open(&mut self, direction: usize, context: &mut Context<'_>) -> Result<()> {
+        match self.closed[direction].as_mut().poll(context) {
+            Poll::Ready(()) => Err(ErrorKind::ConnectionAborted.into()),
+            Poll::Pending => Ok(()),
+        }
+    }
+}
+
+const READING: usize = 0;
+const WRITING: usize = 1;
 
 impl<S: AsyncRead + Unpin> AsyncRead for Socket<S> {
     fn poll_read(
@@ -18,12 +44,14 @@ impl<S: AsyncRead + Unpin> AsyncRead for Socket<S> {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<Result<()>> {
+        self.check_open(READING, context)?;
         Pin::new(&mut self.stream).poll_read(context, buffer)
     }
 }
 
 impl<S: AsyncWrite + Unpin> AsyncWrite for Socket<S> {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<Result<usize>> {
+        self.check_open(WRITING, context)?;
         Pin::new(&mut self.stream).poll_write(context, bytes)
     }
 
@@ -32,6 +60,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Socket<S> {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<Result<usize>> {
+        self.check_open(WRITING, context)?;
         Pin::new(&mut self.stream).poll_write_vectored(context, slices)
     }
 

@@ -30,6 +30,7 @@ mod private_images;
 mod rejections;
 mod replicas;
 mod reviewers;
+mod revocation;
 mod rights;
 mod routes;
 mod services;

@@ -28,6 +28,9 @@ impl Server {
         if self.store_state == StoreState::Existing {
             flags.push(flag("initial-cluster-state", "existing"));
         }
+        if self.protection.hardened {
+            flags.push(flag("tls-min-version", "TLS1.3"));
+        }
         flags.extend(self.timers.flags());
         Ok(flags)
     }

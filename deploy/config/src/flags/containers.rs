@@ -15,7 +15,11 @@ use std::time::Duration;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Args, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Containers {
-    /// Number of processes and threads that one pod may have; -1 for no limit [default: -1]
+    /// Stricter defaults: seccomp and a limit on processes for pods; on a server also Pod Security, an audit log, TLS 1.3 and a sandbox
+    #[arg(long)]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub hardened: bool,
+    /// Number of processes and threads that one pod may have; -1 for no limit [default: -1; with --hardened 4096]
     #[arg(long, value_name = "NUMBER", allow_negative_numbers = true, value_parser = value_parser!(i64).range(-1..=MAX_PIDS))]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pod_max_pids: Option<i64>,
@@ -59,11 +63,13 @@ pub struct Containers {
 
 /// The kernel's `PID_MAX_LIMIT`. It refuses a higher limit for a cgroup.
 const MAX_PIDS: i64 = 4 << 20;
+const HARDENED_PIDS: i64 = 4096;
 
 impl Containers {
     pub(super) fn apply(&self, config: &mut NodeAgentConfig) -> anyhow::Result<()> {
-        config.pod_max_pids = self.pod_max_pids.filter(|limit| *limit > 0);
-        config.seccomp_default = self.seccomp_default;
+        let pids = self.pod_max_pids.or(self.hardened.then_some(HARDENED_PIDS));
+        config.pod_max_pids = pids.filter(|limit| *limit > 0);
+        config.seccomp_default = self.seccomp_default || self.hardened;
         if let Some(file) = &self.resolv_conf {
             ensure!(
                 file.exists(),

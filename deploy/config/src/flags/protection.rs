@@ -1,9 +1,13 @@
-//! Flags of the API server for authentication, encryption, the audit log and traces, with upstream's names.
+//! Flags of the API server for authentication, admission, TLS, encryption, the audit log and traces, with upstream's names.
+
+mod admission;
+mod audit;
+mod tls;
 
 use super::reviewers::Reviewers;
 use anyhow::Context as _;
-use apiserver_server::{ApiServer, AuditLog, EncryptionProviders, OidcConfig};
-use clap::Args;
+use apiserver_server::{ApiServer, EncryptionProviders, OidcConfig};
+use clap::{ArgGroup, Args};
 use serde::Serialize;
 use std::path::{Path, PathBuf};
 use trireme_host::files::read;
@@ -17,15 +21,33 @@ const AUTHORITIES: [&str; 3] = [
 
 #[derive(Debug, Clone, Default, Args, Serialize)]
 #[serde(rename_all = "kebab-case")]
+#[command(
+    group = ArgGroup::new("audit_policy").args(["audit_policy_file", "hardened"]).multiple(true),
+    group = ArgGroup::new("audit_log").args(["audit_log_path", "hardened"]).multiple(true)
+)]
 pub struct Protection {
+    /// Stricter defaults: the Pod Security level baseline, an audit log, TLS 1.3, and a sandbox for the server's unit
+    #[arg(long)]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub hardened: bool,
+    /// Default Pod Security levels and exemptions: a file with an AdmissionConfiguration
+    #[arg(long, value_name = "FILE")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub admission_control_config_file: Option<PathBuf>,
+    #[command(flatten)]
+    #[serde(flatten)]
+    pub tls: tls::TlsFlags,
     /// Audit policy: a file with a Policy of audit.k8s.io/v1
-    #[arg(long, value_name = "FILE", requires = "audit_log_path")]
+    #[arg(long, value_name = "FILE", requires = "audit_log")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub audit_policy_file: Option<PathBuf>,
     /// File for the audit log
-    #[arg(long, value_name = "FILE", requires = "audit_policy_file")]
+    #[arg(long, value_name = "FILE", requires = "audit_policy")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub audit_log_path: Option<PathBuf>,
+    #[command(flatten)]
+    #[serde(flatten)]
+    pub audit_retention: audit::AuditRetention,
     /// URL of the OpenID Connect issuer whose ID tokens are accepted
     #[arg(long, value_name = "URL", requires = "oidc_client_id")]
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -81,13 +103,21 @@ pub struct Protection {
 }
 
 impl Protection {
+    /// Returns these flags, with `--hardened` if `hardened` is set.
+    #[must_use]
+    pub fn or_hardened(mut self, hardened: bool) -> Self {
+        self.hardened |= hardened;
+        self
+    }
+
     /// Configures the server according to these flags.
     pub fn apply(&self, mut server: ApiServer) -> anyhow::Result<ApiServer> {
-        if let (Some(policy), Some(log)) = (&self.audit_policy_file, &self.audit_log_path) {
-            let audit = AuditLog::open(&read(policy)?, log);
-            server = server.with_audit(
-                audit.with_context(|| format!("failed to apply the audit policy {}", policy.display()))?,
-            );
+        let admission = self.admission_control_config_file.as_deref();
+        server = server
+            .with_pod_security(admission::pod_security(admission, self.hardened)?)
+            .with_tls_policy(self.tls.policy(self.hardened)?)?;
+        if let Some(log) = audit::open(self)? {
+            server = server.with_audit(log);
         }
         let providers = encryption_providers(self.encryption_provider_config.as_deref())?;
         server = self

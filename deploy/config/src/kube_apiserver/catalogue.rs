@@ -53,17 +53,6 @@ pub const GROUPS: &[Group] = &[
         "each audit event is written at once, in full and without compression",
     ),
     group(
-        Fixed("0"),
-        "audit-log-maxage",
-        "audit logs are kept by number, not by age",
-    ),
-    group(Fixed("10"), "audit-log-maxbackup", "ten old audit logs are kept"),
-    group(
-        Fixed("100"),
-        "audit-log-maxsize",
-        "the audit log is rotated at 100 MiB",
-    ),
-    group(
         Fixed("blocking"),
         "audit-log-mode",
         "a request waits for its audit event, and is served even if that can't be written",
@@ -117,11 +106,6 @@ pub const GROUPS: &[Group] = &[
         "there is no other version",
     ),
     group(
-        Only("VersionTLS12"),
-        "tls-min-version",
-        "TLS 1.2 and 1.3 are served",
-    ),
-    group(
         Only("0"),
         "kubernetes-service-node-port",
         "the Service has no node port",
@@ -134,10 +118,10 @@ pub const GROUPS: &[Group] = &[
     ),
     group(
         Refused,
-        "admission-control admission-control-config-file aggregator-reject-forwarding-redirect audit-webhook-* \
+        "admission-control aggregator-reject-forwarding-redirect audit-webhook-* \
          authorization-policy-file coordinated-leadership-* cors-allowed-origins egress-selector-config-file \
          etcd-servers-overrides oidc-signing-algs peer-* service-account-max-token-expiration \
-         service-account-signing-endpoint strict-transport-security-directives tls-cipher-suites tls-curve-preferences \
+         service-account-signing-endpoint strict-transport-security-directives tls-curve-preferences \
          tls-sni-cert-key token-auth-file",
         "this isn't implemented",
     ),

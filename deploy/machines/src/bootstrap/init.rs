@@ -24,7 +24,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use trireme_config::api::is_full;
 use trireme_config::configuration::{check_agent, store_tls};
-use trireme_config::flags::{Agent, ConfigFile, ExternalStore, Keys, Server, StoreState};
+use trireme_config::flags::{Agent, ConfigFile, ExternalStore, Keys, Protection, Server, StoreState};
 use trireme_config::machine::Part;
 use trireme_config::pki::Pki;
 use trireme_config::saved;
@@ -153,7 +153,7 @@ pub fn plan(options: &Init) -> anyhow::Result<Server> {
             None => options.api.clone(),
         },
         scheduling: options.scheduling.clone(),
-        protection: Default::default(),
+        protection: Protection::default().or_hardened(machine.runtime.containers.hardened),
     })
 }
 
@@ -283,12 +283,14 @@ fn changed_files(given: &ExternalStore, server: &Server) -> anyhow::Result<Vec<(
 
 /// Builds the configuration of the agent that runs on a server.
 pub fn agent(machine: &Machine, server: &Server) -> Agent {
-    machine.agent(
+    let mut agent = machine.agent(
         &server.name,
         server.address,
         server.api_address(),
         &server.network,
-    )
+    );
+    agent.runtime.containers.hardened |= server.protection.hardened;
+    agent
 }
 
 async fn get_ready(

@@ -384,6 +384,7 @@ impl<'a> Joining<'a> {
             // Copy the other server's Raft timers unless flags override them, because all store members should use the
             // same values.
             timers: self.machine.timers.or(first.timers),
+            protection: (first.protection.clone()).or_hardened(self.machine.runtime.containers.hardened),
             ..first.clone()
         };
         // The external store's TLS files came with the shared keys, so point the settings to their copies in the PKI

@@ -10,8 +10,10 @@ use trireme_config::machine::Directories;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// List, renew or replace certificates and keys, or create those of a cluster that is run without `init`
+    /// List, renew, revoke or replace certificates and keys, or create those of a cluster that is run without `init`
     Keys(Keys),
+    /// Remove a worker that is gone from the cluster, and revoke its certificates
+    Remove(crate::revocation::Remove),
     /// Back up a cluster with its keys to an encrypted file
     #[command(subcommand)]
     Backup(Backup),
@@ -57,6 +59,8 @@ pub enum KeyCommand {
     /// Replace the cluster's certificate authorities and service account key while it runs, for example after a server was
     /// stolen
     Rotate(Rotate),
+    #[command(flatten)]
+    Revocation(crate::revocation::Command),
 }
 
 #[derive(Debug, Clone, Args)]

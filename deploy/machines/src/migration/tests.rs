@@ -110,14 +110,13 @@ async fn flags_are_carried_over_or_reported() {
     );
     assert_eq!(settings["default-unreachable-toleration-seconds"], 60);
     assert_eq!(settings["audit-policy-file"], json!(policy));
+    assert_eq!(settings["audit-log-maxage"], 30);
     assert_eq!(
         translated.losses,
         [
             "--token-auth-file of kube-apiserver: this isn't implemented",
             "--allow-privileged of kube-apiserver: this is always on",
             "--unheard-of of kube-apiserver: Trireme has no such setting",
-            "--audit-log-maxage of kube-apiserver: audit logs are kept by number, not by age",
-            "--audit-log-maxbackup of kube-apiserver: ten old audit logs are kept",
             "--audit-log-mode of kube-apiserver: a request waits for its audit event, and is served even if that can't be written",
         ]
     );

@@ -61,6 +61,8 @@ mod tests {
             organizations: Vec::new(),
             uids: Vec::new(),
             fingerprint: String::new(),
+            serial: String::new(),
+            issued_at: jiff::Timestamp::MIN,
             expires_at: jiff::Timestamp::MAX,
         }));
         assert!(Origin::from_request(&request).certificate.is_some());

@@ -12,7 +12,7 @@ use std::time::Duration;
 use x509_parser::prelude::{FromDer as _, ParsedExtension, X509Certificate};
 
 /// New certificates are backdated by this much, so that machines whose clocks are behind accept them.
-const CLOCK_SKEW: SignedDuration = SignedDuration::from_mins(5);
+pub(super) const CLOCK_SKEW: SignedDuration = SignedDuration::from_mins(5);
 const CA_VALIDITY: SignedDuration = SignedDuration::from_hours(24 * 365 * 10);
 
 /// A certificate chain with its private key, both PEM.
@@ -140,7 +140,7 @@ impl CertificateAuthority {
         let key = KeyPair::generate()?;
         let params = end_params(request, now)?;
         let subject = Subject::new(&request.common_name, &request.organizations);
-        let cert_pem = self.certify(params, &subject, &key)?;
+        let cert_pem = self.certify(params, &subject, &key, now)?;
         Ok(Identity {
             cert_pem,
             key_pem: key.serialize_pem(),
@@ -169,7 +169,7 @@ impl CertificateAuthority {
         }
         params.extended_key_usages = extended(terms.usage);
         set_validity(&mut params, now, signed(terms.validity).min(left))?;
-        self.certify(params, &request.subject, &request.key)
+        self.certify(params, &request.subject, &request.key, now)
     }
 
     /// Signs a certificate. rcgen keeps only one value for each attribute type, so this replaces the issuer and the
@@ -179,7 +179,9 @@ impl CertificateAuthority {
         mut params: CertificateParams,
         subject: &Subject,
         key: &impl PublicKeyData,
+        now: Timestamp,
     ) -> Result<String, TlsError> {
+        params.serial_number = Some(super::serial::new(key.der_bytes(), now).into());
         // RFC 5280, section 4.2.1.1 requires it, and so do strict verifiers such as Python 3.13.
         params.use_authority_key_identifier_extension = true;
         let draft = params.signed_by(key, &self.issuer)?;

@@ -23,7 +23,7 @@ use std::sync::Arc;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
-/// The subject of a verified client certificate, its fingerprint, and when it expires.
+/// The subject of a verified client certificate, what identifies it, and its times.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerIdentity {
     pub common_name: String,
@@ -32,6 +32,10 @@ pub struct PeerIdentity {
     pub uids: Vec<String>,
     /// The SHA-256 hash of the certificate, in lower-case hexadecimal digits.
     pub fingerprint: String,
+    /// The serial number, in lower-case hexadecimal digits without leading zeros.
+    pub serial: String,
+    /// The time of issue if the certificate has it, and else the start of its validity.
+    pub issued_at: Timestamp,
     pub expires_at: Timestamp,
 }
 
@@ -121,6 +125,7 @@ pub struct ServerTls {
     config: Arc<Reloading<ServerConfig>>,
     client_ca: Option<String>,
     client_required: bool,
+    policy: TlsPolicy,
 }
 
 impl ServerTls {
@@ -131,11 +136,22 @@ impl ServerTls {
         client_ca: Option<&str>,
         client_required: bool,
     ) -> Result<Self, TlsError> {
-        let config = plain_server_config(identity, client_ca, client_required)?;
+        Self::with_policy(identity, client_ca, client_required, TlsPolicy::default())
+    }
+
+    /// Like [`ServerTls::new`], with the versions and cipher suites of `policy`.
+    pub fn with_policy(
+        identity: &Identity,
+        client_ca: Option<&str>,
+        client_required: bool,
+        policy: TlsPolicy,
+    ) -> Result<Self, TlsError> {
+        let config = plain_server_config(identity, client_ca, client_required, &policy)?;
         Ok(Self {
             config: Arc::new(Reloading::fixed(config)),
             client_ca: client_ca.map(str::to_owned),
             client_required,
+            policy,
         })
     }
 
@@ -157,6 +173,7 @@ impl ServerTls {
             config: Arc::new(config),
             client_ca: None,
             client_required: false,
+            policy: TlsPolicy::default(),
         })
     }
 
@@ -165,7 +182,8 @@ impl ServerTls {
     /// # Errors
     /// When a PEM text can't be parsed; the old certificate stays.
     pub fn replace(&self, identity: &Identity) -> Result<(), TlsError> {
-        let config = plain_server_config(identity, self.client_ca.as_deref(), self.client_required)?;
+        let client_ca = self.client_ca.as_deref();
+        let config = plain_server_config(identity, client_ca, self.client_required, &self.policy)?;
         self.config.replace(config);
         Ok(())
     }
@@ -202,6 +220,8 @@ pub fn peer_identity(der: &[u8]) -> Option<PeerIdentity> {
         fingerprint: digits
             .filter_map(|digit| char::from_digit(digit.into(), 16))
             .collect(),
+        serial: certificate.serial.to_str_radix(16),
+        issued_at: super::serial::issued_at(&certificate),
         common_name: subject.common_name()?.to_owned(),
         organizations: subject.organizations().into_iter().map(str::to_owned).collect(),
         // The last day of 9999 means "never" (RFC 5280), and is beyond the range of a timestamp.
@@ -256,9 +276,13 @@ fn plain_server_config(
     identity: &Identity,
     client_ca: Option<&str>,
     client_required: bool,
+    policy: &TlsPolicy,
 ) -> Result<ServerConfig, TlsError> {
-    let (policy, conditions) = (TlsPolicy::default(), Conditions::default());
-    server_config(identity, client_ca, client_required, conditions, &policy)
+    let conditions = Conditions {
+        allowed: policy.allowed.clone(),
+        ..Conditions::default()
+    };
+    server_config(identity, client_ca, client_required, conditions, policy)
 }
 
 fn server_config(

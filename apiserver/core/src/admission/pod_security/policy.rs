@@ -30,13 +30,13 @@ pub(super) struct Policies {
     pub(super) warn: Policy,
 }
 
-const NONE: Policy = Policy {
+pub(super) const NONE: Policy = Policy {
     level: Level::Privileged,
     minor: None,
 };
 
 impl Level {
-    fn read(text: &str) -> Option<Self> {
+    pub(super) fn read(text: &str) -> Option<Self> {
         match text {
             "privileged" => Some(Self::Privileged),
             "baseline" => Some(Self::Baseline),
@@ -61,7 +61,7 @@ impl std::fmt::Display for Policy {
 }
 
 /// Parses `latest` or `v1.N`, where N has no leading zeros.
-fn version(text: &str) -> Option<Option<u32>> {
+pub(super) fn version(text: &str) -> Option<Option<u32>> {
     if text == "latest" {
         return Some(None);
     }
@@ -73,11 +73,10 @@ fn version(text: &str) -> Option<Option<u32>> {
 
 /// Parses a namespace's pod security labels, and returns the policies and any errors. An invalid level means
 /// `restricted` for `enforce`, and `privileged` for `warn`.
-pub(super) fn from_namespace(namespace: &Value) -> (Policies, Vec<FieldError>) {
+pub(super) fn from_namespace(namespace: &Value, defaults: Policies) -> (Policies, Vec<FieldError>) {
     let labels = Namespace::new(namespace).metadata().labels();
     let mut errors = Vec::new();
-    let mut read = |mode: &str| {
-        let mut policy = NONE;
+    let mut read = |mode: &str, mut policy: Policy| {
         let key = format!("{PREFIX}{mode}");
         let level = labels.get(&key);
         if let Some(text) = level {
@@ -103,9 +102,9 @@ pub(super) fn from_namespace(namespace: &Value) -> (Policies, Vec<FieldError>) {
         }
         (policy, level, given.is_some())
     };
-    let (enforce, enforced, _) = read("enforce");
-    read("audit");
-    let (mut warn, warned, has_version) = read("warn");
+    let (enforce, enforced, _) = read("enforce", defaults.enforce);
+    read("audit", NONE);
+    let (mut warn, warned, has_version) = read("warn", defaults.warn);
     // `warn` defaults to the enforced level, so users hear at once about Deployments whose pods will be rejected.
     if warned.is_none() && enforced.and_then(Level::read).is_some() && enforce.level > warn.level {
         warn.level = enforce.level;

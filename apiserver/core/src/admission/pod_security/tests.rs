@@ -18,6 +18,10 @@ const RESTRICTED: Policy = Policy {
     minor: None,
 };
 
+fn from_namespace(namespace: &Value) -> (policy::Policies, Vec<apiserver_objects_core::FieldError>) {
+    policy::from_namespace(namespace, super::PodSecurityConfig::default().defaults)
+}
+
 /// A pod that the restricted level admits.
 fn strict() -> Value {
     json!({"metadata": {"name": "p"}, "spec": {
@@ -158,7 +162,7 @@ fn the_standard_is_that_of_the_version_that_the_namespace_asks_for() {
 fn a_namespace_that_rejects_warns_too_and_its_labels_are_read_strictly() {
     let namespace = |labels: Value| json!({"metadata": {"name": "n", "labels": labels}});
     let enforce = "pod-security.kubernetes.io/enforce";
-    let (policies, errors) = policy::from_namespace(&namespace(
+    let (policies, errors) = from_namespace(&namespace(
         json!({enforce: "restricted", format!("{enforce}-version"): "v1.24"}),
     ));
     assert!(errors.is_empty());
@@ -166,14 +170,13 @@ fn a_namespace_that_rejects_warns_too_and_its_labels_are_read_strictly() {
     assert_eq!(policies.warn, policies.enforce);
     assert_eq!(policies.warn.to_string(), "restricted:v1.24");
     let warn = "pod-security.kubernetes.io/warn";
-    let (policies, _) = policy::from_namespace(&namespace(json!({enforce: "restricted", warn: "baseline"})));
+    let (policies, _) = from_namespace(&namespace(json!({enforce: "restricted", warn: "baseline"})));
     assert_eq!(policies.warn, BASELINE);
     for version in ["1.24", "v1.024", "v2.0", "v1.", "v1.+4", ""] {
-        let (_, errors) = policy::from_namespace(&namespace(json!({format!("{enforce}-version"): version})));
+        let (_, errors) = from_namespace(&namespace(json!({format!("{enforce}-version"): version})));
         assert_eq!(errors.len(), 1, "{version}");
     }
-    let (policies, errors) =
-        policy::from_namespace(&namespace(json!({enforce: "nonsense", warn: "nonsense"})));
+    let (policies, errors) = from_namespace(&namespace(json!({enforce: "nonsense", warn: "nonsense"})));
     assert_eq!((policies.enforce.level, errors.len()), (Level::Restricted, 2));
     assert_eq!(policies.warn.level, Level::Privileged);
 }

@@ -1,0 +1,13 @@
+# The admission configuration of `--hardened`.
+apiVersion: apiserver.config.k8s.io/v1
+kind: AdmissionConfiguration
+plugins:
+  - name: PodSecurity
+    configuration:
+      apiVersion: pod-security.admission.config.k8s.io/v1
+      kind: PodSecurityConfiguration
+      defaults:
+        enforce: baseline
+        warn: restricted
+      exemptions:
+        namespaces: [kube-system]

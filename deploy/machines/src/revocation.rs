@@ -1,0 +1,201 @@
+//! `trireme keys revoke | revoked | unrevoke`: changes the list of revoked certificates, which every API server follows.
+//!
+//! The commands use the store and not the API. So they work with a revoked `admin.conf`.
+
+mod cli;
+mod machines;
+mod own;
+mod stored;
+
+pub use cli::{Command, Remove};
+pub use machines::{of_removed_server, remove};
+pub use own::keep_valid;
+
+use crate::cli::Output;
+use crate::records;
+use anyhow::{Context as _, bail, ensure};
+use apiserver_server::{ClientCertificate, Revocation, RevocationList, Revoked};
+use cli::{Revoke, Selection};
+use jiff::Timestamp;
+use serde_json::json;
+use std::path::Path;
+use support::Env;
+use trireme_config::flags::Server;
+use trireme_config::kubeconfig;
+use trireme_config::machine::{Part, config};
+use trireme_config::pki::{Pki, is_issued_by};
+use trireme_config::saved::server_of;
+use trireme_config::store::Notes;
+use trireme_host::files;
+use trireme_host::output::print_json;
+
+const NODE_PREFIX: &str = "system:node:";
+
+/// Runs the subcommand.
+pub async fn run(command: &Command) -> anyhow::Result<()> {
+    match command {
+        Command::Revoke(options) => revoke(options).await,
+        Command::Revoked { pki, output } => show(&stored::read(&open(pki)?.1).await?.0, *output),
+        Command::Unrevoke { selection, all, pki } => {
+            let (_, notes) = open(pki)?;
+            if *all {
+                notes
+                    .write(RevocationList::KEY, &RevocationList::default())
+                    .await?;
+                println!("no certificate is revoked any more");
+                return Ok(());
+            }
+            unrevoke(&notes, selection).await
+        }
+    }
+}
+
+/// Returns this machine's server, and a client of its store.
+fn open(pki: &Path) -> anyhow::Result<(Server, Notes)> {
+    let file = config(pki, Part::Server);
+    let text = files::read(&file).context("run this command as root on a server")?;
+    let server = server_of(&text).with_context(|| format!("in {}", file.display()))?;
+    ensure!(
+        !server.store_only,
+        "this machine is only a store member; run this command on a server"
+    );
+    let notes = Notes::new(&Env::production(), &server)?;
+    Ok((server, notes))
+}
+
+async fn revoke(options: &Revoke) -> anyhow::Result<()> {
+    let (server, notes) = open(&options.pki)?;
+    let pki = Pki::new(&server.keys.pki);
+    let (revoked, certificate) = options.selection.read()?;
+    if let Some((certificate, text)) = &certificate {
+        let authority = pki.ca()?;
+        ensure!(
+            certificate.serial != own::parse(&authority)?.serial,
+            "this is the cluster's authority; `trireme keys rotate` replaces it"
+        );
+        if !is_issued_by(text, &authority)? {
+            eprintln!("warning: the cluster's authority isn't the issuer of this certificate");
+        }
+    }
+    let user = match &revoked {
+        Revoked::User(name) => Some(name.as_str()),
+        Revoked::Serial(_) => certificate
+            .as_ref()
+            .map(|(certificate, _)| certificate.user.as_str()),
+    };
+    let revocation = Revocation {
+        time: Timestamp::now(),
+        reason: options.reason.clone().unwrap_or_default(),
+    };
+    own::check(&pki, &revoked, user)?;
+    if let Some(node) = user.and_then(|user| user.strip_prefix(NODE_PREFIX)) {
+        ensure!(
+            !is_server(&notes, node).await?,
+            "{node} is a server of the cluster; `trireme server remove {node}` removes it and revokes its node's certificate"
+        );
+    }
+    let list = stored::add(&notes, &revoked, revocation).await?;
+    println!("revoked: {}", describe(&revoked));
+    if own::replace_revoked(&server, &list)? {
+        println!("this server has a new admin.conf");
+    }
+    if user == Some(own::ADMIN) || certificate.is_some_and(|(_, text)| own::is_of_masters(&text)) {
+        println!(
+            "node agents still accept a certificate of system:masters on port 10250; if its key was stolen, run `trireme keys rotate`"
+        );
+    }
+    Ok(())
+}
+
+async fn unrevoke(notes: &Notes, selection: &Selection) -> anyhow::Result<()> {
+    let (revoked, certificate) = selection.read()?;
+    let mut was_listed = false;
+    let list = stored::change(notes, |list| was_listed |= list.remove(&revoked)).await?;
+    if let Some((certificate, _)) = certificate.filter(|(certificate, _)| list.revokes(certificate)) {
+        bail!(
+            "the certificate stays revoked, because all certificates of its user are; see `trireme keys unrevoke --user {}`",
+            certificate.user
+        );
+    }
+    match was_listed {
+        true => println!("taken back: {}", describe(&revoked)),
+        false => println!("nothing was changed, because the list has no such revocation"),
+    }
+    Ok(())
+}
+
+async fn is_server(notes: &Notes, name: &str) -> anyhow::Result<bool> {
+    Ok(records::all(notes)
+        .await?
+        .iter()
+        .any(|machine| machine.name == name))
+}
+
+impl Selection {
+    /// Returns what the flags select, and for a file also its certificate with the text in PEM.
+    fn read(&self) -> anyhow::Result<(Revoked, Option<(ClientCertificate, String)>)> {
+        if let Some(file) = &self.certificate {
+            let text = certificate_in(file)?;
+            let certificate = own::parse(&text).with_context(|| format!("in {}", file.display()))?;
+            return Ok((
+                Revoked::Serial(certificate.serial.clone()),
+                Some((certificate, text)),
+            ));
+        }
+        let node = self.node.as_ref().map(|name| format!("{NODE_PREFIX}{name}"));
+        let user = self.user.clone().or(node).map(Revoked::User);
+        let revoked = user.or(self.serial.clone().map(Revoked::Serial));
+        Ok((
+            revoked.context("give --certificate, --serial, --user or --node")?,
+            None,
+        ))
+    }
+}
+
+/// Returns the first certificate of a file in PEM, or the client certificate of a kubeconfig's current context.
+fn certificate_in(file: &Path) -> anyhow::Result<String> {
+    let text = files::read(file)?;
+    if let Some(start) = text.find("-----BEGIN CERTIFICATE-----") {
+        return Ok(text[start..].to_owned());
+    }
+    let access = kubeconfig::read(file).with_context(|| {
+        format!(
+            "{} is neither a certificate in PEM nor a usable kubeconfig",
+            file.display()
+        )
+    })?;
+    match access.credentials {
+        kubeclient::Credentials::Certificate(identity) => Ok(identity.cert_pem),
+        kubeclient::Credentials::Files(identity) => files::read(&identity.cert),
+        _ => bail!(
+            "the current context of {} has no client certificate",
+            file.display()
+        ),
+    }
+}
+
+fn describe(revoked: &Revoked) -> String {
+    match revoked {
+        Revoked::Serial(serial) => format!("the certificate with the serial number {serial}"),
+        Revoked::User(name) => format!("all certificates that {name} has got so far"),
+    }
+}
+
+fn show(list: &RevocationList, output: Output) -> anyhow::Result<()> {
+    let rows = list.iter().map(|(revoked, revocation)| match revoked {
+        Revoked::Serial(serial) => ("serial", serial, revocation),
+        Revoked::User(name) => ("user", name, revocation),
+    });
+    if output == Output::Json {
+        let entries = rows.map(|(kind, name, Revocation { time, reason })| {
+            json!({"kind": kind, "name": name, "time": time, "reason": reason})
+        });
+        return print_json(&Vec::from_iter(entries));
+    }
+    println!("{:<7} {:<41} {:<21} REASON", "KIND", "NAME", "REVOKED");
+    for (kind, name, Revocation { time, reason }) in rows {
+        let time = time.strftime("%Y-%m-%dT%H:%M:%SZ").to_string();
+        println!("{kind:<7} {name:<41} {time:<21} {reason}");
+    }
+    Ok(())
+}

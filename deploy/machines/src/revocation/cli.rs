@@ -1,0 +1,107 @@
+//! The command lines that revoke certificates.
+
+use crate::cli::Output;
+use crate::keys::DIRECTORY;
+use anyhow::ensure;
+use clap::builder::NonEmptyStringValueParser;
+use clap::{ArgGroup, Args, Subcommand};
+use std::path::PathBuf;
+
+const SELECTORS: [&str; 4] = ["certificate", "serial", "user", "node"];
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Make the API servers refuse a client certificate, or all that a user or a node has got so far
+    #[command(group = ArgGroup::new("selected").args(SELECTORS).required(true))]
+    Revoke(Revoke),
+    /// List the revocations of this machine's cluster
+    Revoked {
+        /// Directory with this server's keys
+        #[arg(long, value_name = "DIRECTORY", default_value = DIRECTORY)]
+        pki: PathBuf,
+        /// Format of the output
+        #[arg(short, long, value_enum, default_value_t)]
+        output: Output,
+    },
+    /// Take a revocation back
+    #[command(group = ArgGroup::new("selected").args(SELECTORS).arg("all").required(true))]
+    Unrevoke {
+        #[command(flatten)]
+        selection: Selection,
+        /// Empty the list, even if it is damaged
+        #[arg(long)]
+        all: bool,
+        /// Directory with this server's keys
+        #[arg(long, value_name = "DIRECTORY", default_value = DIRECTORY)]
+        pki: PathBuf,
+    },
+}
+
+#[derive(Debug, Args)]
+pub struct Revoke {
+    #[command(flatten)]
+    pub selection: Selection,
+    /// A note for the list
+    #[arg(long, value_name = "TEXT")]
+    pub reason: Option<String>,
+    /// Directory with this server's keys
+    #[arg(long, value_name = "DIRECTORY", default_value = DIRECTORY)]
+    pub pki: PathBuf,
+}
+
+#[derive(Debug, Args)]
+pub struct Selection {
+    /// A certificate in PEM, or a kubeconfig with one
+    #[arg(long, value_name = "FILE")]
+    pub certificate: Option<PathBuf>,
+    /// Serial number of a certificate, in hexadecimal digits as `openssl x509 -serial` prints it
+    #[arg(long, value_name = "HEX", value_parser = serial)]
+    pub serial: Option<String>,
+    /// Name of a user, which is the common name of their certificates
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
+    pub user: Option<String>,
+    /// Name of a node
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
+    pub node: Option<String>,
+}
+
+#[derive(Debug, Args)]
+pub struct Remove {
+    /// Name of the worker's node
+    pub name: String,
+    /// Remove it even if it is running; its pods then go on until you stop the machine
+    #[arg(long)]
+    pub force: bool,
+    /// Directory with this server's keys
+    #[arg(long, value_name = "DIRECTORY", default_value = DIRECTORY)]
+    pub pki: PathBuf,
+}
+
+/// Returns a serial number in the form in which API servers compare it.
+fn serial(text: &str) -> anyhow::Result<String> {
+    let digits = text.strip_prefix("serial=").unwrap_or(text).replace(':', "");
+    ensure!(
+        !digits.is_empty() && digits.bytes().all(|digit| digit.is_ascii_hexdigit()),
+        "expected hexadecimal digits"
+    );
+    let significant = digits.trim_start_matches('0').to_ascii_lowercase();
+    Ok(if significant.is_empty() {
+        "0".to_owned()
+    } else {
+        significant
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::serial;
+
+    #[test]
+    fn a_serial_number_is_read_in_the_forms_of_openssl() {
+        for text in ["0A1B", "serial=0A1B", "00:0a:1b", "a1b"] {
+            assert_eq!(serial(text).expect(text), "a1b");
+        }
+        assert_eq!(serial("00").expect("zero"), "0");
+        assert!(serial("").is_err() && serial("ann").is_err() && serial("-1").is_err());
+    }
+}

@@ -1,0 +1,64 @@
+//! Keeps removed machines out: `trireme remove`, and the last step of `trireme server remove`.
+
+use super::{NODE_PREFIX, Remove, is_server, open, stored};
+use anyhow::{Context as _, ensure};
+use apiserver_server::{Revocation, Revoked};
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Node;
+use support::Env;
+use trireme_config::api;
+use trireme_config::store::Notes;
+
+/// Revokes a worker's certificates, and deletes its Node.
+pub async fn remove(options: &Remove) -> anyhow::Result<()> {
+    let (name, (server, notes)) = (&options.name, open(&options.pki)?);
+    ensure!(
+        !is_server(&notes, name).await?,
+        "{name} is a server; `trireme server remove {name}` removes it"
+    );
+    let client = api::of_server(&Env::production(), &server)?;
+    let node = api::bounded(kube::Api::<Node>::all(client.clone()).get_opt(name)).await?;
+    let node = node.with_context(|| {
+        format!("there is no node `{name}`; `trireme keys revoke --node {name}` keeps a deleted one from registering again")
+    })?;
+    let conditions = node
+        .status
+        .and_then(|status| status.conditions)
+        .unwrap_or_default();
+    // A node that reports a problem is running too. Only a silent one has the status Unknown.
+    let is_running = conditions
+        .iter()
+        .any(|condition| condition.type_ == "Ready" && condition.status != "Unknown");
+    ensure!(
+        options.force || !is_running,
+        "{name} is still running, and so may its pods; run `trireme leave` on it first, or add --force"
+    );
+    revoke_node(&notes, name).await?;
+    let deleted = api::forget_node(&client, name).await;
+    deleted.context("failed to remove the Node object")?;
+    println!("node {name} is removed");
+    println!("a join token that it may still have works until it expires: see `trireme token list`");
+    Ok(())
+}
+
+/// Revokes the certificates of a removed server's node, unless another server has taken its name.
+pub async fn of_removed_server(notes: &Notes, name: &str) -> anyhow::Result<()> {
+    let revoking = async {
+        match is_server(notes, name).await? {
+            true => Ok(()),
+            false => revoke_node(notes, name).await,
+        }
+    };
+    let revoked: anyhow::Result<()> = revoking.await;
+    revoked.with_context(|| format!("failed to revoke the node's certificate; run `trireme remove {name}`"))
+}
+
+async fn revoke_node(notes: &Notes, name: &str) -> anyhow::Result<()> {
+    let revocation = Revocation {
+        time: Timestamp::now(),
+        reason: "the machine was removed".to_owned(),
+    };
+    stored::add(notes, &Revoked::User(format!("{NODE_PREFIX}{name}")), revocation).await?;
+    println!("the certificates of node {name} are revoked");
+    Ok(())
+}

@@ -1,0 +1,151 @@
+//! Keeps revocations from locking a server out. Those of its components are refused. If one is revoked all the same, or that of
+//! the administrator, the server issues a new one.
+
+use crate::setup::write_kubeconfig;
+use anyhow::{Context as _, bail, ensure};
+use apiserver_server::{ClientCertificate, RevocationList, Revoked};
+use jiff::Timestamp;
+use std::time::Duration;
+use support::Env;
+use support::tls::{PeerIdentity, peer_identity};
+use trireme_config::flags::Server;
+use trireme_config::machine::admin_conf;
+use trireme_config::pki::{Holder, Pki};
+use trireme_config::store::Notes;
+use trireme_host::files;
+
+pub(super) const ADMIN: &str = "kubernetes-admin";
+/// The clients of the API in a server, apart from the administrator.
+const COMPONENTS: [Holder; 3] = [
+    Holder::ControllerManager,
+    Holder::Scheduler,
+    Holder::KubeletClient,
+];
+const LOOK: Duration = Duration::from_secs(5);
+
+fn identity(text: &str) -> Option<PeerIdentity> {
+    peer_identity(pem::parse(text).ok()?.contents())
+}
+
+/// Parses the first certificate of a text in PEM.
+pub(super) fn parse(text: &str) -> anyhow::Result<ClientCertificate> {
+    let identity = identity(text).context("failed to read a certificate with a common name")?;
+    Ok((&identity).into())
+}
+
+pub(super) fn is_of_masters(text: &str) -> bool {
+    identity(text).is_some_and(|identity| {
+        identity
+            .organizations
+            .iter()
+            .any(|group| group == "system:masters")
+    })
+}
+
+fn certificate_of(pki: &Pki, holder: Holder) -> anyhow::Result<ClientCertificate> {
+    let file = pki.identity_files(holder).cert;
+    parse(&files::read(&file)?).with_context(|| format!("in {}", file.display()))
+}
+
+/// Refuses a revocation that the servers couldn't work with. `user` is the owner of the certificates, if it is known.
+pub(super) fn check(pki: &Pki, revoked: &Revoked, user: Option<&str>) -> anyhow::Result<()> {
+    let is_meant = |own: &ClientCertificate| {
+        user == Some(&own.user) || matches!(revoked, Revoked::Serial(serial) if *serial == own.serial)
+    };
+    for holder in COMPONENTS {
+        let own = certificate_of(pki, holder)?;
+        if is_meant(&own) {
+            bail!(
+                "{} is a part of the cluster, which can't work without it; if its key was stolen, run `trireme keys rotate`",
+                own.user
+            );
+        }
+    }
+    ensure!(
+        pki.can_issue(&[Holder::Admin]) || !is_meant(&certificate_of(pki, Holder::Admin)?),
+        "servers use the administrator's certificate, and this one lacks the authority's key to issue another"
+    );
+    Ok(())
+}
+
+/// Issues new certificates for those of this server that are revoked. Returns whether the administrator's was among them.
+pub(super) fn replace_revoked(server: &Server, list: &RevocationList) -> anyhow::Result<bool> {
+    let pki = Pki::new(&server.keys.pki).with_validity(server.certificate_validity);
+    let mut revoked = Vec::new();
+    for holder in COMPONENTS.into_iter().chain([Holder::Admin]) {
+        if list.revokes(&certificate_of(&pki, holder)?) {
+            revoked.push(holder);
+        }
+    }
+    if revoked.is_empty() {
+        return Ok(false);
+    }
+    let issued = pki.issue_anew(&revoked, &server.names()?, Timestamp::now())?;
+    tracing::info!(?issued, "replaced revoked certificates");
+    let has_admin = revoked.contains(&Holder::Admin) && admin_conf(&server.keys.pki).exists();
+    if has_admin {
+        write_kubeconfig(&server.keys.pki, server)?;
+    }
+    Ok(has_admin)
+}
+
+/// Replaces this server's certificates when they are revoked, until dropped.
+pub async fn keep_valid(env: &Env, server: &Server) {
+    let mut client = None;
+    loop {
+        // A failed read only means that the store is away, which others report. The next client knows its new members.
+        let notes = client.take().or_else(|| Notes::new(env, server).ok());
+        if let Some(notes) = notes
+            && let Ok(note) = notes.read::<RevocationList>(RevocationList::KEY).await
+        {
+            client = Some(notes);
+            if let Some(Err(error)) = note.map(|note| replace_revoked(server, &note.content)) {
+                tracing::warn!(
+                    error = format!("{error:#}"),
+                    "failed to replace revoked certificates"
+                );
+            }
+        }
+        tokio::time::sleep(LOOK).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use apiserver_server::Revocation;
+    use support::Random;
+    use trireme_config::saved::server_of;
+
+    #[test]
+    fn components_are_protected_and_a_revoked_administrator_is_replaced() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let pki = Pki::new(directory.path());
+        pki.ensure(&[], &Random::from_os(), Timestamp::now())
+            .expect("keys");
+        let server =
+            server_of(&format!("pki: {}\naddress: 10.0.0.1", directory.path().display())).expect("a server");
+        let of = |holder| certificate_of(&pki, holder).expect("a certificate");
+        let by_name = |name: &str| check(&pki, &Revoked::User(name.to_owned()), Some(name));
+        assert!(
+            by_name("system:kube-scheduler").is_err() && by_name("kube-apiserver-kubelet-client").is_err()
+        );
+        let scheduler = of(Holder::Scheduler);
+        assert!(check(&pki, &Revoked::Serial(scheduler.serial.clone()), None).is_err());
+        by_name(ADMIN).expect("allowed");
+
+        let mut list = RevocationList::default();
+        let revocation = Revocation {
+            time: Timestamp::now(),
+            reason: String::new(),
+        };
+        list.add(&Revoked::User(ADMIN.to_owned()), revocation);
+        assert!(list.revokes(&of(Holder::Admin)));
+        replace_revoked(&server, &list).expect("replaced");
+        assert!(!list.revokes(&of(Holder::Admin)));
+        assert_eq!(of(Holder::Scheduler), scheduler);
+
+        std::fs::remove_file(directory.path().join("ca.key")).expect("removed");
+        assert!(by_name(ADMIN).is_err());
+    }
+}

@@ -1,0 +1,74 @@
+//! Revoked certificates and removed workers. `stacked.rs` covers a removed server.
+
+use crate::founding::{init, lan};
+use test_machines::{Machine, wait};
+
+const REVOKED: &str = "the client certificate has been revoked";
+
+/// Waits until the agent of a machine has been refused.
+pub fn is_refused(machine: &Machine) {
+    wait("a refused agent", || {
+        let log = std::fs::read_to_string(machine.log()).unwrap_or_default();
+        log.contains(REVOKED).then_some(()).ok_or(log)
+    });
+}
+
+#[test]
+fn a_removed_worker_stays_out_and_a_revoked_administrator_gets_a_new_certificate() {
+    let lan = lan();
+    let (mut server, mut worker) = (lan.machine(1), lan.machine(2));
+    let tokens = init(&mut server, "--no-node");
+    let join = format!("join {} --token {}", server.address, tokens.node);
+    worker.start_until_ready(&join);
+    let name = worker.name().to_owned();
+
+    // A user's certificate as OpenSSL makes it.
+    let issue = "cd /var/log && openssl req -new -newkey rsa:2048 -nodes -keyout ann.key -subj /CN=ann | \
+                 openssl x509 -req -CA /etc/trireme/ca.crt -CAkey /etc/trireme/ca.key -set_serial 0x0A1B -out ann.crt";
+    server.run("sh", &["-c", issue]);
+    let ann_gets = |words: &str| {
+        let line = "curl -sk --cert /var/log/ann.crt --key /var/log/ann.key https://127.0.0.1:6443/api";
+        wait(words, || {
+            let said = server.run("sh", &["-c", line]);
+            said.contains(words).then_some(()).ok_or(said)
+        });
+    };
+    for selection in ["--serial 0A1B", "--certificate /var/log/ann.crt", "--user ann"] {
+        server.trireme(&format!("keys revoke {selection} --reason stolen"));
+        ann_gets(REVOKED);
+        assert_eq!(server.trireme("keys revoked").matches("stolen").count(), 1);
+        server.trireme(&format!("keys unrevoke {selection}"));
+        ann_gets("APIVersions");
+    }
+    for (line, words) in [
+        (
+            "keys revoke --user system:kube-scheduler",
+            "a part of the cluster",
+        ),
+        ("keys revoke --certificate /etc/trireme/ca.crt", "keys rotate"),
+        (&format!("remove {}", server.name()), "is a server"),
+        (&format!("remove {name}"), "still running"),
+    ] {
+        let refusal = server.refuses(line);
+        assert!(refusal.contains(words), "{line}: {refusal}");
+    }
+
+    server.run("cp", &["/etc/trireme/admin.conf", "/var/log/old.conf"]);
+    server.trireme("keys revoke --certificate /var/log/old.conf");
+    wait("a refused kubeconfig", || {
+        let output = server.output(
+            "kubectl",
+            &["--kubeconfig=/var/log/old.conf", "get", "--raw=/api"],
+        );
+        let said = String::from_utf8_lossy(&output.stderr).into_owned();
+        said.contains(REVOKED).then_some(()).ok_or(said)
+    });
+
+    server.trireme(&format!("remove {name} --force"));
+    is_refused(&worker);
+    assert_eq!(server.kubectl("get nodes -o name"), "");
+    worker.kill();
+    worker.trireme("leave");
+    worker.start_until_ready(&join);
+    assert!(server.kubectl("get nodes -o name").contains(&name));
+}
