@@ -1,6 +1,7 @@
 //! The commands that turn machines into a cluster.
 
 pub mod operations;
+pub mod revocation;
 
 use crate::given_flags::GivenFlags;
 use crate::token::{Token, TokenParser};

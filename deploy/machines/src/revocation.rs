@@ -2,20 +2,18 @@
 //!
 //! The commands use the store and not the API. So they work with a revoked `admin.conf`.
 
-mod cli;
 mod machines;
 mod own;
 mod stored;
 
-pub use cli::{Command, Remove};
 pub use machines::{of_removed_server, remove};
 pub use own::keep_valid;
 
 use crate::cli::Output;
+use crate::cli::revocation::{Command, Revoke, Selection};
 use crate::records;
 use anyhow::{Context as _, bail, ensure};
 use apiserver_server::{ClientCertificate, Revocation, RevocationList, Revoked};
-use cli::{Revoke, Selection};
 use jiff::Timestamp;
 use serde_json::json;
 use std::path::Path;

@@ -40,7 +40,11 @@ pub fn settings(part: Part, program: &Path, config: &Path) -> String {
         return String::new();
     }
     // These may be below `/usr`. An upgrade replaces the program.
-    let written = [program.parent(), Some(&server.keys.pki), Some(&server.data)];
+    let written = [
+        program.parent(),
+        Some(server.keys.pki.as_path()),
+        Some(server.data.as_path()),
+    ];
     let written = written
         .into_iter()
         .flatten()

@@ -46,8 +46,8 @@ fn a_removed_worker_stays_out_and_a_revoked_administrator_gets_a_new_certificate
             "a part of the cluster",
         ),
         ("keys revoke --certificate /etc/trireme/ca.crt", "keys rotate"),
-        (&format!("remove {}", server.name()), "is a server"),
-        (&format!("remove {name}"), "still running"),
+        (format!("remove {}", server.name()).as_str(), "is a server"),
+        (format!("remove {name}").as_str(), "still running"),
     ] {
         let refusal = server.refuses(line);
         assert!(refusal.contains(words), "{line}: {refusal}");

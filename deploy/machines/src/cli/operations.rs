@@ -13,7 +13,7 @@ pub enum Command {
     /// List, renew, revoke or replace certificates and keys, or create those of a cluster that is run without `init`
     Keys(Keys),
     /// Remove a worker that is gone from the cluster, and revoke its certificates
-    Remove(crate::revocation::Remove),
+    Remove(super::revocation::Remove),
     /// Back up a cluster with its keys to an encrypted file
     #[command(subcommand)]
     Backup(Backup),
@@ -60,7 +60,7 @@ pub enum KeyCommand {
     /// stolen
     Rotate(Rotate),
     #[command(flatten)]
-    Revocation(crate::revocation::Command),
+    Revocation(super::revocation::Command),
 }
 
 #[derive(Debug, Clone, Args)]

@@ -1,6 +1,7 @@
 //! Keeps removed machines out: `trireme remove`, and the last step of `trireme server remove`.
 
-use super::{NODE_PREFIX, Remove, is_server, open, stored};
+use super::{NODE_PREFIX, is_server, open, stored};
+use crate::cli::revocation::Remove;
 use anyhow::{Context as _, ensure};
 use apiserver_server::{Revocation, Revoked};
 use jiff::Timestamp;

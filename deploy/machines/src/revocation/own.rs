@@ -50,7 +50,7 @@ fn certificate_of(pki: &Pki, holder: Holder) -> anyhow::Result<ClientCertificate
 /// Refuses a revocation that the servers couldn't work with. `user` is the owner of the certificates, if it is known.
 pub(super) fn check(pki: &Pki, revoked: &Revoked, user: Option<&str>) -> anyhow::Result<()> {
     let is_meant = |own: &ClientCertificate| {
-        user == Some(&own.user) || matches!(revoked, Revoked::Serial(serial) if *serial == own.serial)
+        user == Some(own.user.as_str()) || matches!(revoked, Revoked::Serial(serial) if *serial == own.serial)
     };
     for holder in COMPONENTS {
         let own = certificate_of(pki, holder)?;

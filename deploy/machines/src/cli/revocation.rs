@@ -1,12 +1,12 @@
 //! The command lines that revoke certificates.
 
 use crate::cli::Output;
-use crate::keys::DIRECTORY;
 use anyhow::ensure;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{ArgGroup, Args, Subcommand};
 use std::path::PathBuf;
 
+const DIRECTORY: &str = "/etc/trireme";
 const SELECTORS: [&str; 4] = ["certificate", "serial", "user", "node"];
 
 #[derive(Debug, Subcommand)]
