@@ -76,7 +76,8 @@ impl Cli {
     /// # Errors
     /// When the file can't be used, or a URL is given for a path.
     pub fn read(arguments: impl Iterator<Item = OsString>) -> anyhow::Result<Self> {
-        let arguments = config_file::expand(&Self::command(), arguments.collect())?;
+        let typed = Vec::from_iter(arguments);
+        let arguments = config_file::expand(&Self::command(), typed.clone())?;
         let arguments = minikube::defaults::expand(arguments)?;
         let mut program = help::grouped(Self::command());
         let file = config_file::named_in(&arguments);
@@ -104,6 +105,14 @@ impl Cli {
             && let Some(command) = program.find_subcommand(name)
         {
             *given = GivenFlags::of(command, matches);
+        }
+        // On a machine that is set up, an old copy of the cluster file must not undo what `apply` has changed since.
+        if let Command::Bootstrap(command) = &mut cli.command
+            && let Some(machine) = command.machine_mut()
+            && !machine.directories.parts().is_empty()
+            && machine.cluster_file()?.is_some()
+        {
+            machine.given.retain(|flag| config_file::is_given(&typed, flag));
         }
         cli.listing = Listing::of(&matches);
         cli.invocation = enclosure::Invocation::of(&program, &matches);

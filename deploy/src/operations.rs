@@ -19,6 +19,7 @@ pub fn run(mut command: Command) -> anyhow::Result<()> {
         _ => {}
     }
     match command {
+        Command::Apply(options) => single_threaded()?.block_on(commands::apply(&options, access::open)),
         Command::Keys(options) => keys::run(&options, |profile, pki| {
             Ok(local_cluster(profile, pki)?.map(|cluster| cluster.profile.pki()))
         }),

@@ -1,9 +1,10 @@
-//! `--config FILE`: YAML whose keys are the names of flags, or a `KubeletConfiguration`. The command line takes
-//! precedence.
+//! `--config FILE`: YAML whose keys are the names of flags, a `KubeletConfiguration`, or a cluster file. The command
+//! line takes precedence.
 
 mod kubelet;
-mod value;
+pub(crate) mod value;
 
+use crate::cluster_file::ClusterFile;
 use anyhow::Context as _;
 use clap::Command;
 use std::ffi::{OsStr, OsString};
@@ -28,8 +29,17 @@ pub fn expand(program: &Command, mut arguments: Vec<OsString>) -> anyhow::Result
         return Ok(arguments);
     };
     let text = trireme_host::files::read(&file)?;
-    let more = flags(command, &text, |flag| is_given(&arguments, flag))
-        .with_context(|| format!("in {}", file.display()))?;
+    let given = |flag: &str| is_given(&arguments, flag);
+    let more = ClusterFile::parse(&text).and_then(|cluster| {
+        let Some(cluster) = cluster else {
+            return flags(command, &text, given);
+        };
+        let name = value_of(&arguments, "name").map(|name| name.to_string_lossy().into_owned());
+        let mut flags = cluster.flags(command, &name.map_or_else(crate::machine::host_name, Ok)?)?;
+        flags.retain(|flag, _| !given(flag));
+        Ok(flags.into_values().flatten().collect())
+    });
+    let more = more.with_context(|| format!("in {}", file.display()))?;
     arguments.extend(more.into_iter().map(OsString::from));
     Ok(arguments)
 }
@@ -78,7 +88,8 @@ pub fn has_flag(command: &Command, name: &str) -> bool {
         .any(|argument| argument.get_long() == Some(name))
 }
 
-fn is_given(arguments: &[OsString], flag: &str) -> bool {
+/// Whether `arguments` have the flag `--FLAG`.
+pub fn is_given(arguments: &[OsString], flag: &str) -> bool {
     arguments.iter().filter_map(|word| word.to_str()).any(|word| {
         word.strip_prefix("--")
             .is_some_and(|word| word.split('=').next() == Some(flag))

@@ -2,6 +2,7 @@
 //! store clients from them.
 
 pub mod api;
+pub mod cluster_file;
 pub mod config_file;
 pub mod configuration;
 pub mod encryption;

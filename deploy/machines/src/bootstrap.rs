@@ -1,6 +1,7 @@
 //! The commands `init`, `join`, `leave` and `token`. Only `trireme init` bootstraps a cluster; `trireme join` never
 //! does.
 
+mod admission;
 mod call_back;
 pub mod init;
 mod join;
@@ -37,6 +38,10 @@ pub fn run(mut command: Command, output: Output, local: LocalClient) -> anyhow::
             Command::Join(options) => join::join(&options, support::shutdown_signal()?).await,
             Command::Leave(options) => leave::leave(&options).await,
             Command::Token(TokenCommand::Create(options)) => create_token(&options, local).await,
+            Command::Token(TokenCommand::Generate { for_server }) => {
+                println!("{}", Token::prepare(&Env::production().random, for_server).text());
+                Ok(())
+            }
             Command::Token(TokenCommand::List(target)) => list_tokens(&target, output, local).await,
             Command::Token(TokenCommand::Delete { id, target }) => {
                 tokens::delete(&administrator(&target, local)?, &id).await?;

@@ -8,9 +8,10 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
+use trireme_config::cluster_file::ClusterFile;
 use trireme_config::flags::{
     Agent, AgentPods, AgentRuntime, ApiSettings, ClusterNetwork, ConfigFile, ExternalStore, Location,
-    NodeMonitoring, Scheduling, StoreTimers, Tolerations, VirtualIp, duration,
+    NodeMonitoring, Protection, Scheduling, StoreTimers, Tolerations, VirtualIp, duration,
 };
 use trireme_config::machine::{Directories, check_name, host_name};
 
@@ -89,6 +90,11 @@ pub struct Machine {
 }
 
 impl Machine {
+    /// Returns the file that `--config` names, if it is a cluster file.
+    pub fn cluster_file(&self) -> anyhow::Result<Option<ClusterFile>> {
+        self.file.config.as_deref().map_or(Ok(None), ClusterFile::read)
+    }
+
     /// Returns `--name` or else the host name, after checking that it is a valid node name.
     pub(crate) fn checked_name(&self) -> anyhow::Result<String> {
         let name = self.name.clone().map_or_else(host_name, Ok)?;
@@ -137,6 +143,18 @@ pub struct Init {
     /// Create and print no join tokens, for example because the output goes to a log
     #[arg(long, env = NO_TOKENS)]
     pub no_tokens: bool,
+    /// Token from `trireme token generate` with which machines can join a new cluster; repeatable
+    #[arg(
+        long = "token",
+        value_name = "TOKEN",
+        env = "TRIREME_INIT_TOKENS",
+        hide_env_values = true
+    )]
+    #[arg(value_delimiter = ',', value_parser = TokenParser)]
+    pub tokens: Vec<Token>,
+    /// Validity of those tokens in hours
+    #[arg(long, value_name = "HOURS", default_value_t = 24, value_parser = clap::value_parser!(u32).range(1..=87_600))]
+    pub token_hours: u32,
     #[command(flatten)]
     pub external: ExternalStore,
     #[command(flatten)]
@@ -149,13 +167,19 @@ pub struct Init {
     pub api: ApiSettings,
     #[command(flatten)]
     pub scheduling: Scheduling,
+    #[command(flatten)]
+    pub protection: Protection,
 }
 
 #[derive(Debug, Clone, Args)]
 pub struct Join {
-    /// Name or address of a server or load balancer of the cluster, optionally with `:PORT`
-    #[arg(value_name = "ADDRESS")]
-    pub server: String,
+    /// Name or address of a server or load balancer of the cluster, optionally with `:PORT` [default: the servers in the
+    /// cluster file]
+    #[arg(value_name = "ADDRESS", required_unless_present = "config")]
+    pub server: Option<String>,
+    /// Wait this long for the cluster to exist and to accept the token [default: 1h with a cluster file]
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    pub wait: Option<Duration>,
     /// Token printed by `trireme init` or `trireme token create`
     #[arg(long, env = "TRIREME_TOKEN", hide_env_values = true, value_parser = TokenParser)]
     pub token: Option<Token>,
@@ -191,6 +215,12 @@ pub struct Leave {
 pub enum TokenCommand {
     /// Create a token with which machines can join until it expires
     Create(CreateToken),
+    /// Make a token for a cluster that doesn't exist yet; `init --token` registers it
+    Generate {
+        /// Make a token for servers
+        #[arg(long = "server")]
+        for_server: bool,
+    },
     /// List tokens
     List(Target),
     /// Revoke a token

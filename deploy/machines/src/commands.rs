@@ -17,6 +17,11 @@ pub fn save(options: &Save, open: Open) -> Running<'_> {
     Box::pin(crate::backup::save(options, open))
 }
 
+/// Runs `trireme apply`.
+pub fn apply(options: &crate::cli::operations::Apply, open: Open) -> Running<'_> {
+    Box::pin(crate::desired::apply::run(options, open))
+}
+
 /// Runs `trireme restore`.
 pub fn restore(options: &Restore) -> Running<'_> {
     Box::pin(crate::restore::restore(options))

@@ -7,13 +7,15 @@ pub use nodeagent_server::SmallPages;
 
 use crate::backup::schedule;
 use crate::cli::Output;
+use crate::desired::{self, local::Local};
 use crate::overview::AFTER_REMOVAL;
 use crate::rejoin::rejoin;
 use crate::reset_quorum::reset_quorum;
 use crate::restart::{Restart, restart};
-use crate::{address, integrity, maintenance, rotation, server_data, servers, unfinished};
+use crate::{address, integrity, maintenance, namesake, rotation, server_data, servers, setup, unfinished};
 use anyhow::Context as _;
 use kvstore_server::{Member, MemberError};
+use nodeagent_server::CertificatePurpose;
 use prometheus::Registry;
 use std::process::ExitCode;
 use support::panics::supervise;
@@ -22,7 +24,8 @@ use support::{Env, telemetry};
 use tokio_util::sync::CancellationToken;
 use trireme_config::flags::{Agent, Command, Server, ServerAction, ServerRole};
 use trireme_config::kube_apiserver::KubeApiserver;
-use trireme_config::{configuration, machine, members, pki};
+use trireme_config::{configuration, machine, members, pki, saved};
+use trireme_host::files;
 use trireme_host::output::explain;
 use trireme_host::runtime;
 use trireme_roles::components;
@@ -32,6 +35,20 @@ use trireme_roles::{balancer, clock, server_label, threads, traces};
 
 /// Runs the component that `command` selects, until it exits.
 pub fn run(command: Command) -> anyhow::Result<ExitCode> {
+    let local = match &command {
+        Command::Server(ServerRole::Run(server)) => {
+            Local::of_process(&server.keys.pki, machine::Part::Server, &server.file)
+        }
+        Command::Agent(agent) => desired::node::local(agent),
+        _ => None,
+    };
+    // A machine whose disk is full or read-only must still start.
+    if local
+        .as_ref()
+        .is_some_and(|local| local.note_start().unwrap_or(false))
+    {
+        return Err(restart());
+    }
     let ended = match command {
         Command::Server(ServerRole::LookAfter(action)) => {
             runtime::multi_threaded()?.block_on(look_after(&action))
@@ -64,6 +81,10 @@ pub fn run(command: Command) -> anyhow::Result<ExitCode> {
         }
         Command::Balancer(options) => until_stopped(Ok(None), |cancel| balancer::run(options, cancel)),
     };
+    let ended = match &local {
+        Some(local) => end_trial(local, ended),
+        None => ended,
+    };
     match ended {
         Err(error) if is_removed(&error) => {
             eprintln!("trireme: {}. {AFTER_REMOVAL}", explain(&error));
@@ -72,6 +93,23 @@ pub fn run(command: Command) -> anyhow::Result<ExitCode> {
         Err(error) if error.is::<Restart>() => Err(restart()),
         ended => ended.map(|()| ExitCode::SUCCESS),
     }
+}
+
+/// Goes back to the former settings if the process has failed with new ones.
+fn end_trial(local: &Local, ended: anyhow::Result<()>) -> anyhow::Result<()> {
+    match &ended {
+        Err(error) if !error.is::<Restart>() && !is_removed(error) => {
+            if local.go_back(&explain(error)).unwrap_or(false) {
+                return Err(Restart.into());
+            }
+        }
+        _ => {
+            if let Err(error) = local.note_stop() {
+                tracing::warn!(error = explain(&error), "failed to save the machine's revision");
+            }
+        }
+    }
+    ended
 }
 
 /// Runs a subcommand of `trireme server`.
@@ -272,8 +310,12 @@ pub async fn agent(options: Agent, cancel: CancellationToken) -> anyhow::Result<
         let found = cancel.run_until_cancelled(address::follow(&options)).await;
         return found.map_or(Ok(()), |anew| Err(anew.into()));
     }
+    if desired::node::local(&options).is_some() && !server_label::is_on_server(&options) {
+        namesake::refuse_at_start(&Env::production(), &options).await?;
+    }
     let mut config = configuration::agent(&options)?;
     if server_label::is_on_server(&options) {
+        renew_expired(&options)?;
         config
             .labels
             .insert(server_label::SERVER_LABEL.to_owned(), String::new());
@@ -289,8 +331,9 @@ pub async fn agent(options: Agent, cancel: CancellationToken) -> anyhow::Result<
     ));
     let restart = async {
         tokio::select! {
-            anew = supervise("background task", || rotation::node::follow(&env, &options)) => anew,
-            anew = supervise("background task", || address::follow(&options)) => anew,
+            anew = supervise("background task", || rotation::node::follow(&env, &options)) => anew.into(),
+            anew = supervise("background task", || address::follow(&options)) => anew.into(),
+            end = supervise("background task", || desired::node::follow(&env, &options, since)) => end,
         }
     };
     let mut running = nodeagent_server::run_on_linux(config, env.clone(), stop.clone());
@@ -301,7 +344,22 @@ pub async fn agent(options: Agent, cancel: CancellationToken) -> anyhow::Result<
         anew = restart => {
             stop.cancel();
             running.await?;
-            Err(anew.into())
+            Err(anew)
         }
     }
+}
+
+/// Reissues the certificate of a server's node if it has expired while the machine was off.
+fn renew_expired(agent: &Agent) -> anyhow::Result<()> {
+    let data = &agent.directories.data;
+    let Some(pki) = agent
+        .ca
+        .parent()
+        .filter(|_| setup::has_expired(&CertificatePurpose::Client.file(data)))
+    else {
+        return Ok(());
+    };
+    let server = saved::server_of(&files::read(&machine::config(pki, machine::Part::Server))?)?;
+    tracing::info!("reissuing the node's certificate, which has expired");
+    setup::certify_node_of_server(&server, &agent.name, data)
 }

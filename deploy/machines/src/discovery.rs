@@ -3,7 +3,7 @@
 //! API servers send the CA certificate after their own. It is accepted only if it matches the hash in the token and has
 //! signed an API server certificate. No secret is sent before that. The user may address the server by any name.
 
-use crate::token::hash_of;
+use crate::token::{Token, hash_of};
 use anyhow::{Context as _, bail};
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -72,6 +72,22 @@ impl UnverifiedServer {
                 .with_context(|| format!("{address} has no certificate"))?
                 .to_vec(),
         })
+    }
+
+    /// Returns the DNS names in the server's certificate.
+    pub fn names(&self) -> Vec<String> {
+        let certificate = pem::encode(&pem::Pem::new("CERTIFICATE", self.chain[0].to_vec()));
+        trireme_config::pki::names_in(&certificate).unwrap_or_default()
+    }
+
+    /// Like [`UnverifiedServer::authority`], for the CA that a token names, or that the server proves to a prepared one.
+    pub fn authority_for(&self, token: &Token) -> anyhow::Result<String> {
+        let (names, mut hashes) = (
+            self.names(),
+            self.chain.iter().filter_map(|der| hash_of(der).ok()),
+        );
+        let proven = hashes.find(|hash| names.contains(&token.proof(hash)));
+        self.authority(proven.as_ref().unwrap_or(&token.authority))
     }
 
     /// Returns the CA certificate with this hash from the server's chain, in PEM. The caller must then call
@@ -247,6 +263,26 @@ mod tests {
             "{error}"
         );
         assert!(server.verify(&other).is_err());
+    }
+
+    #[tokio::test]
+    async fn a_prepared_token_accepts_only_the_authority_that_its_proof_is_for() {
+        let [ours, other] = [1, 2].map(|seed| crate::token::Token::prepare(&Random::seeded(seed), false));
+        let ((_directory, pki), (_other_directory, impostor)) = (keys(), keys());
+        let mut names = trireme_config::pki::Names::of(&[]);
+        names
+            .own
+            .push(ours.proof(&authority_hash(&pki.ca().unwrap()).unwrap()));
+        // The impostor has copied the proof, which is public.
+        for (pki, token, is_accepted) in [
+            (&pki, &ours, true),
+            (&pki, &other, false),
+            (&impostor, &ours, false),
+        ] {
+            pki.issue(&[Holder::ApiServer], &names, Timestamp::now()).unwrap();
+            let server = server_with(&pki.identity(Holder::ApiServer).unwrap()).await;
+            assert_eq!(server.authority_for(token).is_ok(), is_accepted);
+        }
     }
 
     #[tokio::test]

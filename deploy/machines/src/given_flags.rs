@@ -15,7 +15,7 @@ use trireme_config::saved::{agent_of, server_of};
 use trireme_host::yaml_edit;
 
 /// Flags that the commands handle themselves, and that aren't saved as settings.
-const OF_COMMAND: [&str; 9] = [
+const OF_COMMAND: [&str; 11] = [
     "config",
     "foreground",
     "no-node",
@@ -25,6 +25,8 @@ const OF_COMMAND: [&str; 9] = [
     "store-cert",
     "store-key",
     "token",
+    "token-hours",
+    "wait",
 ];
 /// Flags of `join` that aren't saved as settings. The server and the agent have unrelated flags with the same names.
 const OF_JOIN: [&str; 2] = ["server", "store"];
@@ -88,6 +90,11 @@ impl GivenFlags {
 
     pub fn contains(&self, flag: &str) -> bool {
         self.0.contains_key(flag)
+    }
+
+    /// Keeps only the flags for which `is_kept` returns true.
+    pub fn retain(&mut self, is_kept: impl Fn(&str) -> bool) {
+        self.0.retain(|flag, _| is_kept(flag));
     }
 
     /// Adds a setting that isn't a flag of the command.
@@ -201,7 +208,7 @@ fn shown(value: &Value) -> String {
 }
 
 /// Returns the reason why a setting is immutable once the machine is set up, or `None` if it can change.
-fn why_fixed(key: &str) -> Option<&'static str> {
+pub(crate) fn why_fixed(key: &str) -> Option<&'static str> {
     match key {
         "name" => Some("a machine keeps its name until `trireme leave`"),
         "data" | "run" => Some("stop the machine, move the directory and edit its configuration"),
@@ -216,12 +223,12 @@ fn why_fixed(key: &str) -> Option<&'static str> {
     }
 }
 
-fn role(part: Part) -> Command {
+pub(crate) fn role(part: Part) -> Command {
     let role = Cli::command().find_subcommand(part.role()).cloned();
     role.expect("each part is a command")
 }
 
-fn is_switch(role: &Command, key: &str) -> bool {
+pub(crate) fn is_switch(role: &Command, key: &str) -> bool {
     let mut arguments = role.get_arguments();
     arguments.any(|argument| {
         argument.get_long() == Some(key) && matches!(argument.get_action(), ArgAction::SetTrue)
@@ -237,7 +244,7 @@ fn key<'a>(part: Part, role: &Command, flag: &'a str) -> Option<&'a str> {
 }
 
 /// Returns all settings of the server or the agent, including the defaults.
-fn settings(part: Part, text: &str) -> anyhow::Result<Map<String, Value>> {
+pub(crate) fn settings(part: Part, text: &str) -> anyhow::Result<Map<String, Value>> {
     let value = match part {
         Part::Server => serde_json::to_value(server_of(text)?),
         Part::Agent => serde_json::to_value(agent_of(text)?),

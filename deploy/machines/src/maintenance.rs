@@ -6,7 +6,7 @@ mod store;
 mod taints;
 
 use crate::backup::schedule;
-use crate::{records, rotation};
+use crate::{desired, records, rotation};
 use support::Env;
 use support::panics::supervise;
 use tokio_util::sync::CancellationToken;
@@ -22,7 +22,8 @@ const UNIT: &str = "background task";
 /// Runs the background tasks until cancelled.
 ///
 /// # Errors
-/// Fails if the keys can't be read. Returns [`Restart`](crate::restart::Restart) after they have been rotated.
+/// Fails if the keys can't be read. Returns [`Restart`](crate::restart::Restart) after they have been rotated, or
+/// for new settings.
 pub async fn run(server: Server, cancel: CancellationToken) -> anyhow::Result<()> {
     let env = Env::production();
     let all = async {
@@ -50,5 +51,6 @@ pub async fn run(server: Server, cancel: CancellationToken) -> anyhow::Result<()
         () = cancel.cancelled() => Ok(()),
         ended = all => ended,
         anew = supervise(UNIT, || rotation::machine::follow(&env, &server)) => Err(anew.into()),
+        anew = supervise(UNIT, || desired::server::follow(&env, &server)) => Err(anew.into()),
     }
 }

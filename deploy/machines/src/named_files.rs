@@ -77,6 +77,12 @@ impl NamedFiles {
         }
     }
 
+    /// Returns the files that could be copied.
+    pub fn contents(&self) -> impl Iterator<Item = (&Path, Vec<u8>)> {
+        let files = self.0.iter();
+        files.filter_map(|(path, file)| Some((path.as_path(), STANDARD.decode(file.content.as_ref()?).ok()?)))
+    }
+
     /// Returns the paths of the files that couldn't be copied.
     pub fn left_out(&self) -> impl Iterator<Item = &Path> {
         let left_out = self.0.iter().filter(|(_, file)| file.content.is_none());
@@ -119,13 +125,18 @@ impl NamedFiles {
                 ));
             }
         }
-        for (setting, path) in settings(server)? {
-            if WRITTEN.contains(&setting.as_str()) {
-                make_parent(&path)?;
-            }
-        }
-        Ok(remarks)
+        make_output_directories(server).map(|()| remarks)
     }
+}
+
+/// Creates the directories for the server's output files.
+pub fn make_output_directories(server: &Server) -> anyhow::Result<()> {
+    for (setting, path) in settings(server)? {
+        if WRITTEN.contains(&setting.as_str()) {
+            make_parent(&path)?;
+        }
+    }
+    Ok(())
 }
 
 /// Returns the settings of `server` that name a file. The external store's TLS files are excluded, because they are
@@ -181,7 +192,7 @@ fn named_in(value: &Value) -> Vec<&str> {
 }
 
 /// Creates a missing parent directory as private. An existing one keeps its mode, because it may have other uses.
-fn make_parent(path: &Path) -> anyhow::Result<()> {
+pub fn make_parent(path: &Path) -> anyhow::Result<()> {
     match path.parent() {
         Some(parent) if path.is_absolute() && !parent.exists() => files::private_directory(parent),
         _ => Ok(()),

@@ -18,6 +18,7 @@ pub use servers::answers;
 pub use store::{StoreMember, store};
 
 use crate::access::Access;
+use crate::desired::rollout::Rollout;
 use crate::leaders::{self, Leader};
 use crate::{backup, diagnosis};
 use apiserver_server::store_health::Quorum;
@@ -60,6 +61,10 @@ pub struct Overview {
     pub round_trips: Vec<round_trips::RoundTrip>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub regions: Vec<regions::Region>,
+    /// The cluster's desired state, and how far each machine has come. Only [`Overview::for_status`] on a server fills
+    /// this field.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub settings: Option<Rollout>,
     /// The certificates on this machine, sorted by expiry.
     pub certificates: Vec<Certificate>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -83,6 +88,7 @@ pub enum Section {
     Servers,
     Leaders,
     Nodes,
+    Settings,
     LastBackup,
     Diagnosis,
 }
@@ -171,7 +177,12 @@ impl Overview {
                     backup::last(client)
                 );
                 overview.leaders = leaders;
-                for node in overview.or_unknown(Section::Nodes, nodes) {
+                let nodes = overview.or_unknown(Section::Nodes, nodes);
+                if depth == Depth::Status {
+                    overview.settings =
+                        overview.or_unknown(Section::Settings, Rollout::of_cluster(access, &nodes).await);
+                }
+                for node in nodes {
                     overview.add_node(node);
                 }
                 overview.last_backup = overview.or_unknown(Section::LastBackup, backup);

@@ -9,6 +9,7 @@ use crate::systemd::{self, LAST_LINES};
 use clap::{Args as _, CommandFactory as _, Parser as _};
 use std::ffi::OsString;
 use std::io::{Read as _, Seek as _, SeekFrom};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use trireme_config::config_file;
@@ -51,6 +52,12 @@ impl Running {
         let path = std::fs::read_link(self.image()).ok()?;
         let path = path.to_string_lossy();
         Some(path.strip_suffix(" (deleted)").unwrap_or(&path).into())
+    }
+
+    /// Whether the process runs the very file that this one does.
+    pub fn is_this_program(&self) -> bool {
+        let file = |path: &Path| path.metadata().ok().map(|found| (found.dev(), found.ino()));
+        file(&self.image()).is_some_and(|theirs| Some(theirs) == file(Path::new("/proc/self/exe")))
     }
 
     /// Returns the last lines of the process's standard error, if that goes to a file.

@@ -83,6 +83,7 @@ pub async fn all(notes: &Notes) -> anyhow::Result<Vec<Machine>> {
 
 /// Removes the record of the machine at this address. If that machine is still running, it writes a new one.
 pub async fn remove(notes: &Notes, address: &str) -> anyhow::Result<()> {
+    crate::desired::record::forget(notes, address).await?;
     notes.remove(&format!("{MACHINES}{address}"), false).await
 }
 

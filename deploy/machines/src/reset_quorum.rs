@@ -52,7 +52,10 @@ pub async fn reset_quorum(directories: &Directories) -> anyhow::Result<()> {
         server.name, recovered.cluster
     );
     if has_unit {
-        systemd::start(directories, &directories.parts())?;
+        for part in directories.parts() {
+            systemd::install(directories, part)?;
+            systemd::restart(part)?;
+        }
     } else {
         println!("start this server as usual");
     }

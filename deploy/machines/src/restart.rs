@@ -1,17 +1,17 @@
-//! Restarts the server or the agent in the same process, after its keys or its address have changed.
+//! Restarts the server or the agent in the same process, after its keys, settings or address have changed.
 
 use std::ffi::OsString;
 use std::fmt;
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
-/// The error with which the server or the agent exits when it must restart to use new keys or a new address.
+/// The error with which the server or the agent exits when it must restart to use new keys, settings or a new address.
 #[derive(Debug)]
 pub struct Restart;
 
 impl fmt::Display for Restart {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("restarting with new keys")
+        f.write_str("restarting with new keys or settings")
     }
 }
 

@@ -168,9 +168,14 @@ pub(crate) async fn remove(name: &str, directories: &Directories) -> anyhow::Res
         Some(store) => store.list().await?,
         None => Vec::new(),
     };
-    let member = members
+    let mut meant = members
         .iter()
-        .find(|member| is_meant(&member.name, address(member)));
+        .filter(|member| is_meant(&member.name, address(member)));
+    let member = meant.next();
+    ensure!(
+        meant.next().is_none(),
+        "several servers are called `{name}`; name one by its address"
+    );
     let mut machines = records::all(&notes).await?;
     machines.retain(|machine| match member {
         Some(member) => machine.address == address(member),

@@ -1,5 +1,7 @@
 //! The last part of `init` and `join`: starts the machine's server and agent, and waits until they are ready.
 
+mod units;
+
 use crate::cli::Machine;
 use crate::foreground::Children;
 use crate::systemd;
@@ -42,13 +44,38 @@ pub const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
 ///
 /// With systemd, this returns once the processes are ready, and leaves them running even after a failure. In the
 /// foreground, it supervises them until a signal arrives.
+///
+/// `former` is the server's configuration before this command changed it. `ready` gets the time since which the agent
+/// must have reported.
 pub async fn run(
+    steps: &Steps,
     machine: &Machine,
     what: &str,
-    ready: impl Future<Output = anyhow::Result<()>>,
+    former: Option<&str>,
+    ready: impl AsyncFnOnce(Timestamp) -> anyhow::Result<()>,
     cancel: CancellationToken,
 ) -> anyhow::Result<()> {
-    attend(start(machine)?, what, ready, cancel).await
+    let (directories, now) = (&machine.directories, Timestamp::now());
+    if machine.foreground || !systemd::is_running() {
+        if !machine.foreground {
+            println!("  systemd isn't running: everything runs in the foreground until SIGTERM or Ctrl-C");
+        }
+        let children = Children::start(directories, &directories.parts())?;
+        return attend(Some(children), what, ready(now), cancel).await;
+    }
+    let starting = async {
+        let started = units::start(steps, directories, former).await?;
+        if started.is_empty() {
+            println!("  nothing has changed, so nothing is restarted");
+        }
+        ready(if started.contains(&Part::Agent) {
+            now
+        } else {
+            Timestamp::UNIX_EPOCH
+        })
+        .await
+    };
+    attend(None, what, starting, cancel).await
 }
 
 /// The part of [`run`] that follows the start.
@@ -72,36 +99,34 @@ pub(crate) async fn attend(
     result
 }
 
-/// Starts the server and the agent as systemd units. Without systemd or with `--foreground`, starts them as child
-/// processes and returns those.
-fn start(machine: &Machine) -> anyhow::Result<Option<Children>> {
-    let (directories, parts) = (&machine.directories, machine.directories.parts());
-    if !machine.foreground {
-        if systemd::is_running() {
-            systemd::start(directories, &parts)?;
-            return Ok(None);
-        }
-        println!("  systemd isn't running: everything runs in the foreground until SIGTERM or Ctrl-C");
-    }
-    Children::start(directories, &parts).map(Some)
-}
-
 /// Writes the configuration of a server's agent, and issues its client certificate if it has none.
 pub fn prepare_node_of_server(machine: &Machine, server: &Server, agent: &Agent) -> anyhow::Result<()> {
     certify_node_of_server(server, &agent.name, &machine.directories.agent_data)?;
     machine.directories.write(Part::Agent, agent)
 }
 
-/// Issues the client certificate of a server's agent if it has none. That agent has no token to request one with.
+/// Issues the client certificate of a server's agent if it has none, or one that has expired while the machine was off.
+/// That agent has no token to request one with.
 pub fn certify_node_of_server(server: &Server, name: &str, data: &Path) -> anyhow::Result<()> {
     let file = CertificatePurpose::Client.file(data);
-    if !file.exists() {
+    if !file.exists() || has_expired(&file) {
         let identity = Pki::new(&server.keys.pki).node_identity(name, Timestamp::now())?;
         file.parent().map_or(Ok(()), files::chosen_directory)?;
         let text = format!("{}{}", identity.cert_pem, identity.key_pem);
         files::write(&file, text.as_bytes(), files::SECRET)?;
     }
     Ok(())
+}
+
+/// Whether the file has a certificate, and that has expired.
+pub fn has_expired(file: &Path) -> bool {
+    let Ok(Ok(block)) = std::fs::read(file).map(pem::parse) else {
+        return false;
+    };
+    let parsed = x509_parser::parse_x509_certificate(block.contents());
+    parsed.is_ok_and(|(_, certificate)| {
+        certificate.validity().not_after.timestamp() <= Timestamp::now().as_second()
+    })
 }
 
 /// Writes the administrator's kubeconfig, with a context for this server and one for each endpoint.

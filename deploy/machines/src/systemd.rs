@@ -19,19 +19,17 @@ pub fn is_running() -> bool {
     Path::new("/run/systemd/system").is_dir()
 }
 
-/// Writes, enables and starts the systemd unit for each of `parts` (server, agent). Doesn't wait for them to start.
-pub fn start(directories: &Directories, parts: &[Part]) -> anyhow::Result<()> {
+/// Writes and enables the unit of the server or the agent. Returns whether the unit file has changed.
+pub fn install(directories: &Directories, part: Part) -> anyhow::Result<bool> {
     let program = std::env::current_exe().context("failed to find the path of the running executable")?;
-    for part in parts {
-        let text = unit(*part, &program, &directories.config(*part));
-        trireme_host::files::write(&file(*part), text.as_bytes(), trireme_host::files::PUBLIC)?;
+    let text = unit(part, &program, &directories.config(part));
+    let is_new = std::fs::read_to_string(file(part)).ok().as_ref() != Some(&text);
+    if is_new {
+        trireme_host::files::write(&file(part), text.as_bytes(), trireme_host::files::PUBLIC)?;
     }
     command::run("systemctl", &["daemon-reload"])?;
-    for part in parts {
-        command::run("systemctl", &["enable", &part.unit()])?;
-        command::run("systemctl", &["restart", "--no-block", &part.unit()])?;
-    }
-    Ok(())
+    command::run("systemctl", &["enable", &part.unit()])?;
+    Ok(is_new)
 }
 
 /// Stops the server's or the agent's unit. The unit stays enabled, so it starts again at boot.

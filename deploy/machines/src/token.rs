@@ -2,9 +2,11 @@
 //!
 //! - `ID.SECRET` is a bootstrap token, as in kubeadm.
 //! - `AUTHORITY` is the hash of the CA's public key, as in kubeadm's `--discovery-token-ca-cert-hash`. The machine gets
-//!   the CA certificate from the server and checks it against this hash.
+//!   the CA certificate from the server and checks it against this hash. A [`prepared`] token has a key here.
 //! - `KEY` decrypts the files that servers share. The cluster doesn't store this key, so even a user who can read all
 //!   Secrets can't read those files.
+
+pub mod prepared;
 
 use anyhow::{Context as _, bail};
 use clap::builder::TypedValueParser;

@@ -8,11 +8,13 @@
 pub mod crashes;
 pub mod machine;
 pub mod release;
+mod restarts;
 mod service;
 mod turns;
 
 use std::time::Duration;
 
+pub(crate) use restarts::{Canary, Turn, restart_server};
 pub use turns::offer_to_nodes;
 
 /// How long a machine may take to become ready. After that, the upgrade stops and the remaining machines aren't

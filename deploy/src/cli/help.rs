@@ -10,7 +10,7 @@ pub(super) const GROUPS: [(&str, &[&str]); 6] = [
         "kubectl", "update-context", "snapshot", "fault", "chaos",
     ]),
     ("Any cluster", &["status", "why", "dashboard", "service", "image", "addons"]),
-    ("Machines", &["init", "join", "leave", "token", "doctor"]),
+    ("Machines", &["init", "join", "apply", "leave", "token", "doctor"]),
     ("Maintenance", &["upgrade", "backup", "restore", "keys", "import", "export", "debug"]),
     ("Components", &[
         "server", "agent", "kvstore", "apiserver", "scheduler", "controllers", "balancer", "simulated-nodes",

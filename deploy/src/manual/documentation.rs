@@ -24,6 +24,22 @@ fn pages() -> Vec<(PathBuf, String)> {
         .collect()
 }
 
+#[test]
+fn the_cluster_files_are_valid() {
+    let pages = pages();
+    let blocks = pages.iter().flat_map(|(_, page)| blocks(page, "yaml"));
+    let files =
+        Vec::from_iter(blocks.filter(|block| block.contains("apiVersion: trireme.io/v1\nkind: Cluster")));
+    assert!(!files.is_empty());
+    for text in files {
+        assert!(
+            trireme_config::cluster_file::ClusterFile::parse(text)
+                .expect(text)
+                .is_some()
+        );
+    }
+}
+
 /// Returns the page's fenced code blocks in this language.
 fn blocks<'a>(page: &'a str, language: &str) -> Vec<&'a str> {
     let fence = format!("```{language}\n");

@@ -6,6 +6,7 @@
 mod changes;
 mod damage;
 mod day_two;
+mod declared;
 mod external_store;
 mod founding;
 mod keeping;

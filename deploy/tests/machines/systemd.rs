@@ -35,6 +35,19 @@ fn systemd_looks_after_a_machine() {
 
     let pids = "systemctl show --property MainPID --value trireme-server trireme-agent";
     let first = machine.run(pids);
+    let said = machine.run("trireme init");
+    assert!(said.contains("nothing is restarted"), "{said}");
+    assert_eq!(machine.run(pids), first);
+    // A server that doesn't start with a flag goes back.
+    let said = machine
+        .output("trireme init --authentication-config /etc/hostname")
+        .stderr;
+    assert!(
+        String::from_utf8_lossy(&said).contains("former settings again"),
+        "{said:?}"
+    );
+    machine.run("! grep authentication-config /etc/trireme/server.yaml");
+    let first = machine.run(pids);
     machine.run("systemctl restart trireme-agent");
     // The server's unit is as the first release with units wrote it.
     let unit = "/etc/systemd/system/trireme-server.service";

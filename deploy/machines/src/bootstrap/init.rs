@@ -5,13 +5,13 @@
 //! - `server.yaml` is written last. If it exists, all earlier steps are complete: running the command again applies
 //!   changed flags ([`reconfigure`]) and starts the server.
 
-use crate::bootstrap::reconfigure;
+use crate::bootstrap::{admission, reconfigure};
 use crate::cli::{Init, Machine};
+use crate::desired::{self, record::Record};
 use crate::doctor::{self, Subject};
+use crate::named_files::{self, NamedFiles};
 use crate::ownership::Ownership;
 use crate::setup;
-use crate::token::{Token, authority_hash};
-use crate::tokens::{self, Source, TokenRole};
 use crate::{integrity, permissions, unfinished, upgrade};
 use anyhow::{Context as _, bail, ensure};
 use jiff::Timestamp;
@@ -26,7 +26,7 @@ use trireme_config::api::is_full;
 use trireme_config::configuration::{check_agent, store_tls};
 use trireme_config::flags::{Agent, ConfigFile, ExternalStore, Keys, Server, StoreState};
 use trireme_config::machine::Part;
-use trireme_config::pki::Pki;
+use trireme_config::pki::{Holder, Pki};
 use trireme_config::saved;
 use trireme_host::ip::{self, ELSEWHERE};
 use trireme_host::steps::Steps;
@@ -36,8 +36,6 @@ use trireme_roles::virtual_ip;
 
 /// Timeout for one request to an external store.
 const ANSWER: Duration = Duration::from_secs(5);
-const NODE_HOURS: u32 = 24;
-const SERVER_HOURS: u32 = 1;
 
 /// Bootstraps a cluster, or starts this machine if it is already a server.
 pub async fn init(options: &Init, cancel: CancellationToken) -> anyhow::Result<()> {
@@ -56,6 +54,7 @@ pub async fn init(options: &Init, cancel: CancellationToken) -> anyhow::Result<(
     unfinished::reject_if_restoring(&directories.pki)?;
     unfinished::reject_if_leaving(&directories.pki)?;
     let steps;
+    let mut former = None;
     if directories.config(Part::Server).exists() {
         let server = directories.server()?;
         ensure!(
@@ -65,7 +64,7 @@ pub async fn init(options: &Init, cancel: CancellationToken) -> anyhow::Result<(
         integrity::prepare(&server)?;
         let store_files = changed_files(&options.external, &server)?;
         steps = Steps::begin("this machine is already a server:");
-        reconfigure::apply(&env, machine, &machine.given).await?;
+        former = reconfigure::apply(&env, machine, &machine.given).await?;
         for (path, text, mode) in store_files {
             files::write(&path, text.as_bytes(), mode)?;
             println!("  {} is replaced", path.display());
@@ -84,6 +83,7 @@ pub async fn init(options: &Init, cancel: CancellationToken) -> anyhow::Result<(
         }
         let agent = agent(machine, &server);
         server.timers.check()?;
+        require_files(&server)?;
         virtual_ip::check(server.virtual_ip)?;
         check_agent(&agent)?;
         doctor::require(&Subject::planned(
@@ -100,16 +100,36 @@ pub async fn init(options: &Init, cancel: CancellationToken) -> anyhow::Result<(
         ));
         found(&env, &steps, options, &server).await?;
     }
-    start(&steps, options, cancel).await
+    restart(&steps, options, former.as_deref(), cancel).await
 }
 
 /// Starts the server and its agent, if it has one, and waits until they are ready.
 pub async fn start(steps: &Steps, options: &Init, cancel: CancellationToken) -> anyhow::Result<()> {
+    restart(steps, options, None, cancel).await
+}
+
+async fn restart(
+    steps: &Steps,
+    options: &Init,
+    former: Option<&str>,
+    cancel: CancellationToken,
+) -> anyhow::Result<()> {
     let (env, machine) = (Env::production(), &options.machine);
     let server = machine.directories.server()?;
-    let since = env.clock.now();
-    let ready = get_ready(&env, steps, options, &server, since);
-    setup::run(machine, "server", ready, cancel).await
+    let ready = async |since| get_ready(&env, steps, options, &server, since).await;
+    setup::run(steps, machine, "server", former, ready, cancel).await
+}
+
+/// Fails if a file that the settings name is missing, because the server wouldn't start.
+fn require_files(server: &Server) -> anyhow::Result<()> {
+    match NamedFiles::default().missing(server)?.first() {
+        Some(file) => bail!(
+            "--{}: {} isn't the absolute path of a file",
+            file.setting,
+            file.path.display()
+        ),
+        None => Ok(()),
+    }
 }
 
 /// Builds a server's configuration from the flags of `init`.
@@ -153,7 +173,7 @@ pub fn plan(options: &Init) -> anyhow::Result<Server> {
             None => options.api.clone(),
         },
         scheduling: options.scheduling.clone(),
-        protection: Default::default(),
+        protection: options.protection.clone(),
     })
 }
 
@@ -181,7 +201,11 @@ async fn found(env: &Env, steps: &Steps, options: &Init, server: &Server) -> any
     ownership.save()?;
     let mut server = server.clone();
     let keys = async {
-        pki.ensure_named(&saved::names(&server)?, &env.random, Timestamp::now())?;
+        let mut names = saved::names(&server)?;
+        pki.ensure_named(&names, &env.random, Timestamp::now())?;
+        names.own.extend(admission::proofs(options, &pki)?);
+        pki.issue(&[Holder::ApiServer], &names, Timestamp::now())?;
+        named_files::make_output_directories(&server)?;
         server.external = keep_files(&server.external, &directories.pki, &mut ownership)?;
         setup::write_kubeconfig(&directories.pki, &server)
     };
@@ -306,39 +330,16 @@ async fn get_ready(
     let letting = async {
         permissions::publish(&client, server).await?;
         upgrade::offer_to_nodes(&client).await?;
-        if options.no_tokens {
-            return Ok(None);
-        }
-        let hash = authority_hash(&Pki::new(&directories.pki).ca()?)?;
-        let source = Source {
-            pki: &directories.pki,
-            server: files::read(&directories.config(Part::Server))?,
-        };
-        let (for_servers, for_nodes) = (
-            Token::new(&env.random, hash.clone(), true),
-            Token::new(&env.random, hash, false),
-        );
-        let (client, random) = (&client, &env.random);
-        tokio::try_join!(
-            tokens::put(
-                client,
-                random,
-                &for_servers,
-                TokenRole::Server,
-                SERVER_HOURS,
-                Some(&source)
-            ),
-            tokens::put(client, random, &for_nodes, TokenRole::Node, NODE_HOURS, None),
-        )?;
-        anyhow::Ok(Some((for_servers, for_nodes)))
+        share_settings(env, &client, options, server).await?;
+        admission::offer(env, &client, options, server).await
     };
-    let tokens = match steps.step("allowing machines to join", letting).await {
+    let how_to_join = match steps.step("allowing machines to join", letting).await {
         // Only a running server lets the operator delete objects.
-        Err(error) if is_full(&error) => {
+        Err(error) if is_full(&error) || format!("{error:#}").contains("database space exceeded") => {
             eprintln!("warning: {error:#}");
-            None
+            admission::LATER.to_owned()
         }
-        tokens => tokens?,
+        how => how?,
     };
     if directories.config(Part::Agent).exists() {
         let agent = directories.node()?;
@@ -352,21 +353,27 @@ async fn get_ready(
         "\nkubectl --kubeconfig {} get nodes\n",
         directories.admin().display()
     );
-    let Some((for_servers, for_nodes)) = tokens else {
-        println!("machines join with a token from `trireme token create`");
-        return Ok(());
-    };
-    let address = server
-        .shared_endpoints()
-        .into_iter()
-        .next()
-        .unwrap_or_else(|| server.address.to_string());
-    println!(
-        "nodes join within {NODE_HOURS} hours by\n  trireme join {address} --token {}\n\
-         servers within {SERVER_HOURS} hour by\n  trireme join {address} --server --token {}\n\
-         and later with a token from `trireme token create`",
-        for_nodes.text(),
-        for_servers.text()
-    );
+    println!("{how_to_join}");
+    Ok(())
+}
+
+/// Makes the given settings those of the cluster, now that this server runs with them.
+async fn share_settings(
+    env: &Env,
+    client: &kube::Client,
+    options: &Init,
+    server: &Server,
+) -> anyhow::Result<()> {
+    let record = Record::new(env, server, client.clone())?;
+    if let Some(revision) = record.share(server, &options.machine.given).await? {
+        println!("\n    the other servers take these settings over in turn, as revision {revision}");
+    }
+    if let Some(file) = options.machine.cluster_file()?
+        && !desired::apply::found(&record, server, &file).await?
+    {
+        println!(
+            "\n    note: the cluster's settings differ from the file; `trireme apply -f FILE` changes them"
+        );
+    }
     Ok(())
 }

@@ -4,20 +4,23 @@
 //! after a crash. If the configuration exists, running the command again applies changed flags ([`reconfigure`]) and
 //! starts the machine's server or agent. That needs neither a token nor the network.
 
+mod contact;
+
 use super::{call_back, init};
 use crate::bootstrap::reconfigure;
 use crate::cli::{Join, Machine};
+use crate::desired::{self, record::Record};
 use crate::discovery::{self, UnverifiedServer};
 use crate::doctor::{self, Subject};
+use crate::namesake;
 use crate::ownership::Ownership;
-use crate::permissions::{self, Settings};
 use crate::setup;
 use crate::token::{Token, hash_of};
 use crate::tokens::{self, TokenRole};
 use crate::{address, integrity, unfinished};
 use anyhow::{Context as _, bail, ensure};
+use contact::Contact;
 use jiff::Timestamp;
-use kubeclient::Credentials;
 use std::net::IpAddr;
 use support::Env;
 use tokio_util::sync::CancellationToken;
@@ -25,7 +28,7 @@ use trireme_config::configuration::{api_servers, check_agent};
 use trireme_config::flags::{Agent, ConfigFile, ExternalStore, Keys, Server, StoreState};
 use trireme_config::machine::Part;
 use trireme_config::members::{self, DEDICATED, KnownMember, Members};
-use trireme_config::pki::{OF_STORES, Pki, mode_of, read_trusted};
+use trireme_config::pki::{Holder, OF_STORES, Pki, mode_of, read_trusted};
 use trireme_config::{api, saved};
 use trireme_host::output::explain;
 use trireme_host::steps::Steps;
@@ -45,13 +48,15 @@ pub async fn join(options: &Join, cancel: CancellationToken) -> anyhow::Result<(
     );
     let env = Env::production();
     let steps;
+    let mut former = None;
     let last = if options.as_server || options.as_store {
         Part::Server
     } else {
         Part::Agent
     };
     if !machine.directories.config(last).exists() {
-        let joining = Joining::new(&env, options)?;
+        let joining = cancel.run_until_cancelled(Joining::new(&env, options)).await;
+        let joining = joining.context("the join was stopped by a signal")??;
         steps = Steps::begin(&format!(
             "joining {} to the cluster of {}:",
             joining.name, joining.first
@@ -63,14 +68,15 @@ pub async fn join(options: &Join, cancel: CancellationToken) -> anyhow::Result<(
         }
     } else {
         steps = Steps::begin("this machine has already joined:");
-        repeat(&env, options).await?;
+        former = repeat(&env, options).await?;
     }
-    let ready = get_ready(&env, &steps, machine, env.clock.now());
-    setup::run(machine, "machine", ready, cancel).await
+    let ready = async |since| get_ready(&env, &steps, machine, since).await;
+    setup::run(&steps, machine, "machine", former.as_deref(), ready, cancel).await
 }
 
-/// Applies the arguments of a repeated `join` to a machine that has already joined.
-async fn repeat(env: &Env, options: &Join) -> anyhow::Result<()> {
+/// Applies the arguments of a repeated `join` to a machine that has already joined. Returns what
+/// [`reconfigure::apply`] does.
+async fn repeat(env: &Env, options: &Join) -> anyhow::Result<Option<String>> {
     let (machine, directories) = (&options.machine, &options.machine.directories);
     let server = directories
         .config(Part::Server)
@@ -97,13 +103,17 @@ async fn repeat(env: &Env, options: &Join) -> anyhow::Result<()> {
             .any(|ca| hash_of(ca.contents()).is_ok_and(|hash| hash == token.authority))
     };
     let worker = server.is_none().then(|| directories.node()).transpose()?;
-    let (first, mut given) = (discovery::with_port(&options.server), machine.given.clone());
-    let is_new_address = worker
-        .as_ref()
-        .is_some_and(|agent| !api_servers(agent).contains(&first));
+    let (first, mut given) = (
+        options.server.as_deref().map(discovery::with_port),
+        machine.given.clone(),
+    );
+    let is_new_address = (worker.as_ref().zip(first.as_ref()))
+        .is_some_and(|(agent, first)| !api_servers(agent).contains(first));
     // An unknown CA hash doesn't prove that the token is for another cluster: the token may predate a key rotation. So
     // check the server's certificate against this machine's CA.
-    if is_new_address || options.token.as_ref().is_some_and(|token| !is_ours(token)) {
+    if let Some(first) = first
+        && (is_new_address || options.token.as_ref().is_some_and(|token| !is_ours(token)))
+    {
         match UnverifiedServer::at(&first).await {
             Ok(stranger) => {
                 let address = stranger.verify(&ca_pem).with_context(|| {
@@ -119,21 +129,12 @@ async fn repeat(env: &Env, options: &Join) -> anyhow::Result<()> {
             Err(error) => println!("warning: going on with the known servers: {}", explain(&error)),
         }
     }
-    reconfigure::apply(env, machine, &given).await?;
+    let former = reconfigure::apply(env, machine, &given).await?;
     // Save the new token. A node that never got a certificate still needs a token, and its first one may have expired.
-    match (&options.token, worker.and_then(|agent| agent.token_file)) {
-        (Some(token), Some(file)) => files::write(&file, token.bootstrap().as_bytes(), files::SECRET),
-        _ => Ok(()),
+    if let (Some(token), Some(file)) = (&options.token, worker.and_then(|agent| agent.token_file)) {
+        files::write(&file, token.bootstrap().as_bytes(), files::SECRET)?;
     }
-}
-
-/// The result of a joining machine's first contact with a server.
-struct Contact {
-    /// `host:port` for which the server's certificate is valid.
-    address: String,
-    ca_pem: String,
-    client: kube::Client,
-    settings: Settings,
+    Ok(former)
 }
 
 /// A machine that is about to join.
@@ -149,17 +150,12 @@ struct Joining<'a> {
 }
 
 impl<'a> Joining<'a> {
-    fn new(env: &'a Env, options: &'a Join) -> anyhow::Result<Self> {
+    async fn new(env: &'a Env, options: &'a Join) -> anyhow::Result<Self> {
         let machine = &options.machine;
         let token = options.token.as_ref().context(
             "--token is missing; `trireme init` prints one, and `trireme token create` on a server creates others",
         )?;
-        let first = discovery::with_port(&options.server);
         let name = machine.checked_name()?;
-        let address = match machine.address {
-            Some(address) => address,
-            None => ip::towards(&first)?,
-        };
         let right = match (options.as_server, options.as_store) {
             (true, _) => TokenRole::Server,
             (_, true) => TokenRole::Store,
@@ -172,6 +168,11 @@ impl<'a> Joining<'a> {
         }
         // Validate the timers early: a member that is added but can't start would count against the quorum.
         machine.timers.check()?;
+        let first = contact::find(env, options, token, right).await?;
+        let address = match machine.address {
+            Some(address) => address,
+            None => ip::towards(&first)?,
+        };
         Ok(Self {
             env,
             machine,
@@ -185,7 +186,10 @@ impl<'a> Joining<'a> {
 
     /// Checks the machine, then creates all files. The configuration is written last.
     async fn prepare(&self, steps: &Steps) -> anyhow::Result<()> {
-        let contact = self.contact(steps).await;
+        let asking = Contact::with(self.env, &self.first, self.token);
+        let contact = steps
+            .step("checking the cluster's CA and asking for its settings", asking)
+            .await;
         // Run the preflight checks even if contacting the server failed, because they may explain the failure.
         let checked = doctor::require(&self.subject(contact.as_ref().ok())).await;
         let contact = match (contact, checked) {
@@ -199,29 +203,13 @@ impl<'a> Joining<'a> {
         }
         let (client, store) = (&contact.client, contact.settings.store.clone());
         match self.right {
-            TokenRole::Node => self.prepare_node(&agent, &contact.ca_pem),
-            TokenRole::Server => self.prepare_server(steps, client, store).await,
+            TokenRole::Node => {
+                namesake::refuse_at_join(client, &self.name, self.address).await?;
+                self.prepare_node(&agent, &contact.ca_pem)
+            }
+            TokenRole::Server => self.prepare_server(steps, &contact).await,
             TokenRole::Store => self.prepare_store(steps, client, store, &contact.ca_pem).await,
         }
-    }
-
-    async fn contact(&self, steps: &Steps) -> anyhow::Result<Contact> {
-        let finding = async {
-            let stranger = UnverifiedServer::at(&self.first).await?;
-            let ca_pem = stranger.authority(&self.token.authority)?;
-            Ok((stranger.verify(&ca_pem)?, ca_pem))
-        };
-        let (address, ca_pem) = steps.step("checking the cluster's CA", finding).await?;
-        let credentials = Credentials::Token(self.token.bootstrap());
-        let client = api::client(self.env, std::slice::from_ref(&address), &ca_pem, credentials)?;
-        let asking = permissions::settings(&client);
-        let settings = steps.step("asking for the cluster's settings", asking).await?;
-        Ok(Contact {
-            address,
-            ca_pem,
-            client,
-            settings,
-        })
     }
 
     /// Notes the files that this machine has before it joins.
@@ -280,12 +268,8 @@ impl<'a> Joining<'a> {
         directories.write(Part::Agent, agent)
     }
 
-    async fn prepare_server(
-        &self,
-        steps: &Steps,
-        client: &kube::Client,
-        store: Vec<String>,
-    ) -> anyhow::Result<()> {
+    async fn prepare_server(&self, steps: &Steps, contact: &Contact) -> anyhow::Result<()> {
+        let (client, store) = (&contact.client, contact.settings.store.clone());
         let directories = &self.machine.directories;
         let pki = Pki::new(&directories.pki);
         let getting = async {
@@ -297,10 +281,26 @@ impl<'a> Joining<'a> {
             for (name, text) in &bundle.files {
                 ownership.put_key(name, text, mode_of(name))?;
             }
-            for remark in bundle.named.put_back(&server)? {
-                eprintln!("{remark}");
-            }
             pki.ensure_named(&saved::names(&server)?, &self.env.random, Timestamp::now())?;
+            let admin = api::as_admin(self.env, std::slice::from_ref(&contact.address), &pki)?;
+            if self.has_node() {
+                namesake::refuse_at_join(&admin, &self.name, self.address).await?;
+            }
+            let server = match self.with_present_settings(&server, admin, &store).await? {
+                Some(server) => server,
+                // The servers run an earlier release, so the token has the only settings.
+                None => {
+                    bundle
+                        .named
+                        .put_back(&server)?
+                        .iter()
+                        .for_each(|remark| eprintln!("{remark}"));
+                    server
+                }
+            };
+            let mut names = saved::names(&server)?;
+            names.own.extend(contact.proofs.iter().cloned());
+            pki.issue(&[Holder::ApiServer], &names, Timestamp::now())?;
             setup::write_kubeconfig(&directories.pki, &server)?;
             anyhow::Ok(server)
         };
@@ -321,6 +321,21 @@ impl<'a> Joining<'a> {
             setup::prepare_node_of_server(self.machine, &server, &agent)?;
         }
         directories.write(Part::Server, &server)
+    }
+
+    /// Returns `server` with the cluster's desired state, which may be newer than the token.
+    async fn with_present_settings(
+        &self,
+        server: &Server,
+        admin: kube::Client,
+        store: &[String],
+    ) -> anyhow::Result<Option<Server>> {
+        let mut outside = server.clone();
+        if server.external.is_ours() {
+            outside.external.urls = store.iter().map(|member| format!("https://{member}")).collect();
+        }
+        let record = Record::new(self.env, &outside, admin)?;
+        desired::server::settings_for(&record, server).await
     }
 
     async fn prepare_store(
@@ -409,6 +424,17 @@ impl<'a> Joining<'a> {
     ) -> anyhow::Result<Vec<String>> {
         let store = Members::new(self.env, pki, endpoints)?;
         let mut members: Vec<KnownMember> = store.list().await?.iter().map(KnownMember::from).collect();
+        let is_other = |member: &&KnownMember| {
+            member.name == server.name && !member.peer_urls.contains(&server.peer_url())
+        };
+        if let Some(other) = members.iter().find(is_other) {
+            bail!(
+                "the store has a member {} already, at {}. Give this machine another name with --name. If the other one is \
+                 gone, run `trireme server remove {0}` on a server first",
+                other.name,
+                other.peer_urls.join(", ")
+            );
+        }
         let elsewhere = !server.store_only && members.iter().all(KnownMember::is_dedicated);
         if !elsewhere {
             members = store
@@ -444,6 +470,8 @@ async fn get_ready(env: &Env, steps: &Steps, machine: &Machine, since: Timestamp
     if parts.contains(&Part::Agent) {
         let agent = directories.node()?;
         setup::wait_for_node(env, steps, &agent, since).await?;
+        // The heartbeat may have been that of a machine that has joined under this name at the same time.
+        namesake::refuse_at_start(env, &agent).await?;
         if let Some(client) = &admin {
             setup::mark_server(client, &agent.name)
                 .await

@@ -25,11 +25,11 @@ struct Changed<T> {
     applied: Applied,
 }
 
-/// Applies `given` to the machine's configuration.
+/// Applies `given` to the machine's configuration. Returns the server's former configuration, if it can return to that.
 ///
 /// # Errors
 /// Fails if a flag can't be applied, or the machine couldn't run with it.
-pub async fn apply(env: &Env, machine: &Machine, given: &GivenFlags) -> anyhow::Result<()> {
+pub async fn apply(env: &Env, machine: &Machine, given: &GivenFlags) -> anyhow::Result<Option<String>> {
     let directories = &machine.directories;
     if let Some(running) = processes::supervisor(&directories.pki) {
         bail!(
@@ -46,6 +46,13 @@ pub async fn apply(env: &Env, machine: &Machine, given: &GivenFlags) -> anyhow::
     let moved = server
         .as_ref()
         .filter(|server| server.before.address != server.after.address);
+    let can_return = moved.is_none()
+        && server
+            .as_ref()
+            .is_some_and(|server| !server.applied.changes.is_empty());
+    let former = can_return
+        .then(|| files::read(&directories.config(Part::Server)))
+        .transpose()?;
     let mut server_text = server.as_ref().map(|server| server.applied.text.clone());
     if let Some(Changed {
         before,
@@ -107,6 +114,7 @@ pub async fn apply(env: &Env, machine: &Machine, given: &GivenFlags) -> anyhow::
             address::certify(after, moved.map(|_| before.address))?;
         }
         if !applied.changes.is_empty() {
+            crate::named_files::make_output_directories(after)?;
             files::write_theirs(&directories.config(Part::Server), text.as_bytes())?;
         }
     }
@@ -117,7 +125,7 @@ pub async fn apply(env: &Env, machine: &Machine, given: &GivenFlags) -> anyhow::
             crate::setup::certify_node_of_server(&server.after, &agent.name, data)?;
         }
     }
-    Ok(())
+    Ok(former)
 }
 
 fn changed<T>(

@@ -10,6 +10,8 @@ use trireme_config::machine::Directories;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
+    /// Give a running cluster the settings of a cluster file; machines restart in turn, and go back if they don't start
+    Apply(Apply),
     /// List, renew or replace certificates and keys, or create those of a cluster that is run without `init`
     Keys(Keys),
     /// Back up a cluster with its keys to an encrypted file
@@ -23,6 +25,21 @@ pub enum Command {
     Export(Export),
     /// Install another version on this machine, or in a whole local cluster
     Upgrade(Upgrade),
+}
+
+#[derive(Debug, Args)]
+pub struct Apply {
+    /// The cluster file
+    #[arg(short, long, value_name = "FILE", required_unless_present = "schema")]
+    pub file: Option<PathBuf>,
+    /// Only show the difference
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Print the JSON schema of cluster files
+    #[arg(long, conflicts_with_all = ["file", "dry_run"])]
+    pub schema: bool,
+    #[command(flatten)]
+    pub target: Target,
 }
 
 #[derive(Debug, Args)]

@@ -145,6 +145,7 @@ impl Overview {
                 ON_ITS_MACHINE,
             ));
         }
+        own.extend(self.settings.as_ref().and_then(|settings| settings.problem()));
         self.add_unless_reported(own);
     }
 

@@ -44,6 +44,14 @@ impl Overview {
             section(Section::Leaders, "scheduler and controllers", leaders),
             section(Section::Nodes, "nodes", self.node_lines()),
             self.regions.iter().flat_map(region_lines).collect(),
+            section(
+                Section::Settings,
+                "settings",
+                self.settings
+                    .iter()
+                    .flat_map(|settings| settings.lines())
+                    .collect(),
+            ),
             Vec::from_iter(disabled),
             Vec::from_iter(certificate),
             section(Section::LastBackup, "last backup", vec![backup]),

@@ -27,7 +27,14 @@ const REPLACED: &str = "replaced-";
 const INCOMPLETE: &str = ".restoring";
 /// Files in the PKI directory, other than keys, that belong to the former cluster. Earlier releases left
 /// `store.snapshot` behind.
-const OF_CLUSTER: [&str; 4] = ["admin.conf", MEMBERS, "next", "store.snapshot"];
+const OF_CLUSTER: [&str; 6] = [
+    "admin.conf",
+    MEMBERS,
+    "next",
+    "store.snapshot",
+    "server-revision.json",
+    "agent-revision.json",
+];
 
 /// Whether the directory may contain a store, even a damaged one. What an interrupted restore has left doesn't count.
 pub fn has_store(data: &Path) -> bool {

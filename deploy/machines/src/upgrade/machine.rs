@@ -248,7 +248,7 @@ impl Machine {
 }
 
 /// Returns the cluster state that this machine can see. A dedicated store member sees only the store.
-async fn overview(env: &Env, server: &Server) -> anyhow::Result<Overview> {
+pub(super) async fn overview(env: &Env, server: &Server) -> anyhow::Result<Overview> {
     let pki = &server.keys.pki;
     if !server.store_only {
         let access = Access::by_kubeconfig(&admin_conf(pki))?;

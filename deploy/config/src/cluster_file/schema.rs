@@ -1,0 +1,76 @@
+//! The JSON schema of the cluster file, for editors and linters. It is derived from the flags.
+
+use super::{API_VERSION, KIND, Section};
+use clap::{Arg, ArgAction};
+use serde_json::{Map, Value, json};
+use std::any::TypeId;
+
+/// Returns the schema.
+pub fn schema() -> Value {
+    let mut machine = of_section(
+        Section::Machine,
+        "A machine. Its settings take precedence over those of `nodes`",
+    );
+    machine["required"] = json!(["name"]);
+    machine["properties"]["name"] =
+        json!({"type": "string", "description": "The machine's host name, or its --name"});
+    machine["properties"]["role"] = json!({"enum": ["server", "node", "store"], "default": "node"});
+    json!({
+        "$schema": "http://json-schema.org/draft-07/schema#",
+        "title": "A Trireme cluster",
+        "type": "object",
+        "required": ["apiVersion", "kind"],
+        "additionalProperties": false,
+        "properties": {
+            "apiVersion": {"const": API_VERSION},
+            "kind": {"const": KIND},
+            "servers": of_section(Section::Servers, "The settings of all servers"),
+            "nodes": of_section(Section::Nodes, "The settings of all nodes, including those on servers"),
+            "machines": {"type": ["array", "null"], "items": machine},
+            "backups": {"type": ["object", "null"], "description": "When backups are saved, and where"},
+        },
+    })
+}
+
+fn of_section(section: Section, description: &str) -> Value {
+    let keys = section.keys();
+    let properties = keys
+        .iter()
+        .filter_map(|flag| Some((flag.get_long()?.to_owned(), of_flag(flag))));
+    json!({
+        "type": ["object", "null"],
+        "description": description,
+        "additionalProperties": false,
+        "properties": properties.collect::<Map<_, _>>(),
+    })
+}
+
+fn of_flag(flag: &Arg) -> Value {
+    let parsed = flag.get_value_parser().type_id();
+    let integers = [
+        TypeId::of::<u32>(),
+        TypeId::of::<u64>(),
+        TypeId::of::<i64>(),
+        TypeId::of::<usize>(),
+    ];
+    let possible = flag.get_possible_values();
+    let one = if matches!(flag.get_action(), ArgAction::SetTrue) || parsed == TypeId::of::<bool>() {
+        json!({"type": "boolean"})
+    } else if !possible.is_empty() {
+        json!({"enum": Vec::from_iter(possible.iter().map(|value| value.get_name()))})
+    } else if integers.iter().any(|integer| parsed == *integer) {
+        json!({"type": "integer"})
+    } else {
+        json!({"type": ["string", "number"]})
+    };
+    let mut schema = match flag.get_action() {
+        ArgAction::Append => json!({"anyOf": [one, {"type": "array", "items": one}]}),
+        _ => one,
+    };
+    schema["description"] = flag
+        .get_help()
+        .map(ToString::to_string)
+        .unwrap_or_default()
+        .into();
+    schema
+}

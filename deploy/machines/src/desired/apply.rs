@@ -1,0 +1,307 @@
+//! `trireme apply`: compares a cluster file with the desired state, writes a new revision, and waits for the machines.
+
+use super::files::{self, Contents};
+use super::record::{Record, Stored};
+use super::rollout::{self, Part, Progress, Rollout, Standing};
+use super::settings::{self, Settings, changes};
+use super::state::{NodeSettings, State};
+use crate::access::Access;
+use crate::cli::Target;
+use crate::cli::operations::Apply;
+use crate::named_files::NamedFiles;
+use crate::overview::Overview;
+use crate::upgrade::TURN;
+use anyhow::{Context as _, bail, ensure};
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Node;
+use kube::api::Api;
+use std::collections::BTreeSet;
+use std::path::Path;
+use trireme_config::api;
+use trireme_config::cluster_file::{self, ClusterFile, Flags};
+use trireme_config::flags::Server;
+use trireme_config::simulated_nodes::real_nodes;
+use trireme_host::output::{explain, print_json, printable};
+use trireme_host::steps::{Steps, Waiting};
+
+/// What a cluster file asks for.
+pub(super) struct Wanted {
+    pub servers: Settings,
+    pub contents: Contents,
+    pub nodes: NodeSettings,
+}
+
+impl Wanted {
+    /// Reads the files that the servers' settings name from this machine, whose keys are in `pki`.
+    pub fn new(file: &ClusterFile, state: &State, pki: &Path) -> anyhow::Result<Self> {
+        let mut server = settings::server_with(&file.servers).context("servers")?;
+        (server.keys.pki, server.external) = (pki.to_owned(), Default::default());
+        server.api.check().context("servers")?;
+        if let Some(path) = NamedFiles::of(&server, Path::new("/"))?
+            .left_out()
+            .find(|path| !path.is_file())
+        {
+            bail!("servers: there is no file {} on this machine", path.display());
+        }
+        let (mut servers, contents) = files::settings_of(&server)?;
+        servers.values = settings::of_servers(&file.servers, &state.servers.values).context("servers")?;
+        let mut nodes = NodeSettings {
+            all: settings::of_nodes(&file.nodes, &Flags::new()).context("nodes")?,
+            revision: state.nodes.revision,
+            ..NodeSettings::default()
+        };
+        for machine in &file.machines {
+            let own =
+                settings::of_nodes(&machine.flags, &file.nodes).with_context(|| machine.name.clone())?;
+            if !own.is_empty() {
+                nodes.machines.insert(machine.name.clone(), own);
+            }
+        }
+        Ok(Self {
+            servers,
+            contents,
+            nodes,
+        })
+    }
+
+    /// Describes how this differs from the state, with a line for each setting.
+    pub fn differences(&self, state: &State) -> Vec<String> {
+        let (before, after) = (&state.servers, &self.servers);
+        let mut lines = Vec::new();
+        lines.extend(
+            changes(&before.values, &after.values)
+                .iter()
+                .map(|change| format!("servers: {change}")),
+        );
+        for (path, digest) in &after.files {
+            if before.files.get(path).is_some_and(|former| former != digest) {
+                lines.push(format!("servers: the content of {} changes", path.display()));
+            }
+        }
+        let (before, after) = (&state.nodes, &self.nodes);
+        lines.extend(
+            changes(&before.all, &after.all)
+                .iter()
+                .map(|change| format!("nodes: {change}")),
+        );
+        for name in BTreeSet::from_iter(before.machines.keys().chain(after.machines.keys())) {
+            let is_own = |key: &String| {
+                let own = [before, after].map(|nodes| nodes.machines.get(name));
+                own.iter().flatten().any(|values| values.contains_key(key))
+            };
+            let own = changes(&before.of(name), &after.of(name));
+            let own = own.iter().filter(|change| is_own(&change.key));
+            lines.extend(own.map(|change| format!("node {name}: {change}")));
+        }
+        lines
+    }
+
+    /// Writes the next revision. It concerns nodes if their settings change, or `renews_nodes` is set.
+    async fn write(
+        self,
+        record: &Record,
+        stored: &Stored,
+        renews_nodes: bool,
+    ) -> anyhow::Result<Option<State>> {
+        let now = Timestamp::now().as_second();
+        let mut next = stored.state.next(self.servers, &record.servers().await?, now);
+        next.enforced = next.revision;
+        if renews_nodes || self.nodes != next.nodes {
+            next.nodes = NodeSettings {
+                revision: next.revision,
+                ..self.nodes
+            };
+        }
+        let is_written = record.replace(stored, &next, &self.contents).await?;
+        Ok(is_written.then_some(next))
+    }
+}
+
+/// Runs `trireme apply`.
+pub async fn run(options: &Apply, open: fn(&Target) -> anyhow::Result<Access>) -> anyhow::Result<()> {
+    let Some(path) = &options.file else {
+        return print_json(&cluster_file::schema());
+    };
+    let file = read(path)?;
+    apply(&open(&options.target)?, &file, options.dry_run).await
+}
+
+/// Reads a file that must be a cluster file.
+pub fn read(path: &Path) -> anyhow::Result<ClusterFile> {
+    ClusterFile::read(path)?.with_context(|| {
+        format!(
+            "{} isn't a cluster file: it lacks `kind: Cluster`",
+            path.display()
+        )
+    })
+}
+
+/// Gives a cluster the settings of a file, and waits until its machines run with them.
+pub async fn apply(access: &Access, file: &ClusterFile, is_dry_run: bool) -> anyhow::Result<()> {
+    let (server, record) = rollout::open(access)?
+        .context("run the command on a server, or on the host of a local cluster with a topology")?;
+    let stored = record.read().await?;
+    let stored =
+        stored.context("no server of the cluster follows a desired state yet; upgrade the servers first")?;
+    let state = &stored.state;
+    let wanted = Wanted::new(file, state, &server.keys.pki)?;
+    let nodes = nodes(access).await?;
+    let before = Rollout::of(&record, state, &nodes).await?;
+    let mut lines = wanted.differences(state);
+    let deviating = Vec::from_iter(before.machines.iter().filter(|machine| machine.deviates()));
+    lines.extend(
+        deviating
+            .iter()
+            .map(|machine| format!("{}: {}", machine.title(), machine.state())),
+    );
+    lines.iter().for_each(|line| println!("{}", printable(line)));
+    note_machines(file, &before);
+    let changes = !deviating.is_empty() || wanted.servers != state.servers || wanted.nodes != state.nodes;
+    if is_dry_run {
+        let verdict = if changes {
+            "a dry run changes nothing"
+        } else {
+            "nothing to change"
+        };
+        println!("{verdict}: the cluster has revision {}", state.revision);
+        return Ok(());
+    }
+    let absent = absent(access, &before, &nodes).await;
+    if !changes {
+        println!("nothing to change: the cluster has revision {}", state.revision);
+        return wait(access, &record, state, &absent).await;
+    }
+    if changes_virtual_ip(&wanted, state) {
+        trireme_roles::virtual_ip::check(settings::server_with(&file.servers)?.virtual_ip)?;
+    }
+    let renews_nodes = deviating.iter().any(|machine| machine.part == Part::Node);
+    let next = wanted.write(&record, &stored, renews_nodes).await?;
+    let next = next.context("the cluster's settings have just changed; run the command again")?;
+    let steps = Steps::begin(&format!("rolling out revision {}:", next.revision));
+    wait(access, &record, &next, &absent).await?;
+    steps.finish(&format!("the cluster runs with revision {}", next.revision));
+    Ok(())
+}
+
+fn changes_virtual_ip(wanted: &Wanted, state: &State) -> bool {
+    wanted.servers.values.get("virtual-ip") != state.servers.values.get("virtual-ip")
+}
+
+/// Gives a new cluster the settings of the file with which `init` founds it. Returns whether the cluster has them,
+/// which it may not if the file has changed since.
+pub async fn found(record: &Record, server: &Server, file: &ClusterFile) -> anyhow::Result<bool> {
+    loop {
+        let stored = record.read_or_create(server).await?;
+        let mut wanted = Wanted::new(file, &stored.state, &server.keys.pki)?;
+        if stored.state.enforced != 0 || stored.state.revision > 1 {
+            return Ok(wanted.differences(&stored.state).is_empty());
+        }
+        // The server has the file's settings already, and those of the command line.
+        wanted.servers = stored.state.servers.clone();
+        if let Some(next) = wanted.write(record, &stored, false).await? {
+            return super::node::publish(&record.admin, &next.nodes)
+                .await
+                .map(|()| true);
+        }
+    }
+}
+
+async fn nodes(access: &Access) -> anyhow::Result<Vec<Node>> {
+    let (nodes, real): (Api<Node>, _) = (Api::all(access.client.clone()), real_nodes());
+    Ok(api::patiently(|| nodes.list(&real)).await?.items)
+}
+
+/// Names the machines of the file that the cluster lacks. `apply` adds and removes none.
+fn note_machines(file: &ClusterFile, rollout: &Rollout) {
+    let listed = file
+        .machines
+        .iter()
+        .filter(|listed| listed.role != cluster_file::Role::Store);
+    for listed in listed.filter(|listed| rollout.machines.iter().all(|machine| machine.name != listed.name)) {
+        println!(
+            "note: {} hasn't joined; run `trireme join --config FILE` on it",
+            listed.name
+        );
+    }
+}
+
+/// Returns the titles of the machines that are down, which get the settings when they return.
+async fn absent(access: &Access, rollout: &Rollout, nodes: &[Node]) -> BTreeSet<String> {
+    let (overview, _) = Overview::of_control_plane(access).await;
+    let is_down = |machine: &&Progress| match machine.part {
+        Part::Server => overview.is_well(&machine.address).is_err(),
+        // A node that isn't ready may still report, for example while it lacks a network plugin.
+        Part::Node => nodes.iter().any(|node| {
+            let mut conditions = node
+                .status
+                .iter()
+                .flat_map(|status| status.conditions.iter().flatten());
+            node.metadata.name.as_ref() == Some(&machine.name)
+                && conditions.any(|condition| condition.type_ == "Ready" && condition.status == "Unknown")
+        }),
+    };
+    rollout
+        .machines
+        .iter()
+        .filter(is_down)
+        .map(Progress::title)
+        .collect()
+}
+
+/// Waits until the machines have taken `state` over, or have returned from it.
+async fn wait(
+    access: &Access,
+    record: &Record,
+    state: &State,
+    absent: &BTreeSet<String>,
+) -> anyhow::Result<()> {
+    let mut waiting = Waiting::new(TURN);
+    loop {
+        // These requests fail while the server that gets them restarts.
+        let found = async {
+            let present = record.read().await?.context("the desired state is gone")?.state;
+            Rollout::of(record, &present, &nodes(access).await?).await
+        };
+        let reason = match found.await {
+            Ok(rollout) => match pending(&rollout, absent) {
+                Some(machine) => format!("{} {}", machine.title(), machine.state()),
+                None => return verdict(&rollout, state.revision),
+            },
+            Err(error) => explain(&error),
+        };
+        waiting.because(&printable(&reason)).await?;
+    }
+}
+
+/// Returns a machine that is yet to take the revision over. Nodes don't if it has failed on one of them.
+pub(super) fn pending<'a>(rollout: &'a Rollout, absent: &BTreeSet<String>) -> Option<&'a Progress> {
+    let has_failed = |machine: &Progress| matches!(machine.standing, Standing::Failed(_));
+    let are_nodes_stopped =
+        (rollout.machines.iter()).any(|machine| machine.part == Part::Node && has_failed(machine));
+    rollout.machines.iter().find(|machine| {
+        matches!(machine.standing, Standing::Behind(_))
+            && !absent.contains(&machine.title())
+            && !(machine.part == Part::Node && are_nodes_stopped)
+    })
+}
+
+pub(super) fn verdict(rollout: &Rollout, revision: u64) -> anyhow::Result<()> {
+    if let Some(failure) = rollout
+        .undone
+        .as_ref()
+        .filter(|failure| failure.revision == revision)
+    {
+        bail!("{}", printable(&rollout::undone(failure)));
+    }
+    for machine in &rollout.machines {
+        if machine.standing != Standing::Current || machine.deviates() {
+            println!("  {}: {}", machine.title(), printable(&machine.state()));
+        }
+    }
+    ensure!(
+        !rollout.machines.iter().any(Progress::deviates),
+        "not all machines run with revision {}",
+        rollout.revision
+    );
+    Ok(())
+}

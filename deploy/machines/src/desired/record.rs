@@ -1,0 +1,139 @@
+//! Reads and writes the desired state and the servers' reports in the store.
+//!
+//! They aren't API objects. A server's settings give root on its machine, which no permission in the API should.
+
+use super::files::{self, Contents};
+use super::settings::is_shared;
+use super::state::{Report, Reporter, State};
+use crate::given_flags::GivenFlags;
+use crate::records;
+use anyhow::Context as _;
+use jiff::Timestamp;
+use support::Env;
+use trireme_config::flags::Server;
+use trireme_config::store::Notes;
+
+const STATE: &str = "/registry/trireme/desired";
+/// The prefix of the servers' reports. An address follows it.
+const REPORTS: &str = "/registry/trireme/reports/";
+
+/// A server's access to the desired state.
+pub struct Record {
+    notes: Notes,
+    pub(super) admin: kube::Client,
+}
+
+/// The state, and the store's revision of its key.
+pub(super) struct Stored {
+    pub state: State,
+    version: i64,
+}
+
+impl Record {
+    pub fn new(env: &Env, server: &Server, admin: kube::Client) -> anyhow::Result<Self> {
+        let notes = Notes::new(env, server)?;
+        Ok(Self { notes, admin })
+    }
+
+    /// Returns `None` if no server of this release has run yet.
+    pub(super) async fn read(&self) -> anyhow::Result<Option<Stored>> {
+        let Some(note) = self.notes.bytes(STATE).await? else {
+            return Ok(None);
+        };
+        let state =
+            serde_json::from_slice(&note.content).context("the cluster's desired state is damaged")?;
+        let version = note.revision;
+        Ok(Some(Stored { state, version }))
+    }
+
+    /// Reads the state. If there is none, the settings of `server` become its first revision.
+    pub(super) async fn read_or_create(&self, server: &Server) -> anyhow::Result<Stored> {
+        loop {
+            if let Some(stored) = self.read().await? {
+                return Ok(stored);
+            }
+            let (settings, contents) = files::settings_of(server)?;
+            let none = Stored {
+                state: State::default(),
+                version: 0,
+            };
+            self.replace(&none, &State::first(settings), &contents).await?;
+        }
+    }
+
+    /// Writes the next revision, with the `contents` of its new files. Returns false if another one was written first.
+    pub(super) async fn replace(
+        &self,
+        former: &Stored,
+        next: &State,
+        contents: &Contents,
+    ) -> anyhow::Result<bool> {
+        let kept = [&next.fallback, &former.state.servers];
+        contents.publish(&self.admin, &next.servers, &kept).await?;
+        self.notes.replace(STATE, former.version, next).await
+    }
+
+    /// Returns the servers of the cluster with their reports.
+    pub(super) async fn servers(&self) -> anyhow::Result<Vec<Reporter>> {
+        let reports = self.notes.below::<Report>(REPORTS).await?;
+        let machines = records::all(&self.notes).await?.into_iter();
+        let servers = machines.filter(|machine| machine.api.is_some()).map(|machine| {
+            // A server that has gone back to an earlier release has left its report behind.
+            let report = reports.iter().map(|note| &note.content);
+            let mut report =
+                report.filter(|own| own.address == machine.address && own.release == machine.release);
+            Reporter {
+                report: report.next().cloned(),
+                name: machine.name,
+                address: machine.address,
+                release: machine.release,
+            }
+        });
+        Ok(servers.collect())
+    }
+
+    /// Writes a server's report, unless the store has it.
+    pub(super) async fn report(&self, report: &Report) -> anyhow::Result<()> {
+        let key = format!("{REPORTS}{}", report.address);
+        let present = self.notes.read::<Report>(&key).await.ok().flatten();
+        if present.is_some_and(|present| present.content == *report) {
+            return Ok(());
+        }
+        self.notes.write(&key, report).await
+    }
+
+    /// Gives all servers the values that `server` runs with, for the flags that were given to `init`. Returns the new
+    /// revision, if there is one.
+    pub async fn share(&self, server: &Server, given: &GivenFlags) -> anyhow::Result<Option<u64>> {
+        let (own, contents) = files::settings_of(server)?;
+        loop {
+            let stored = self.read_or_create(server).await?;
+            let mut wanted = stored.state.servers.clone();
+            let is_given = |key: &String| given.contains(key) && is_shared(key);
+            wanted.values.retain(|key, _| !is_given(key));
+            wanted
+                .values
+                .extend(own.values.clone().into_iter().filter(|(key, _)| is_given(key)));
+            if wanted == stored.state.servers {
+                return Ok(None);
+            }
+            for (path, digest) in &own.files {
+                wanted.files.entry(path.clone()).or_insert_with(|| digest.clone());
+            }
+            if wanted.values == own.values {
+                wanted.files.retain(|path, _| own.files.contains_key(path));
+            }
+            let next = stored
+                .state
+                .next(wanted, &self.servers().await?, Timestamp::now().as_second());
+            if self.replace(&stored, &next, &contents).await? {
+                return Ok(Some(next.revision));
+            }
+        }
+    }
+}
+
+/// Removes the report of the server at this address.
+pub async fn forget(notes: &Notes, address: &str) -> anyhow::Result<()> {
+    notes.remove(&format!("{REPORTS}{address}"), false).await
+}

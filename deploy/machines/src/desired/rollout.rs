@@ -1,0 +1,206 @@
+//! How far the machines have come with the desired state, for `trireme status` and `trireme apply`.
+
+use super::node::report_of;
+use super::record::Record;
+use super::state::{Failure, Report, State};
+use crate::access::Access;
+use crate::diagnosis::failure;
+use anyhow::Context as _;
+use diagnosis_core::{Problem, Severity};
+use k8s_openapi::api::core::v1::Node;
+use kube::ResourceExt as _;
+use serde::Serialize;
+use trireme_config::flags::{Keys, Server};
+use trireme_config::simulated_nodes::is_simulated;
+
+/// How many nodes `status` lists. Those that deviate come first.
+const MOST_NODES: usize = 10;
+const ID_DIGITS: usize = 8;
+
+/// The revision of the cluster's settings, and the state of each server and agent.
+#[derive(Debug, Serialize)]
+pub struct Rollout {
+    pub revision: u64,
+    /// The failure for which this revision has returned to earlier settings.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) undone: Option<Failure>,
+    pub(super) machines: Vec<Progress>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum Part {
+    Server,
+    Node,
+}
+
+/// The state of a server or an agent.
+#[derive(Debug, Serialize)]
+pub(super) struct Progress {
+    pub name: String,
+    pub part: Part,
+    pub address: String,
+    pub id: Option<String>,
+    pub release: Option<String>,
+    pub standing: Standing,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub drift: Vec<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum Standing {
+    Current,
+    /// It has an earlier revision, and may say what it waits for.
+    Behind(Option<String>),
+    Failed(String),
+    /// A kubelet or an earlier release, which doesn't follow the desired state.
+    Silent,
+}
+
+/// Returns the server whose keys `access` has, and its access to the desired state.
+pub(super) fn open(access: &Access) -> anyhow::Result<Option<(Server, Record)>> {
+    let (Some(mut server), Some(pki)) = (access.own_server()?, access.keys.clone()) else {
+        return Ok(None);
+    };
+    // The host of a local cluster sees the directory at another path than the server does.
+    server.keys = Keys { pki };
+    let record = Record::new(&access.env, &server, access.client.clone())?;
+    Ok(Some((server, record)))
+}
+
+impl Rollout {
+    /// Returns `None` away from a server, and for a cluster without a desired state.
+    pub async fn of_cluster(access: &Access, nodes: &[Node]) -> anyhow::Result<Option<Self>> {
+        let Some((_, record)) = open(access)? else {
+            return Ok(None);
+        };
+        match record.read().await? {
+            Some(stored) => Self::of(&record, &stored.state, nodes).await.map(Some),
+            None => Ok(None),
+        }
+    }
+
+    pub(super) async fn of(record: &Record, state: &State, nodes: &[Node]) -> anyhow::Result<Self> {
+        let servers = record
+            .servers()
+            .await
+            .context("failed to read the servers' reports")?;
+        let servers = servers.into_iter().map(|server| Progress {
+            address: server.address,
+            release: Some(server.release).filter(|release| !release.is_empty()),
+            ..Progress::new(server.name, Part::Server, server.report, state.revision)
+        });
+        let nodes = nodes.iter().filter(|node| !is_simulated(&node.metadata));
+        let nodes = nodes
+            .map(|node| Progress::new(node.name_any(), Part::Node, report_of(node), state.nodes.revision));
+        Ok(Self {
+            revision: state.revision,
+            undone: state.undone.clone(),
+            machines: servers.chain(nodes).collect(),
+        })
+    }
+
+    /// Formats the revision, and a line for each server and for some nodes.
+    pub fn lines(&self) -> Vec<String> {
+        let mut lines = vec![format!("settings: revision {}", self.revision)];
+        lines.extend(self.undone.iter().map(|failure| format!("  {}", undone(failure))));
+        let mut machines = Vec::from_iter(&self.machines);
+        machines.sort_by_key(|machine| (machine.part, !machine.deviates()));
+        let shown = machines
+            .iter()
+            .filter(|machine| machine.part == Part::Server)
+            .count()
+            + MOST_NODES;
+        for machine in machines.iter().take(shown) {
+            let id = machine
+                .id
+                .as_ref()
+                .and_then(|id| id.get(..ID_DIGITS))
+                .unwrap_or("-");
+            let release = machine.release.as_deref().unwrap_or("-");
+            lines.push(format!(
+                "  {:<30} {id:<ID_DIGITS$}  {release}  {}",
+                machine.title(),
+                machine.state()
+            ));
+        }
+        if machines.len() > shown {
+            lines.push(format!(
+                "  and {} more nodes; `-o json` lists all",
+                machines.len() - shown
+            ));
+        }
+        lines
+    }
+
+    /// Returns a warning if machines don't run with the cluster's settings, and aren't about to.
+    pub fn problem(&self) -> Option<Problem> {
+        let deviating = Vec::from_iter(self.machines.iter().filter(|machine| machine.deviates()));
+        let evidence = deviating.iter().take(MOST_NODES);
+        let evidence = evidence.map(|machine| format!("{}: {}", machine.title(), machine.state()));
+        let cause = "Not all machines run with the cluster's settings.".to_owned();
+        let remedy = "Put the settings that you want into the cluster file, and run `trireme apply -f FILE`.";
+        (!deviating.is_empty()).then(|| Problem {
+            severity: Severity::Warning,
+            ..failure("settings", cause, evidence.collect(), remedy)
+        })
+    }
+}
+
+pub(super) fn undone(failure: &Failure) -> String {
+    let Failure {
+        revision,
+        machine,
+        reason,
+    } = failure;
+    format!("revision {revision} was undone, because {machine} failed to start with it: {reason}")
+}
+
+impl Progress {
+    pub(super) fn new(name: String, part: Part, report: Option<Report>, revision: u64) -> Self {
+        let standing = match &report {
+            None => Standing::Silent,
+            Some(report) if report.revision == revision => Standing::Current,
+            Some(Report {
+                failure: Some(failure),
+                ..
+            }) if failure.revision == revision => Standing::Failed(failure.reason.clone()),
+            Some(report) => Standing::Behind(report.waiting.clone()),
+        };
+        Self {
+            name,
+            part,
+            address: report
+                .as_ref()
+                .map(|report| report.address.clone())
+                .unwrap_or_default(),
+            id: report.as_ref().map(|report| report.id.clone()),
+            release: report.as_ref().map(|report| report.release.clone()),
+            standing,
+            drift: report.map(|report| report.drift).unwrap_or_default(),
+        }
+    }
+
+    pub(super) fn deviates(&self) -> bool {
+        !self.drift.is_empty() || matches!(self.standing, Standing::Failed(_))
+    }
+
+    pub(super) fn title(&self) -> String {
+        match self.part {
+            Part::Server => format!("server {}", self.name),
+            Part::Node => format!("node {}", self.name),
+        }
+    }
+
+    pub(super) fn state(&self) -> String {
+        match &self.standing {
+            Standing::Current if self.drift.is_empty() => "up to date".to_owned(),
+            Standing::Current => format!("DRIFT in {}", self.drift.join(", ")),
+            Standing::Behind(None) => "hasn't taken the settings over yet".to_owned(),
+            Standing::Behind(Some(reason)) => format!("waits: {reason}"),
+            Standing::Failed(reason) => format!("FAILED, and keeps its former settings: {reason}"),
+            Standing::Silent => "doesn't report its settings".to_owned(),
+        }
+    }
+}

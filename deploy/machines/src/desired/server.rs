@@ -1,0 +1,308 @@
+//! Keeps a server at the cluster's desired state.
+
+use super::files::{self, Contents, digest};
+use super::local::{Applied, Edit, Local, Memory};
+use super::record::{Record, Stored};
+use super::settings::{self, Settings};
+use super::state::{Failure, NodeSettings, State};
+use super::{local, node};
+use crate::restart::Restart;
+use crate::upgrade::{PATIENCE, Turn};
+use crate::{address, named_files};
+use jiff::Timestamp;
+use std::time::Duration;
+use support::Env;
+use tokio::time::{Instant, sleep};
+use trireme_config::api;
+use trireme_config::flags::Server;
+use trireme_config::machine::Part;
+use trireme_config::saved::server_of;
+use trireme_host::output::explain;
+
+const LOOK: Duration = Duration::from_secs(2);
+/// A server must stay ready for this long before its settings count as working. Meanwhile, clients find it again, so
+/// the next server can stop.
+const STEADY: Duration = Duration::from_secs(5);
+/// How often the nodes' copy of their settings is checked, in case it was deleted or edited.
+const REPUBLISH: Duration = Duration::from_secs(60);
+
+struct Follower<'a> {
+    env: &'a Env,
+    server: &'a Server,
+    local: Local,
+    /// The settings and the files with which this process has started.
+    running: (Settings, Contents),
+    published: Option<(NodeSettings, Instant)>,
+    /// Whether this server may still have the turn.
+    has_turn: bool,
+}
+
+/// Follows the desired state, and returns once the server must restart.
+pub async fn follow(env: &Env, server: &Server) -> Restart {
+    let local =
+        Local::of_process(&server.keys.pki, Part::Server, &server.file).filter(|_| !server.store_only);
+    let (Some(local), Ok(running)) = (local, files::settings_of(server)) else {
+        return std::future::pending().await;
+    };
+    let mut follower = Follower {
+        env,
+        server,
+        local,
+        running,
+        published: None,
+        has_turn: true,
+    };
+    if let Some(restart) = follower.await_readiness().await {
+        return restart;
+    }
+    loop {
+        match follower.look().await {
+            Ok(Some(restart)) => return restart,
+            Ok(None) => {}
+            Err(error) => tracing::debug!(error = explain(&error), "failed to follow the cluster's settings"),
+        }
+        sleep(env.random.jitter(LOOK, 0.2)).await;
+    }
+}
+
+impl Follower<'_> {
+    /// Waits until the server is ready, and ends its trial. Returns a restart if it has gone back.
+    async fn await_readiness(&self) -> Option<Restart> {
+        let (start, mut ready_since) = (Instant::now(), None);
+        let is_on_trial = self.local.load().is_ok_and(|memory| memory.trial.is_some());
+        loop {
+            match async { api::ready(&api::of_server(self.env, self.server)?).await }.await {
+                Ok(()) if !is_on_trial => return None,
+                Ok(()) if ready_since.get_or_insert_with(Instant::now).elapsed() >= STEADY => return None,
+                Ok(()) => {}
+                Err(error) if is_on_trial && start.elapsed() >= PATIENCE => {
+                    let reason = format!("it didn't become ready: {}", explain(&error));
+                    if self.local.go_back(&reason).unwrap_or(false) {
+                        return Some(Restart);
+                    }
+                }
+                Err(_) => ready_since = None,
+            }
+            sleep(LOOK / 4).await;
+        }
+    }
+
+    async fn look(&mut self) -> anyhow::Result<Option<Restart>> {
+        let (env, server) = (self.env, self.server);
+        let mut memory = self.local.load()?;
+        if let Some(trial) = memory.trial.take() {
+            tracing::info!(
+                revision = trial.tried.revision,
+                "the server runs with the cluster's new settings"
+            );
+            self.local.accept(&mut memory, trial.tried)?;
+        }
+        let record = Record::new(env, server, api::of_server(env, server)?)?;
+        let stored = record.read_or_create(server).await?;
+        let state = &stored.state;
+        let now = Timestamp::now().as_second();
+        // The undo comes before the turn ends, so that no other server tries these settings.
+        if let Some(next) = memory
+            .failure
+            .as_ref()
+            .and_then(|failure| state.undo(failure, now))
+        {
+            record.replace(&stored, &next, &Contents::default()).await?;
+            return Ok(None);
+        }
+        if self.has_turn {
+            Turn::of_settings(env, server)?.end().await?;
+            self.has_turn = false;
+        }
+        let has_failed = (memory.failure.as_ref()).is_some_and(|failure| failure.revision == state.revision);
+        let mut waiting = None;
+        match memory.applied.clone() {
+            None => self.local.accept(&mut memory, applied(state))?,
+            Some(former) if former == applied(state) || has_failed => {}
+            Some(former) => match self.converge(&record, &stored, &former, &mut memory).await {
+                Ok(None) => {}
+                Ok(restart) => return Ok(restart),
+                Err(error) => waiting = Some(explain(&error)),
+            },
+        }
+        let (running, contents) = &self.running;
+        let mut report = self.local.report(server.address, &memory)?;
+        let taken = memory.applied.unwrap_or_default();
+        report.drift = running.differences(&taken.settings);
+        (report.waiting, report.running) = (waiting, Some(running.clone()));
+        record.report(&report).await?;
+        if *running != state.servers
+            && let Some(next) = state.adopt(running, &record.servers().await?)
+        {
+            record.replace(&stored, &next, contents).await?;
+        }
+        let is_published =
+            |(nodes, at): &(NodeSettings, Instant)| *nodes == state.nodes && at.elapsed() < REPUBLISH;
+        if !self.published.as_ref().is_some_and(is_published) {
+            node::publish(&record.admin, &state.nodes).await?;
+            self.published = Some((state.nodes.clone(), Instant::now()));
+        }
+        Ok(None)
+    }
+
+    /// Takes a revision over. An error is a reason to wait.
+    async fn converge(
+        &mut self,
+        record: &Record,
+        stored: &Stored,
+        former: &Applied,
+        memory: &mut Memory,
+    ) -> anyhow::Result<Option<Restart>> {
+        let (server, wanted) = (self.server, applied(&stored.state));
+        let has_files = !wanted.settings.files.is_empty();
+        let contents = if has_files {
+            Contents::fetch(&record.admin).await?
+        } else {
+            Contents::default()
+        };
+        let plan = match Plan::new(&self.local, &self.running.0, former, &wanted, &contents) {
+            Ok(plan) => plan,
+            Err(error) => {
+                memory.failure = Some(Failure {
+                    revision: wanted.revision,
+                    machine: server.name.clone(),
+                    reason: explain(&error),
+                });
+                return self.local.save(memory).map(|()| None);
+            }
+        };
+        if !plan.restarts {
+            plan.edits.iter().try_for_each(Edit::write)?;
+            return self.local.accept(memory, wanted).map(|()| None);
+        }
+        self.has_turn = true;
+        Turn::of_settings(self.env, server)?.take().await?;
+        // The server that had the turn may just have undone this revision.
+        let present = record.read().await?;
+        anyhow::ensure!(
+            present.is_some_and(|present| present.state == stored.state),
+            "the settings have changed again"
+        );
+        if plan.server.shared_endpoints() != server.shared_endpoints() {
+            address::certify(&plan.server, None)?;
+        }
+        // If this fails, so does the start, which then goes back.
+        let _unwritable = named_files::make_output_directories(&plan.server);
+        tracing::info!(
+            revision = wanted.revision,
+            "restarting with the cluster's new settings"
+        );
+        self.local
+            .begin_trial(memory, wanted, &server.name, &plan.edits)?;
+        Ok(Some(Restart))
+    }
+}
+
+fn applied(state: &State) -> Applied {
+    Applied {
+        revision: state.revision,
+        enforced: state.enforced,
+        settings: state.servers.clone(),
+    }
+}
+
+/// How a server gets from one revision to another.
+pub(super) struct Plan {
+    pub server: Server,
+    pub edits: Vec<Edit>,
+    /// Whether the process runs with something that changes.
+    pub restarts: bool,
+}
+
+impl Plan {
+    pub fn new(
+        local: &Local,
+        running: &Settings,
+        former: &Applied,
+        wanted: &Applied,
+        contents: &Contents,
+    ) -> anyhow::Result<Self> {
+        let text = trireme_host::files::read(&local.config())?;
+        let (own, is_enforced) = (
+            settings::of_text(Part::Server, &text)?,
+            former.enforced != wanted.enforced,
+        );
+        let (former, wanted) = (&former.settings, &wanted.settings);
+        let all = own
+            .keys()
+            .chain(running.values.keys())
+            .chain(wanted.values.keys());
+        let taken = settings::to_take(&former.values, &wanted.values, all.filter(|_| is_enforced));
+        let new_text = settings::write_into(Part::Server, &text, &taken)?;
+        let server = server_of(&new_text)?;
+        server.api.check()?;
+        let changes = settings::changes(&running.values, &settings::of_server(&server)?);
+        let mut restarts = changes.iter().any(|change| taken.contains_key(&change.key));
+        let mut edits = Vec::new();
+        for (path, new) in &wanted.files {
+            let old = former.files.get(path);
+            if old == Some(new) && !is_enforced {
+                continue;
+            }
+            let present = disk::read(path)?;
+            let after = match present.as_deref().map(digest) {
+                Some(present) if present == *new => None,
+                // Only the cluster's own copy is replaced. Any other content stays, and is reported as drift.
+                Some(present) if Some(&present) != old => continue,
+                _ => Some(contents.require(path, new)?.to_vec()),
+            };
+            restarts |= running.files.get(path) != Some(new);
+            // On the server where the user has edited the file, only the cluster has its former content.
+            let before = old.and_then(|old| contents.get(old)).map(<[u8]>::to_vec);
+            edits.push(Edit {
+                path: path.clone(),
+                before: present.filter(|_| after.is_some()).or(before),
+                after,
+            });
+        }
+        edits.push(Edit {
+            path: local.config(),
+            after: (new_text != text).then(|| new_text.into_bytes()),
+            before: Some(text.into_bytes()),
+        });
+        Ok(Self {
+            server,
+            edits,
+            restarts,
+        })
+    }
+}
+
+/// Gives a joining server the cluster's present settings and their files. Returns `None` if the cluster has no desired
+/// state yet.
+pub async fn settings_for(record: &Record, server: &Server) -> anyhow::Result<Option<Server>> {
+    let Some(Stored { state, .. }) = record.read().await? else {
+        return Ok(None);
+    };
+    let (own, wanted) = (settings::of_server(server)?, &state.servers);
+    let taken = settings::to_take(&own, &wanted.values, std::iter::empty());
+    let server = server_of(&settings::write_into(
+        Part::Server,
+        &yaml::to_string(server)?,
+        &taken,
+    )?)?;
+    let contents = Contents::fetch(&record.admin).await?;
+    for (path, new) in &wanted.files {
+        match disk::read(path)? {
+            Some(present) if digest(&present) == *new => {}
+            Some(_) => eprintln!(
+                "{} exists on this machine with other content, which is kept",
+                path.display()
+            ),
+            None => local::Edit {
+                path: path.clone(),
+                before: None,
+                after: Some(contents.require(path, new)?.to_vec()),
+            }
+            .write()?,
+        }
+    }
+    named_files::make_output_directories(&server)?;
+    Local::new(&server.keys.pki, Part::Server).accept(&mut Memory::default(), applied(&state))?;
+    Ok(Some(server))
+}

@@ -1,0 +1,177 @@
+//! The settings that machines share, and how they are compared, merged and written to a configuration file.
+//!
+//! A value is normalised by parsing it with its flag, so `1m` equals `60s`.
+
+use crate::given_flags::{Change, is_switch, role, settings, why_fixed};
+use anyhow::bail;
+use clap::Parser as _;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use trireme_config::cluster_file::Flags;
+use trireme_config::flags::{Cli, Command, Server, ServerRole};
+use trireme_config::machine::Part;
+use trireme_host::yaml_edit;
+
+/// Values by the name of their flag. An absent value and `null` stand for the default.
+pub type Values = BTreeMap<String, Value>;
+
+/// The keys of `server.yaml` that describe one machine.
+const OF_ONE_SERVER: &str = "pki address listen data name member store-state store-only region zone heartbeat-interval \
+                             election-timeout lease-reads store store-ca store-cert store-key history-directory memory-budget";
+/// The keys of a cluster file that only `init` and `join` give to a node.
+const OF_SET_UP: &str = "address region zone provider-id container-runtime-endpoint no-node pki server-data agent-data \
+                         agent-run heartbeat-interval election-timeout lease-reads";
+/// The keys that keep their values if a cluster file omits them, because `init` may have chosen them.
+const KEPT: [&str; 6] = [
+    "service-cidr",
+    "pod-cidr",
+    "cni",
+    "cluster-domain",
+    "disable",
+    "endpoint",
+];
+
+/// What all servers have in common, or what the cluster prescribes for a node.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct Settings {
+    pub values: Values,
+    /// The SHA-256 digests of the files that the values name, such as an audit policy.
+    pub files: BTreeMap<PathBuf, String>,
+}
+
+impl Settings {
+    /// Returns the keys and the files in which two settings differ.
+    pub fn differences(&self, other: &Self) -> Vec<String> {
+        let paths: BTreeSet<_> = self.files.keys().chain(other.files.keys()).collect();
+        let paths = paths
+            .into_iter()
+            .filter(|path| self.files.get(*path) != other.files.get(*path));
+        let keys = changes(&self.values, &other.values).into_iter();
+        keys.map(|change| change.key)
+            .chain(paths.map(|path| path.display().to_string()))
+            .collect()
+    }
+}
+
+/// Whether all servers have the same value for this key.
+pub fn is_shared(key: &str) -> bool {
+    OF_ONE_SERVER.split(' ').all(|own| own != key)
+}
+
+/// Whether a running node can get this key of a cluster file.
+pub fn reaches_nodes(key: &str) -> bool {
+    OF_SET_UP.split(' ').all(|own| own != key)
+}
+
+/// Returns the shared values of a server that aren't defaults.
+pub fn of_server(server: &Server) -> anyhow::Result<Values> {
+    let mut values: Values = serde_json::from_value(serde_json::to_value(server)?)?;
+    let defaults = serde_json::to_value(server_with(&Flags::new())?)?;
+    values.retain(|key, value| is_shared(key) && defaults[key] != *value);
+    Ok(values)
+}
+
+/// Returns the values of a configuration file in the form in which [`of_server`] and [`of_nodes`] give them.
+pub fn of_text(part: Part, text: &str) -> anyhow::Result<Values> {
+    match part {
+        Part::Server => of_server(&trireme_config::saved::server_of(text)?),
+        Part::Agent => Ok(settings(part, text)?.into_iter().collect()),
+    }
+}
+
+/// Returns a server with these flags, on no particular machine.
+pub fn server_with(flags: &Flags) -> anyhow::Result<Server> {
+    match parsed(&["server", "--pki=/", "--address=0.0.0.0"], flags)? {
+        Command::Server(ServerRole::Run(server)) => Ok(*server),
+        _ => bail!("internal error: the flags of a server select another command"),
+    }
+}
+
+/// Returns the servers' values that a cluster file with these `flags` asks for.
+///
+/// # Errors
+/// Fails if the flags contradict each other, or would change what is fixed.
+pub fn of_servers(flags: &Flags, present: &Values) -> anyhow::Result<Values> {
+    let mut values = of_server(&server_with(flags)?)?;
+    for key in KEPT.into_iter().filter(|key| !flags.contains_key(*key)) {
+        values.extend(present.get(key).map(|value| (key.to_owned(), value.clone())));
+    }
+    for change in changes(present, &values) {
+        if let Some(why) = why_fixed(&change.key) {
+            bail!("{change}, but {why}");
+        }
+    }
+    Ok(values)
+}
+
+/// Returns the values of the keys in `flags` that a running node can get. `inherited` has flags that they may need.
+pub fn of_nodes(flags: &Flags, inherited: &Flags) -> anyhow::Result<Values> {
+    let mut all = inherited.clone();
+    all.extend(flags.clone());
+    all.retain(|key, _| reaches_nodes(key));
+    let base = ["agent", "--name=n", "--address=0.0.0.0", "--server=s", "--ca=/"];
+    let Command::Agent(agent) = parsed(&base, &all)? else {
+        bail!("internal error: the flags of an agent select another command");
+    };
+    let values = serde_json::to_value(agent)?;
+    let keys = flags.keys().filter(|key| reaches_nodes(key));
+    Ok(keys.map(|key| (key.clone(), values[key].clone())).collect())
+}
+
+fn parsed(base: &[&str], flags: &Flags) -> anyhow::Result<Command> {
+    let words = flags.values().flatten().map(String::as_str);
+    let words = ["trireme"].iter().chain(base).copied().chain(words);
+    // The rest of clap's message is the usage of a command that the user hasn't run.
+    let brief = |error: clap::Error| {
+        let text = error.to_string();
+        let text = text.split("\n\n").next().unwrap_or_default();
+        anyhow::anyhow!("{}", text.trim_start_matches("error: "))
+    };
+    Ok(Cli::try_parse_from(words).map_err(brief)?.command)
+}
+
+/// Returns the keys whose values differ.
+pub fn changes(before: &Values, after: &Values) -> Vec<Change> {
+    let keys: BTreeSet<_> = before.keys().chain(after.keys()).collect();
+    let change = |key: &String| Change {
+        key: key.clone(),
+        before: before.get(key).cloned().unwrap_or_default(),
+        after: after.get(key).cloned().unwrap_or_default(),
+    };
+    let all = keys.into_iter().map(change);
+    all.filter(|change| change.before != change.after).collect()
+}
+
+/// Returns the values that a machine must take over, given the cluster's `former` and `wanted` ones. A key that the
+/// cluster hasn't changed keeps the machine's edit, unless it is `enforced`.
+pub fn to_take<'a>(
+    former: &'a Values,
+    wanted: &'a Values,
+    enforced: impl Iterator<Item = &'a String>,
+) -> Values {
+    let keys = former.keys().chain(wanted.keys());
+    let changed = keys.filter(|key| former.get(*key) != wanted.get(*key));
+    changed
+        .chain(enforced)
+        .map(|key| (key.clone(), wanted.get(key).cloned().unwrap_or_default()))
+        .collect()
+}
+
+/// Writes `values` into the text of a configuration file. Comments and other keys stay.
+pub fn write_into(part: Part, text: &str, values: &Values) -> anyhow::Result<String> {
+    let (role, present) = (role(part), of_text(part, text)?);
+    yaml_edit::edit(text, &|key| is_switch(&role, key), |file| {
+        for (key, value) in values {
+            if present.get(key).unwrap_or(&Value::Null) == value {
+                continue;
+            }
+            match value {
+                Value::Null => file.remove(key),
+                value => file.insert(key.clone(), value.clone()),
+            };
+        }
+        Ok(())
+    })
+}

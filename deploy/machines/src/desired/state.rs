@@ -1,0 +1,143 @@
+//! The desired state, what machines report about it, and the rules by which it changes.
+
+use super::settings::{Settings, Values};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// A failure undoes a change only within this many seconds. A server that was off for longer must not take settings away
+/// that the others have long been running with.
+const UNDO_SECONDS: i64 = 3600;
+
+/// The record in the store.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct State {
+    /// Grows with each change. The first one is 1.
+    pub revision: u64,
+    /// The last revision that `trireme apply` has written. It replaces the edits on single machines.
+    pub enforced: u64,
+    pub servers: Settings,
+    /// The servers' settings to return to if these don't work.
+    pub fallback: Settings,
+    /// When the servers' settings changed, in seconds since the Unix epoch.
+    pub changed_at: i64,
+    /// The failure for which this revision has returned to earlier settings.
+    pub undone: Option<Failure>,
+    pub nodes: NodeSettings,
+}
+
+/// The part of the state that nodes may read. A key that it doesn't name is left to each node.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NodeSettings {
+    /// The revision that last concerned nodes, or 0 if none has.
+    pub revision: u64,
+    pub all: Values,
+    /// Further values by the name of a node.
+    pub machines: BTreeMap<String, Values>,
+}
+
+impl NodeSettings {
+    pub fn of(&self, node: &str) -> Values {
+        let own = self.machines.get(node).into_iter().flatten();
+        let both = self.all.iter().chain(own);
+        both.map(|(key, value)| (key.clone(), value.clone())).collect()
+    }
+}
+
+/// Why a machine doesn't run with a revision.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Failure {
+    pub revision: u64,
+    pub machine: String,
+    pub reason: String,
+}
+
+/// What a server or an agent says about itself.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Report {
+    /// Chosen at random when the machine first runs. Unlike its name, no other machine gets it.
+    pub id: String,
+    pub address: String,
+    pub release: String,
+    /// The revision that the machine has taken over.
+    pub revision: u64,
+    /// The keys and files in which it differs from that revision.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub drift: Vec<String>,
+    /// Why it doesn't take the next revision yet.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub waiting: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failure: Option<Failure>,
+    /// What a server runs with.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub running: Option<Settings>,
+}
+
+/// A server of the cluster. One of an earlier release has no report.
+#[derive(Debug, Clone)]
+pub struct Reporter {
+    pub name: String,
+    pub address: String,
+    pub release: String,
+    pub report: Option<Report>,
+}
+
+impl State {
+    /// Returns the first revision, which has the settings of the first server that knows revisions.
+    pub fn first(servers: Settings) -> Self {
+        Self {
+            revision: 1,
+            fallback: servers.clone(),
+            servers,
+            ..Self::default()
+        }
+    }
+
+    /// Returns the next revision. The present settings become the fallback only if a server has started with them.
+    pub fn next(&self, settings: Settings, servers: &[Reporter], now: i64) -> Self {
+        let mut next = Self {
+            revision: self.revision + 1,
+            undone: None,
+            ..self.clone()
+        };
+        if settings != self.servers {
+            let mut reports = servers.iter().filter_map(|server| server.report.as_ref());
+            if reports.any(|report| report.revision == self.revision) {
+                next.fallback = self.servers.clone();
+            }
+            (next.servers, next.changed_at) = (settings, now);
+        }
+        next
+    }
+
+    /// Returns the revision that undoes this one, if the failure calls for it.
+    pub fn undo(&self, failure: &Failure, now: i64) -> Option<Self> {
+        let is_recent = now - self.changed_at <= UNDO_SECONDS;
+        (failure.revision == self.revision && is_recent && self.servers != self.fallback).then(|| Self {
+            revision: self.revision + 1,
+            servers: self.fallback.clone(),
+            undone: Some(failure.clone()),
+            ..self.clone()
+        })
+    }
+
+    /// Returns the revision that adopts `running`, if all servers have been edited to run with it.
+    pub fn adopt(&self, running: &Settings, servers: &[Reporter]) -> Option<Self> {
+        let agrees = |server: &Reporter| {
+            let report = server.report.as_ref();
+            report.is_some_and(|report| {
+                report.revision == self.revision && report.running.as_ref() == Some(running)
+            })
+        };
+        (*running != self.servers && !servers.is_empty() && servers.iter().all(agrees)).then(|| Self {
+            revision: self.revision + 1,
+            servers: running.clone(),
+            fallback: running.clone(),
+            undone: None,
+            ..self.clone()
+        })
+    }
+}

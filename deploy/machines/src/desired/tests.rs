@@ -1,0 +1,222 @@
+use super::apply::{Wanted, pending, verdict};
+use super::files::{Contents, settings_of};
+use super::local::{Applied, Local, Memory};
+use super::rollout::{Part as Role, Progress, Rollout};
+use super::server::Plan;
+use super::settings::Settings;
+use super::state::{Failure, Report, Reporter, State};
+use std::collections::BTreeSet;
+use std::fs::{read_to_string, write};
+use std::path::Path;
+use trireme_config::cluster_file::ClusterFile;
+use trireme_config::machine::Part;
+use trireme_config::saved::server_of;
+
+const BASE: &str = "# Ours\npki: /p\naddress: 10.0.0.1\n";
+
+fn of(more: &str) -> (Settings, Contents) {
+    settings_of(&server_of(&format!("{BASE}{more}")).unwrap()).unwrap()
+}
+
+fn settings(more: &str) -> Settings {
+    of(more).0
+}
+
+fn server(revision: u64, running: &Settings) -> Reporter {
+    Reporter {
+        name: String::new(),
+        address: String::new(),
+        release: String::new(),
+        report: Some(Report {
+            revision,
+            running: Some(running.clone()),
+            ..Report::default()
+        }),
+    }
+}
+
+fn failure(revision: u64) -> Failure {
+    Failure {
+        revision,
+        machine: "m2".to_owned(),
+        reason: "no".to_owned(),
+    }
+}
+
+fn applied(revision: u64, enforced: u64, settings: Settings) -> Applied {
+    Applied {
+        revision,
+        enforced,
+        settings,
+    }
+}
+
+fn wanted(text: &str, state: &State) -> anyhow::Result<Wanted> {
+    let file = ClusterFile::parse(&format!("apiVersion: trireme.io/v1\nkind: Cluster\n{text}"))?;
+    Wanted::new(&file.unwrap(), state, Path::new("/p"))
+}
+
+#[test]
+fn defaults_and_what_describes_one_machine_are_not_shared() {
+    let own = "name: m2\nzone: b\nnode-startup-grace-period: 60s\nlease-reads: true";
+    assert_eq!(settings(own), Settings::default());
+}
+
+#[test]
+fn a_failure_returns_to_the_last_settings_that_a_server_has_started_with() {
+    let (good, bad, worse) = (
+        settings("api-faults: true"),
+        settings("oidc-issuer-url: a\noidc-client-id: b"),
+        settings(""),
+    );
+    let first = State::first(good.clone());
+    assert!(first.undo(&failure(1), 0).is_none());
+    let servers = [server(1, &good)];
+    let third = first.next(bad, &servers, 100).next(worse, &servers, 100);
+    assert!(third.undo(&failure(2), 100).is_none());
+    let undone = third.undo(&failure(3), 100).unwrap();
+    assert_eq!((undone.revision, &undone.servers), (4, &good));
+    assert!(undone.undo(&failure(4), 100).is_none());
+    assert!(
+        third.undo(&failure(3), 100_000).is_none(),
+        "a server that was off for long"
+    );
+}
+
+#[test]
+fn an_edit_is_adopted_once_all_servers_run_with_it() {
+    let (plain, edited) = (settings(""), settings("anonymous-auth: false"));
+    let state = State::first(plain.clone());
+    let earlier_release = Reporter {
+        report: None,
+        ..server(1, &edited)
+    };
+    for other in [server(1, &plain), server(0, &edited), earlier_release] {
+        assert!(state.adopt(&edited, &[server(1, &edited), other]).is_none());
+    }
+    assert!(state.adopt(&edited, &[]).is_none());
+    let adopted = state.adopt(&edited, &[server(1, &edited), server(1, &edited)]);
+    assert_eq!(adopted.unwrap().servers, edited);
+}
+
+#[test]
+fn a_server_keeps_its_edits_until_a_file_is_applied() {
+    let directory = tempfile::tempdir().unwrap();
+    let (local, edit) = (
+        Local::new(directory.path(), Part::Server),
+        "anonymous-auth: false\n",
+    );
+    let former = applied(1, 0, settings(""));
+    let planned = |wanted: &Applied| {
+        write(local.config(), format!("{BASE}{edit}")).unwrap();
+        let plan = Plan::new(&local, &settings(edit), &former, wanted, &Contents::default()).unwrap();
+        plan.edits.iter().for_each(|edit| edit.write().unwrap());
+        let text = read_to_string(local.config()).unwrap();
+        (plan.restarts, text.strip_prefix(BASE).unwrap().to_owned())
+    };
+    let faults = "api-faults: true\n";
+    assert_eq!(
+        planned(&applied(2, 0, settings(faults))),
+        (true, format!("{edit}{faults}"))
+    );
+    assert_eq!(
+        planned(&applied(2, 2, settings(faults))),
+        (true, faults.to_owned())
+    );
+    assert_eq!(planned(&applied(2, 2, settings(edit))), (false, edit.to_owned()));
+}
+
+#[test]
+fn a_trial_that_crashes_puts_configuration_and_files_back() {
+    let directory = tempfile::tempdir().unwrap();
+    let (local, file) = (
+        Local::new(directory.path(), Part::Server),
+        directory.path().join("profiles"),
+    );
+    let line = format!("scheduler-config: {}\n", file.display());
+    write(&file, "new").unwrap();
+    let (new, contents) = of(&format!("{line}api-faults: true"));
+    write(&file, "old").unwrap();
+    write(local.config(), format!("{BASE}{line}")).unwrap();
+    let (former, wanted) = (applied(1, 0, settings(&line)), applied(2, 2, new));
+
+    write(&file, "somebody else's").unwrap();
+    let plan = Plan::new(&local, &former.settings, &former, &wanted, &contents).unwrap();
+    assert!(plan.edits.iter().all(|edit| edit.path != file));
+
+    write(&file, "old").unwrap();
+    let plan = Plan::new(&local, &former.settings, &former, &wanted, &contents).unwrap();
+    local
+        .begin_trial(&mut Memory::default(), wanted, "m1", &plan.edits)
+        .unwrap();
+    assert!(!local.note_start().unwrap() && local.is_unchanged());
+    local.note_stop().unwrap();
+    assert_eq!(read_to_string(&file).unwrap(), "new");
+    assert_eq!(
+        [(); 3].map(|()| local.note_start().unwrap()),
+        [false, false, true]
+    );
+    assert_eq!(read_to_string(&file).unwrap(), "old");
+    assert_eq!(read_to_string(local.config()).unwrap(), format!("{BASE}{line}"));
+    assert_eq!(local.load().unwrap().failure.unwrap().revision, 2);
+    assert!(!local.is_unchanged());
+}
+
+#[test]
+fn a_file_is_compared_by_its_meaning() {
+    let state = State::first(settings(
+        "pod-cidr: 10.160.0.0/11\nnode-monitor-grace-period: 60s\napi-faults: true",
+    ));
+    let text = "servers: {node-monitor-grace-period: 1m, anonymous-auth: no}\nnodes: {max-pods: 200}\n\
+                machines: [{name: w1, address: 10.0.0.4, max-pods: 50}]";
+    let expected = [
+        "servers: anonymous-auth changes from the default to false",
+        "servers: api-faults changes from true to the default",
+        "nodes: max-pods changes from the default to 200",
+        "node w1: max-pods changes from the default to 50",
+    ];
+    assert_eq!(wanted(text, &state).unwrap().differences(&state), expected);
+    for (text, said) in [
+        (
+            "servers: {pod-cidr: 10.1.0.0/16}",
+            "chosen when the cluster is created",
+        ),
+        ("servers: {oidc-issuer-url: a}", "--oidc-client-id"),
+        (
+            "servers: {scheduler-config: /no/such}",
+            "there is no file /no/such",
+        ),
+    ] {
+        let error = format!("{:#}", wanted(text, &state).err().expect(text));
+        assert!(error.contains(said), "{error}");
+    }
+}
+
+#[test]
+fn apply_waits_only_for_machines_that_can_still_follow() {
+    let machine = |name: &str, part, revision, failure| {
+        let report = Report {
+            revision,
+            failure,
+            ..Report::default()
+        };
+        Progress::new(name.to_owned(), part, Some(report), 2)
+    };
+    let mut rollout = Rollout {
+        revision: 2,
+        undone: None,
+        machines: vec![
+            machine("m1", Role::Server, 1, None),
+            machine("w1", Role::Node, 1, None),
+        ],
+    };
+    let absent = BTreeSet::from(["server m1".to_owned()]);
+    assert_eq!(pending(&rollout, &BTreeSet::new()).unwrap().name, "m1");
+    assert_eq!(pending(&rollout, &absent).unwrap().name, "w1");
+    assert!(rollout.problem().is_none());
+    rollout
+        .machines
+        .push(machine("w2", Role::Node, 1, Some(failure(2))));
+    assert!(pending(&rollout, &absent).is_none());
+    assert!(verdict(&rollout, 2).is_err() && rollout.problem().is_some());
+}

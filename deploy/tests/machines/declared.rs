@@ -1,0 +1,129 @@
+//! A cluster from one file: its machines boot together, and follow the changes of that file.
+
+use crate::founding::{lan, status_says};
+use std::fs::{read_to_string, write};
+use std::sync::atomic::{AtomicBool, Ordering};
+use test_machines::Machine;
+
+const FILE: &str = "/var/backups/cluster.yaml";
+const POLICY: &str = "/var/backups/policy.yaml";
+const SERVICE: &str = "/var/backups/service.json";
+
+#[test]
+fn machines_boot_together_from_one_file_and_follow_its_changes() {
+    let lan = lan();
+    let mut machines: Vec<Machine> = (1..=5).map(|number| lan.machine(number)).collect();
+    let listed = machines[..3].iter().map(|server| {
+        let (name, address) = (server.name(), &server.address);
+        format!("- {{name: {name}, address: {address}, role: server, no-node: true}}\n")
+    });
+    let listed: String = listed.collect();
+    let describe = |machine: &Machine, settings: &str| {
+        let text = format!("apiVersion: trireme.io/v1\nkind: Cluster\nmachines:\n{listed}{settings}");
+        write(machine.path(FILE), text).expect("written");
+    };
+    let first = "servers: {anonymous-auth: false}\nnodes: {max-pods: 50}";
+    machines.iter().for_each(|machine| describe(machine, first));
+    let [for_servers, for_nodes] =
+        ["token generate --server", "token generate"].map(|line| machines[0].trireme(line).trim().to_owned());
+    assert!(
+        machines[1]
+            .refuses(&format!("init --config {FILE}"))
+            .contains("only the first server")
+    );
+    for (index, token) in [(3, &for_nodes), (2, &for_servers), (1, &for_servers)] {
+        machines[index].start(&format!("join --config {FILE} --token {token}"));
+    }
+    machines[0].start(&format!("init --config {FILE} --token {for_servers},{for_nodes}"));
+    for machine in &mut machines[..4] {
+        machine.says("ready", 1);
+    }
+    let (server, apply) = (&machines[0], format!("apply -f {FILE}"));
+    let pods = "get nodes -o jsonpath={.items[*].status.capacity.pods}";
+    assert_eq!(server.kubectl(pods), "50");
+    assert!(server.trireme(&apply).contains("nothing to change"));
+    let namesake = format!(
+        "join --config {FILE} --token {for_nodes} --name {}",
+        machines[3].name()
+    );
+    assert!(machines[4].refuses(&namesake).contains("is already the node"));
+
+    let second = format!(
+        "servers: {{anonymous-auth: false, enable-admission-plugins: DenyServiceExternalIPs,\n  \
+         audit-policy-file: {POLICY}, audit-log-path: /var/log/audit/api.log}}\nnodes: {{max-pods: 60}}"
+    );
+    let policy = "apiVersion: audit.k8s.io/v1\nkind: Policy\nrules: [{level: Metadata, resources: [{resources: [services]}]}]";
+    describe(server, &second);
+    write(server.path(POLICY), policy).expect("written");
+    let preview = server.trireme(&format!("{apply} --dry-run"));
+    assert!(
+        preview.contains("nodes: max-pods changes from 50 to 60"),
+        "{preview}"
+    );
+    let said = while_writing(&mut machines, |server| server.trireme(&apply));
+    assert!(said.contains("the cluster runs with revision"), "{said}");
+    let server = &machines[0];
+    server.kubectl_until(pods, |pods| pods == "60");
+    let all_refuse = || {
+        for server in &machines[..3] {
+            let service = r#"{"apiVersion": "v1", "kind": "Service", "metadata": {"name": "s"},
+                              "spec": {"externalIPs": ["10.78.0.50"], "ports": [{"port": 80}]}}"#;
+            write(server.path(SERVICE), service).expect("written");
+            let line = format!("--kubeconfig /etc/trireme/admin.conf create --validate=false -f {SERVICE}");
+            let said = server.output("kubectl", &Vec::from_iter(line.split(' '))).stderr;
+            assert!(String::from_utf8_lossy(&said).contains("Forbidden"), "{said:?}");
+            assert_eq!(read_to_string(server.path(POLICY)).expect("a copy"), policy);
+        }
+    };
+    all_refuse();
+
+    write(server.path(POLICY), "rules: none").expect("written");
+    let said = server.refuses(&apply);
+    assert!(
+        said.contains("was undone") && said.contains("audit policy"),
+        "{said}"
+    );
+    // The user's edit is still on the first server, unless that one has tried it.
+    write(server.path(POLICY), policy).expect("written");
+    status_says(server, &[], 0, &["was undone", "problems: none"]);
+    all_refuse();
+    assert!(server.trireme(&apply).contains("nothing to change"));
+}
+
+/// Runs `change` on the first server, while the last machine writes through a balancer. No write may fail.
+fn while_writing(machines: &mut [Machine], change: impl FnOnce(&Machine) -> String) -> String {
+    let kubeconfig = "/var/backups/admin.conf";
+    std::fs::copy(
+        machines[0].path("/etc/trireme/admin.conf"),
+        machines[4].path(kubeconfig),
+    )
+    .expect("copied");
+    machines[4].start(&format!("balancer --kubeconfig {kubeconfig}"));
+    let (server, client, done) = (&machines[0], &machines[4], AtomicBool::new(false));
+    test_machines::wait("the balancer's probes", || {
+        let log = read_to_string(client.log()).expect("a log");
+        (log.matches("health=Ready").count() >= 3)
+            .then_some(())
+            .ok_or(log)
+    });
+    std::thread::scope(|scope| {
+        let writer = scope.spawn(|| {
+            let mut writes = 0;
+            while !done.load(Ordering::Relaxed) {
+                let line = format!(
+                    "--kubeconfig {kubeconfig} --server https://127.0.0.1:6443 create configmap c{writes}"
+                );
+                client.run("kubectl", &Vec::from_iter(line.split(' ')));
+                writes += 1;
+            }
+            writes
+        });
+        let said = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| change(server)));
+        done.store(true, Ordering::Relaxed);
+        let writes = writer.join().expect("no failed write");
+        let said = said.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+        println!("{said}{writes} writes meanwhile");
+        assert!(writes > 0);
+        said
+    })
+}
