@@ -107,8 +107,15 @@ groups:
         for: 30m
         labels: {severity: warning}
         annotations:
-          summary: The scheduled backup of {{ $labels.instance }} is overdue
+          summary: The cluster's scheduled backup is overdue
           description: The usual causes are a full or missing folder, or a store without a quorum. `journalctl -u trireme-server` gives the reason.
+      - alert: TriremeBackupChangesDelayed
+        expr: time() - trireme_backup_changes_shipped_timestamp_seconds{job!~".*pods"} > 120
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The cluster's changes don't reach the bucket
+          description: The bucket is away or full, or refuses the credentials. `trireme status` gives the reason.
   - name: trireme-components
     rules:
       - alert: TriremeLeaderNotWorking

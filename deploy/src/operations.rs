@@ -9,7 +9,7 @@ use trireme_local::profile::Profile;
 use trireme_local::{access, upgrade};
 use trireme_machines::cli::DEFAULT_PROFILE;
 use trireme_machines::cli::operations::{Backup, Command};
-use trireme_machines::{backup, commands, keys, server_data, servers};
+use trireme_machines::{commands, keys, server_data, servers};
 
 /// Runs a maintenance command: `keys`, `backup`, `restore`, `import`, `export` or `upgrade`.
 pub fn run(mut command: Command) -> anyhow::Result<()> {
@@ -25,7 +25,10 @@ pub fn run(mut command: Command) -> anyhow::Result<()> {
         Command::Backup(Backup::Save(options)) => {
             single_threaded()?.block_on(commands::save(&options, access::open))
         }
-        Command::Backup(Backup::Schedule(options)) => backup::schedule::set(&options),
+        Command::Backup(Backup::Schedule(options)) => {
+            single_threaded()?.block_on(commands::schedule(&options))
+        }
+        Command::Backup(Backup::Key(options)) => single_threaded()?.block_on(commands::backup_key(&options)),
         Command::Restore(options) => runtime::multi_threaded()?.block_on(commands::restore(&options)),
         Command::Import(options) => runtime::multi_threaded()?.block_on(commands::import(&options)),
         Command::Export(options) => single_threaded()?.block_on(commands::export(&options, access::open)),

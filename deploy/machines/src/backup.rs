@@ -1,20 +1,30 @@
 //! `trireme backup save`: writes a cluster's state, keys and settings to one encrypted file.
 //!
-//! - The file is renamed into place only after it is complete and synced.
+//! - The file is renamed into place only after it is complete, synced and read back.
 //! - The snapshot comes from a member that can reach a quorum. Any other backup needs `--allow-stale` and is marked as
 //!   stale.
 //! - The unencrypted snapshot is only written to an unlinked file.
 //! - The time and path of the last backup are recorded in the cluster.
 
 pub mod archive;
+mod bucket;
+pub mod commands;
+mod folder;
+mod layout;
+pub mod policy;
+pub(crate) mod progress;
+pub mod released;
+pub(crate) mod replay;
 pub mod schedule;
 mod sealed;
+mod settings;
+mod shipping;
 
 use crate::access::Access;
 use crate::cli::Target;
 use crate::cli::operations::Save;
 use crate::quorum;
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
 use archive::Contents;
 use futures::future::join_all;
 use jiff::Timestamp;
@@ -24,7 +34,8 @@ use kvstore_backup_cli::ConnectOptions;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::fs::File;
-use std::path::Path;
+use std::os::fd::AsRawFd as _;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use trireme_config::api;
@@ -35,6 +46,8 @@ use trireme_host::steps::Steps;
 /// How long to wait for a quorum. This is long enough for an election.
 const ELECTION: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(500);
+/// What a backup leaves free on the store's disk.
+const MARGIN_BYTES: u64 = 512 << 20;
 /// ConfigMap that records the last backup.
 const RECORD: &str = "trireme-last-backup";
 const NAMESPACE: &str = "kube-system";
@@ -90,7 +103,7 @@ pub async fn save(options: &Save, open: fn(&Target) -> anyhow::Result<Access>) -
     }
     let noted = steps.step(
         "recording it in the cluster",
-        remember(&access.client, &options.file),
+        remember(&access.client, &options.file, Timestamp::now()),
     );
     if let Err(error) = noted.await {
         eprintln!("the backup is complete, but `trireme status` won't show it: {error:#}");
@@ -145,6 +158,7 @@ pub async fn write(
         let out = files::create_secret(&fresh)?;
         let out = contents.pack(&snapshot, out, passphrase, &access.env.random)?;
         out.sync_all()?;
+        Contents::verify(&out, passphrase)?;
         disk::rename(&fresh, file)?;
         Ok(out.metadata()?.len())
     };
@@ -157,6 +171,33 @@ pub async fn write(
         bytes: bytes?,
         contents,
     })
+}
+
+/// Checks that a snapshot and a backup fit into `directory`, without taking the room that the store needs.
+async fn ensure_room(access: &Access, directory: &Path) -> anyhow::Result<()> {
+    let Some(members) = access.members()? else {
+        return Ok(());
+    };
+    let answers = join_all(access.stores.iter().map(|endpoint| members.status(endpoint))).await;
+    let size = answers
+        .iter()
+        .flatten()
+        .map(|status| status.db_size_in_use.unsigned_abs())
+        .max();
+    let needed = 3 * size.context("no member of the store answers")? + MARGIN_BYTES;
+    let disk = rustix::fs::statvfs(directory)?;
+    ensure!(
+        disk.f_bavail.saturating_mul(disk.f_frsize) >= needed,
+        "a backup needs {} MiB of free space in {}",
+        needed >> 20,
+        directory.display()
+    );
+    Ok(())
+}
+
+/// Returns a path that opens a file without a name.
+fn path_of(file: &File) -> PathBuf {
+    format!("/proc/self/fd/{}", file.as_raw_fd()).into()
 }
 
 /// Finds a member that has every acknowledged write. Returns `None` if there is no quorum.
@@ -214,10 +255,10 @@ pub async fn last(client: &kube::Client) -> anyhow::Result<Option<Record>> {
         .map(|(time, file)| Record { time, file }))
 }
 
-/// Records in the cluster that a backup was just saved to `file`.
-pub async fn remember(client: &kube::Client, file: &Path) -> anyhow::Result<()> {
+/// Records in the cluster that a backup was saved to `file`.
+pub async fn remember(client: &kube::Client, file: &Path, time: Timestamp) -> anyhow::Result<()> {
     let maps: Api<ConfigMap> = Api::namespaced(client.clone(), NAMESPACE);
-    let time = Timestamp::now().strftime("%Y-%m-%dT%H:%M:%SZ").to_string();
+    let time = time.strftime("%Y-%m-%dT%H:%M:%SZ").to_string();
     let map = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": RECORD}, "data": {"time": time, "file": file.display().to_string()}});
     let patch = PatchParams::apply("trireme").force();
     api::bounded(maps.patch(RECORD, &patch, &Patch::Apply(map)))

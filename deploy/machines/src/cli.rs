@@ -19,6 +19,9 @@ pub const DEFAULT_PROFILE: &str = "trireme";
 /// The environment variable for `--no-tokens`. It also applies to `trireme restore`.
 pub const NO_TOKENS: &str = "TRIREME_NO_TOKENS";
 
+/// An environment variable that the machines of local clusters have. They get no backups by default.
+pub const LOCAL_CLUSTER: &str = "TRIREME_LOCAL_CLUSTER";
+
 /// The part of the command line that works on machines.
 #[derive(Debug, Parser)]
 #[command(name = "trireme", version, propagate_version = true, max_term_width = 100)]

@@ -2,7 +2,7 @@
 
 use crate::access::Access;
 use crate::cli::Target;
-use crate::cli::operations::{Export, Import, Restore, Save};
+use crate::cli::operations::{Export, Import, Key, Restore, Save, Schedule};
 use crate::doctor::Doctor;
 use crate::upgrade::release::Release;
 use futures::future::LocalBoxFuture;
@@ -15,6 +15,16 @@ type Open = fn(&Target) -> anyhow::Result<Access>;
 /// Runs `trireme backup save`.
 pub fn save(options: &Save, open: Open) -> Running<'_> {
     Box::pin(crate::backup::save(options, open))
+}
+
+/// Runs `trireme backup schedule`.
+pub fn schedule(options: &Schedule) -> Running<'_> {
+    Box::pin(crate::backup::commands::schedule(options))
+}
+
+/// Runs `trireme backup key`.
+pub fn backup_key(options: &Key) -> Running<'_> {
+    Box::pin(crate::backup::commands::key(options))
 }
 
 /// Runs `trireme restore`.

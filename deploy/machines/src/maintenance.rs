@@ -33,7 +33,7 @@ pub async fn run(server: Server, cancel: CancellationToken) -> anyhow::Result<()
             let Some(client) = &client else { return };
             tokio::join!(
                 supervise(UNIT, || taints::apply(client)),
-                supervise(UNIT, || schedule::follow(&server.keys.pki)),
+                supervise(UNIT, || schedule::follow(client, &server)),
                 supervise(UNIT, || images::spread(&env, &server)),
             );
         };

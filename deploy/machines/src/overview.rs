@@ -64,6 +64,9 @@ pub struct Overview {
     pub certificates: Vec<Certificate>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_backup: Option<backup::Record>,
+    /// When and where backups are taken.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backup_schedule: Option<String>,
     /// The address of the server on which the command runs, if the cluster doesn't list it. Only
     /// [`Overview::seen_from`] fills this field.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -165,16 +168,21 @@ impl Overview {
         let (mut overview, client) = Self::of_control_plane(access).await;
         match &client {
             Ok(client) => {
-                let (leaders, nodes, backup) = tokio::join!(
+                let (leaders, nodes, backup, schedule) = tokio::join!(
                     leaders::within(client, leaders::HANDOVER),
                     nodes(client),
-                    backup::last(client)
+                    backup::last(client),
+                    backup::progress::examine(client)
                 );
                 overview.leaders = leaders;
                 for node in overview.or_unknown(Section::Nodes, nodes) {
                     overview.add_node(node);
                 }
                 overview.last_backup = overview.or_unknown(Section::LastBackup, backup);
+                if let Some((schedule, problems)) = overview.or_unknown(Section::LastBackup, schedule) {
+                    overview.backup_schedule = Some(schedule);
+                    overview.diagnosis.problems.extend(problems);
+                }
             }
             Err(reason) => {
                 let sections = [Section::Leaders, Section::Nodes, Section::LastBackup];

@@ -10,6 +10,7 @@ mod exchange;
 mod settings;
 
 use crate::backup::archive::Contents;
+use crate::backup::replay::{self, Wanted};
 use crate::bootstrap::init;
 use crate::cli::operations::Restore;
 use crate::doctor::{self, Subject};
@@ -51,8 +52,22 @@ pub async fn restore(options: &Restore) -> anyhow::Result<()> {
     }
     let passphrase = options.passphrase.read(false)?;
     let steps = Steps::begin("restoring a cluster:");
-    let snapshot = files::nameless(&exchange.store().with_extension("snapshot"))?;
-    let opening = async { Contents::unpack(&options.file, &passphrase, &snapshot) };
+    let spool = exchange.store().with_extension("snapshot");
+    let snapshot = files::nameless(&spool)?;
+    let opening = async {
+        let wanted = Wanted {
+            at: options.at,
+            cluster: options.cluster_id,
+        };
+        if let Some(url) = options.file.to_str().filter(|file| file.starts_with("s3://")) {
+            return replay::fetch(&options.bucket.at(url), wanted, &passphrase, &snapshot, &spool).await;
+        }
+        ensure!(
+            wanted.at.is_none() && wanted.cluster.is_none() && !options.bucket.is_given(),
+            "--at, --cluster-id and the flags that begin with --s3- need a bucket; a file has the state of one moment"
+        );
+        Contents::unpack(&options.file, &passphrase, &snapshot)
+    };
     let contents = steps.step("opening the backup", opening).await?;
     let settings = Settings::new(options, machine.clone(), &contents, &former)?;
     let server = &settings.server;

@@ -12,12 +12,16 @@ pub fn refuse_urls(command: &Command, matches: &ArgMatches) -> anyhow::Result<()
         if takes_url || !matches!(matches.try_get_many::<PathBuf>(id), Ok(Some(_))) {
             continue;
         }
+        let takes_bucket = argument
+            .get_value_names()
+            .is_some_and(|names| names == ["FILE-OR-BUCKET"]);
         // Only the scheme is quoted, because a URL may contain a password.
         if let Some(scheme) = matches
             .get_raw(id)
             .into_iter()
             .flatten()
             .find_map(|value| scheme(value.to_str()?))
+            .filter(|scheme| !takes_bucket || *scheme != "s3")
         {
             let name = argument
                 .get_long()

@@ -112,7 +112,6 @@ fn a_url_is_not_taken_for_a_path() {
     for line in [
         "backup schedule --every 6h --key-file k --folder @",
         "backup save @",
-        "restore @",
         "export @",
         "init --server-data @",
         "init --history-directory @",
@@ -123,5 +122,7 @@ fn a_url_is_not_taken_for_a_path() {
         assert!(error.to_string().contains("not a URL"), "{line}: {error}");
         read(&line.replace('@', "./s3://bucket/x")).expect(line);
     }
+    read("restore s3://bucket/x").expect("a bucket");
+    read("restore https://host/x").expect_err("no bucket");
     read("init --container-runtime-endpoint unix:///run/c.sock --store https://s:2379").expect("URLs");
 }

@@ -40,6 +40,12 @@ fn later_machines_get_loaded_images_and_use_backups() {
     .expect("written");
     let schedule =
         "backup schedule --every 1s --folder /var/log/backups --keep 1 --key-file /etc/trireme/passphrase";
+    assert!(
+        server
+            .trireme("status")
+            .contains("backups: every 6h to each server's data directory")
+    );
+    assert_eq!(server.trireme("backup key").trim().len(), 32);
     let refusal = server.refuses("backup save /etc/trireme/passphrase --key-file /etc/trireme/passphrase");
     assert!(refusal.contains("isn't a backup"), "{refusal}");
     server.trireme(schedule);
@@ -63,7 +69,7 @@ fn later_machines_get_loaded_images_and_use_backups() {
             .ok_or_else(|| "it exists".to_owned())
     });
     let metrics = server.kubectl_until("get --raw /metrics", |metrics| {
-        !metrics.contains("\ntrireme_backup_last_success_timestamp_seconds 0\n")
+        metrics.contains("\ntrireme_backup_last_success_timestamp_seconds 1")
     });
     assert!(
         metrics.contains("\ntrireme_backup_interval_seconds 1\n"),
@@ -165,7 +171,8 @@ fn ctr(machine: &Machine, words: &[&str]) -> String {
 fn backup(server: &Machine, last: Option<&PathBuf>) -> (PathBuf, Vec<u8>) {
     let mut found = None;
     wait("a scheduled backup", || {
-        let entries = std::fs::read_dir(server.path("/var/log/backups")).expect("a folder");
+        let entries =
+            std::fs::read_dir(server.path("/var/log/backups")).map_err(|error| error.to_string())?;
         let mut paths = entries.flatten().map(|entry| entry.path());
         let path =
             paths.find(|path| path.extension().is_some_and(|end| end == "backup") && Some(path) > last);

@@ -3,6 +3,7 @@
 //! A machine here is a set of namespaces (see `test-machines`). Needs root, and what `cargo xtask setup` installs; without
 //! them these tests fail.
 
+mod bucket;
 mod changes;
 mod damage;
 mod day_two;

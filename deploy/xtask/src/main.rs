@@ -8,6 +8,7 @@ mod addons;
 mod advisories;
 mod bench;
 mod bill_of_materials;
+mod bucket;
 mod console;
 mod edges;
 mod fuzz;
@@ -49,6 +50,7 @@ tasks:
   vm [SCENARIO...] test the package on Debian machines under QEMU; [--binary FILE] [--previous FILE] [--containers]; needs root
   addons [--binary FILE]  run the four add-ons from images of their real programs; needs root and micromamba
   verdicts [TEST...]  check that chaos tests fail what is broken on purpose, and pass its repaired twin; needs root
+  bucket           destroy a cluster, and restore it from a real S3 server; needs root
   apidiff --binary FILE  compare the API's responses with kube-apiserver's; --help lists the options; needs root
   nodediff --binary FILE  compare the node agent with a kubelet; --help lists the options; needs root
   e2e conformance|beyond-conformance|slow-and-storage|csi-mock --binary FILE  run upstream's end-to-end tests;
@@ -98,6 +100,7 @@ fn run() -> anyhow::Result<()> {
         ["addons"] => addons::run(root, None),
         ["addons", "--binary", file] => addons::run(root, Some(Path::new(file))),
         ["verdicts", names @ ..] => verdicts::run(root, names),
+        ["bucket"] => bucket::run(root),
         ["bench", rest @ ..] => bench::run(root, rest),
         ["tables"] => tables::run(root),
         ["package", options @ ..] => package::run(root, options),

@@ -19,6 +19,6 @@ pub use command::{Command, CommandError, run};
 pub use inspect::{InspectError, history_hash, snapshot_status};
 pub use print::WriteOut;
 pub use restore::{RestoreError, RestoreOptions, Restored, restore};
-pub use rewrite::{RewriteError, rewrite};
+pub use rewrite::{RewriteError, extend, rewrite};
 pub use run::main;
 pub use save::{SaveError, SaveOptions, Saved, save, save_into};

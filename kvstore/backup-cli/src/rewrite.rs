@@ -1,7 +1,8 @@
-//! Copies a backup into another file, with changed keys and values.
+//! Copies a backup into another file, with changed keys and values, or with later events.
 
 use bytes::Bytes;
 use kvstore_backup::{ChecksumError, Database, FormatError, RevisionBump, digest_of, verify};
+use proto::mvccpb::Event;
 use std::fs::File;
 use std::io::BufWriter;
 use std::os::unix::fs::FileExt as _;
@@ -15,6 +16,8 @@ pub enum RewriteError {
     Format(#[from] FormatError),
     #[error(transparent)]
     Copy(#[from] kvstore_backup::RewriteError),
+    #[error(transparent)]
+    Extend(#[from] kvstore_backup::ExtendError),
     #[error("failed to write the copy")]
     Write(#[from] std::io::Error),
 }
@@ -38,5 +41,20 @@ pub fn rewrite(
         BufWriter::new(to),
         change,
     )?;
+    Ok(to.write_all_at(&digest_of(to, length)?, length)?)
+}
+
+/// Like [`rewrite`], but keeps everything and appends `events`. See [`kvstore_backup::extend`].
+///
+/// # Errors
+/// When `from` is damaged, `to` can't be written, or the events don't continue `from` without a gap.
+pub fn extend(
+    from: File,
+    to: &File,
+    events: &mut dyn Iterator<Item = std::io::Result<Event>>,
+    lease_ttl: i64,
+) -> Result<(), RewriteError> {
+    verify(&from)?;
+    let (_, length) = kvstore_backup::extend(&Database::open(from)?, events, lease_ttl, BufWriter::new(to))?;
     Ok(to.write_all_at(&digest_of(to, length)?, length)?)
 }

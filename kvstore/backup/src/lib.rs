@@ -10,6 +10,7 @@
 mod bolt;
 mod checksum;
 mod export;
+mod extend;
 mod fingerprint;
 mod hash;
 mod import;
@@ -20,6 +21,7 @@ mod status;
 pub use bolt::{BoltWriter, Database, FormatError, Source, WriteError};
 pub use checksum::{CHECKSUM_BYTES, Checked, ChecksumError, digest_of, verify};
 pub use export::{ExportError, Origin, OriginMember, STORAGE_VERSION, export};
+pub use extend::{ExtendError, extend};
 pub use hash::{HashHistoryError, HistoryHash, hash_history};
 pub use import::{ImportError, Imported, RevisionBump, Target, import};
 pub use rewrite::{RewriteError, rewrite};

@@ -25,7 +25,7 @@ use trireme_host::files;
 use trireme_host::output::explain;
 use trireme_host::process::Launch;
 use trireme_host::steps::Steps;
-use trireme_machines::cli::NO_TOKENS;
+use trireme_machines::cli::{LOCAL_CLUSTER, NO_TOKENS};
 use trireme_machines::integrity;
 use trireme_machines::permissions::publish_cluster_info;
 use trireme_machines::setup::{CONTROL_PLANE, PENDING};
@@ -250,7 +250,7 @@ impl Cluster {
             self.give_images(machine)?;
         }
         // The output goes to a log, so it must not contain tokens.
-        let mut environment = vec![(NO_TOKENS, "true".to_owned())];
+        let mut environment = vec![(NO_TOKENS, "true".to_owned()), (LOCAL_CLUSTER, "true".to_owned())];
         let clock = super::fault::clock_file(profile, &machine.name);
         environment.push((
             trireme_roles::clock::SHIFT_FILE,

@@ -9,7 +9,7 @@
 //! | `files.json` | the files that its settings and its schedule name | 2 |
 //! | `store.snapshot` | the store, in etcd's snapshot format | 1 |
 
-use super::schedule::Plan;
+use super::released::Plan;
 use super::sealed::{Opener, Sealer};
 use crate::named_files::NamedFiles;
 use anyhow::{Context as _, bail, ensure};
@@ -51,7 +51,7 @@ pub struct About {
     /// The store members at the time of the backup.
     #[serde(default)]
     pub members: Vec<KnownMember>,
-    /// The backup schedule of the server that saved the backup.
+    /// The `backup.yaml` of the server that saved the backup.
     #[serde(default)]
     pub schedule: Option<Plan>,
 }
@@ -142,13 +142,31 @@ impl Contents {
     /// # Errors
     /// Fails if the backup is corrupt, comes from a newer release, or was encrypted with another passphrase.
     pub fn unpack(file: &Path, passphrase: &[u8], mut snapshot: &File) -> anyhow::Result<Self> {
-        let mut archive = open(file, passphrase)?;
+        Self::extract(open(file, passphrase)?, &mut snapshot)
+    }
+
+    /// Like [`Contents::unpack`], for an open file.
+    pub fn read(file: impl Read, passphrase: &[u8], snapshot: &mut dyn Write) -> anyhow::Result<Self> {
+        let opener = Opener::new(BufReader::new(file), passphrase)?;
+        Self::extract(tar::Archive::new(GzDecoder::new(opener)), snapshot)
+    }
+
+    /// Reads a new backup back, from the disk if it has been synced.
+    pub fn verify(mut file: &File, passphrase: &[u8]) -> anyhow::Result<()> {
+        // It is only advice, which a file system may not take.
+        let _cached = rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed);
+        file.rewind()?;
+        let read = Self::read(file, passphrase, &mut std::io::sink());
+        read.map(drop).context("the new backup can't be read back")
+    }
+
+    fn extract(mut archive: tar::Archive<impl Read>, snapshot: &mut dyn Write) -> anyhow::Result<Self> {
         let (mut contents, mut has_store) = (Self::default(), false);
         for entry in archive.entries()? {
             let mut entry = entry?;
             let name = entry.path()?.to_string_lossy().into_owned();
             if name == STORE {
-                std::io::copy(&mut entry, &mut snapshot)?;
+                std::io::copy(&mut entry, snapshot)?;
                 has_store = true;
             } else {
                 contents.take(&name, std::io::read_to_string(entry)?)?;

@@ -38,6 +38,15 @@ struct Seal {
 }
 
 impl Seal {
+    /// Returns the state for another file whose header differs only in the nonce prefix.
+    fn sibling(&self, header: [u8; HEADER]) -> Self {
+        Self {
+            cipher: self.cipher.clone(),
+            header,
+            counter: 0,
+        }
+    }
+
     fn new(passphrase: &[u8], header: [u8; HEADER]) -> anyhow::Result<Self> {
         let salt = &header[MAGIC.len() + 1..][..SALT];
         let number = |at: usize| -> u32 {
@@ -141,6 +150,52 @@ impl<W: Write> Write for Sealer<W> {
     }
 }
 
+/// Encrypts many files with one derived key. Their nonce prefixes count up, so none is used twice.
+pub struct Series {
+    seal: Seal,
+    files: u64,
+}
+
+impl Series {
+    pub fn new(passphrase: &[u8], random: &Random) -> anyhow::Result<Self> {
+        let seal = Sealer::new(io::sink(), passphrase, random)?.seal;
+        Ok(Self { seal, files: 0 })
+    }
+
+    pub fn sealer<W: Write>(&mut self, mut out: W) -> io::Result<Sealer<W>> {
+        self.files += 1;
+        let mut header = self.seal.header;
+        header[HEADER - PREFIX..].copy_from_slice(&self.files.to_be_bytes()[8 - PREFIX..]);
+        out.write_all(&header)?;
+        Ok(Sealer {
+            seal: self.seal.sibling(header),
+            out,
+            chunk: Vec::new(),
+        })
+    }
+}
+
+/// Opens files, and derives the key only once for those of a [`Series`].
+pub struct Keyring {
+    passphrase: Vec<u8>,
+    last: Option<Seal>,
+}
+
+impl Keyring {
+    pub fn new(passphrase: &[u8]) -> Self {
+        Self {
+            passphrase: passphrase.to_vec(),
+            last: None,
+        }
+    }
+
+    pub fn opener<R: Read>(&mut self, sealed: R) -> anyhow::Result<Opener<R>> {
+        let opener = Opener::after(self.last.as_ref(), sealed, &self.passphrase)?;
+        self.last = Some(opener.seal.sibling(opener.seal.header));
+        Ok(opener)
+    }
+}
+
 /// A reader that decrypts the output of a [`Sealer`].
 pub struct Opener<R> {
     seal: Seal,
@@ -155,7 +210,11 @@ pub struct Opener<R> {
 impl<R: Read> Opener<R> {
     /// # Errors
     /// Fails if the input isn't a backup, comes from a newer release, or the passphrase is wrong.
-    pub fn new(mut sealed: R, passphrase: &[u8]) -> anyhow::Result<Self> {
+    pub fn new(sealed: R, passphrase: &[u8]) -> anyhow::Result<Self> {
+        Self::after(None, sealed, passphrase)
+    }
+
+    fn after(last: Option<&Seal>, mut sealed: R, passphrase: &[u8]) -> anyhow::Result<Self> {
         let mut header = [0; HEADER];
         let complete = sealed.read_exact(&mut header).is_ok();
         ensure!(
@@ -166,8 +225,12 @@ impl<R: Read> Opener<R> {
         if version != VERSION {
             bail!("the backup has format {version}, but this release supports only format {VERSION}");
         }
+        let seal = match last.filter(|last| last.header[..HEADER - PREFIX] == header[..HEADER - PREFIX]) {
+            Some(last) => last.sibling(header),
+            None => Seal::new(passphrase, header)?,
+        };
         let mut opener = Self {
-            seal: Seal::new(passphrase, header)?,
+            seal,
             next: Vec::new(),
             sealed,
             chunk: Vec::new(),

@@ -352,6 +352,7 @@ async fn get_ready(
         "\nkubectl --kubeconfig {} get nodes\n",
         directories.admin().display()
     );
+    crate::backup::commands::announce(&client, server).await;
     let Some((for_servers, for_nodes)) = tokens else {
         println!("machines join with a token from `trireme token create`");
         return Ok(());

@@ -1,5 +1,6 @@
 //! The commands that maintain a cluster.
 
+use crate::backup::policy::S3;
 use crate::cli::{Machine, Output, Target};
 use crate::passphrase::Passphrase;
 use clap::{Args, Subcommand};
@@ -83,8 +84,10 @@ pub struct MakeKeys {
 pub enum Backup {
     /// Back up now
     Save(Save),
-    /// Let this server back up regularly
-    Schedule(Schedule),
+    /// Set when and where the cluster is backed up; omitted flags return to their defaults
+    Schedule(Box<Schedule>),
+    /// Reveal the passphrase of scheduled backups
+    Key(Key),
 }
 
 #[derive(Debug, Args)]
@@ -105,14 +108,19 @@ pub struct Schedule {
     /// Interval between backups
     #[arg(long, value_name = "DURATION", default_value = "6h", value_parser = duration)]
     pub every: Duration,
-    /// Directory for the backups
-    #[arg(long = "folder", value_name = "DIRECTORY", required_unless_present = "off")]
+    /// Directory for the backups, on each server [default without --s3: `backups` in its data directory]
+    #[arg(long = "folder", value_name = "DIRECTORY")]
     pub directory: Option<PathBuf>,
+    /// Bucket for the backups and all changes between them, as s3://BUCKET/PREFIX
+    #[arg(long, value_name = "URL")]
+    pub s3: Option<String>,
+    #[command(flatten)]
+    pub bucket: BucketFlags,
     /// Number of backups to keep
     #[arg(long, default_value_t = 28)]
     pub keep: usize,
-    /// File that contains the passphrase
-    #[arg(long, value_name = "FILE", required_unless_present = "off")]
+    /// File that contains the passphrase [default: the cluster keeps the one that it has]
+    #[arg(long, value_name = "FILE")]
     pub key_file: Option<PathBuf>,
     /// Stop regular backups
     #[arg(long)]
@@ -123,9 +131,57 @@ pub struct Schedule {
 }
 
 #[derive(Debug, Args)]
+pub struct Key {
+    /// Directory with this machine's keys
+    #[arg(long, value_name = "DIRECTORY", default_value = "/etc/trireme")]
+    pub pki: PathBuf,
+}
+
+#[derive(Debug, Default, PartialEq, Eq, Args)]
+pub struct BucketFlags {
+    /// Server of the bucket [default: Amazon S3]
+    #[arg(long, value_name = "URL")]
+    pub s3_endpoint: Option<String>,
+    /// Region of the bucket [default: us-east-1]
+    #[arg(long, value_name = "NAME")]
+    pub s3_region: Option<String>,
+    /// File like ~/.aws/credentials [default: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY]
+    #[arg(long, value_name = "FILE")]
+    pub s3_credentials_file: Option<PathBuf>,
+    /// Authorities of the server's certificate [default: those of the system]
+    #[arg(long, value_name = "FILE")]
+    pub s3_ca_file: Option<PathBuf>,
+}
+
+impl BucketFlags {
+    pub fn at(&self, url: &str) -> S3 {
+        S3 {
+            url: url.to_owned(),
+            endpoint: self.s3_endpoint.clone(),
+            region: self.s3_region.clone(),
+            credentials_file: self.s3_credentials_file.clone(),
+            ca_file: self.s3_ca_file.clone(),
+        }
+    }
+
+    pub fn is_given(&self) -> bool {
+        *self != Self::default()
+    }
+}
+
+#[derive(Debug, Args)]
 pub struct Restore {
-    /// The backup
+    /// The backup, or s3://BUCKET/PREFIX
+    #[arg(value_name = "FILE-OR-BUCKET")]
     pub file: PathBuf,
+    /// Second to return to, such as 2027-01-31T14:05:00Z; needs a bucket [default: the last change]
+    #[arg(long, value_name = "TIME")]
+    pub at: Option<jiff::Timestamp>,
+    /// Cluster to restore, if several wrote to the bucket at the same time
+    #[arg(long, value_name = "ID", value_parser = |text: &str| u64::from_str_radix(text, 16))]
+    pub cluster_id: Option<u64>,
+    #[command(flatten)]
+    pub bucket: BucketFlags,
     #[command(flatten)]
     pub passphrase: Passphrase,
     /// Additional name or address of the API servers; those in the backup are kept; repeatable

@@ -47,6 +47,11 @@ impl Overview {
             Vec::from_iter(disabled),
             Vec::from_iter(certificate),
             section(Section::LastBackup, "last backup", vec![backup]),
+            Vec::from_iter(
+                self.backup_schedule
+                    .iter()
+                    .map(|schedule| format!("backups: {schedule}")),
+            ),
             self.problem_lines(),
         ]
         .iter()

@@ -40,12 +40,13 @@ pub fn of_store(directory: &Path) -> anyhow::Result<Vec<PathBuf>> {
 fn patterns(place: Place) -> &'static [&'static str] {
     match place {
         Place::Keys => &[
-            r"admin\.conf|store-members\.json|scheduled-backups\.json|backup\.yaml|renewal\.lock",
+            r"admin\.conf|store-members\.json|scheduled-backups\.(json|key)|backup\.yaml|renewal\.lock",
             r"server-wireguard-peers\.json",
             r"join-token|detected-address|store-moves|restore-unfinished|\.trireme-restore",
         ],
         Place::Server => &[
             r"trireme-keys\.json|\.trireme-restore-store",
+            r"backups/trireme-[0-9]{8}T[0-9]{6}Z-.+\.backup(\.new\.part)?",
             r"history/[^-]+-[0-9]+-[0-9]+\.history",
             r"images/[0-9a-f]{64}\.tar",
         ],
@@ -78,7 +79,7 @@ fn patterns(place: Place) -> &'static [&'static str] {
 pub fn directories(place: Place) -> &'static [&'static str] {
     match place {
         Place::Keys | Place::Volumes => &[],
-        Place::Server => &["history|images"],
+        Place::Server => &["backups|history|images"],
         Place::Agent => &[
             "containerd-opt/bin|lib",
             "logs/pods",

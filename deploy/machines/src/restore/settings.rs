@@ -2,7 +2,7 @@
 //! about each setting that isn't restored.
 
 use crate::backup::archive::{Contents, SCHEDULE};
-use crate::backup::schedule::Plan;
+use crate::backup::released::Plan;
 use crate::bootstrap::init;
 use crate::cli::operations::Restore;
 use crate::cli::{AnyCommand, Cli, Command, Init, Machine};
@@ -139,7 +139,8 @@ impl Settings {
         let schedule = former.schedule.clone().or(saved_schedule);
         remarks.push(match &schedule {
             Some(plan) => format!("scheduled backups continue in {}", plan.directory.display()),
-            None => "no backups are scheduled; `trireme backup schedule` does that".to_owned(),
+            None => "the schedule of backups is that of the restored cluster; `trireme status` shows it"
+                .to_owned(),
         });
         let agent = (!init.machine.no_node).then(|| agent(&init.machine, &server, contents, former));
         let agent = agent.transpose()?;
@@ -151,6 +152,13 @@ impl Settings {
                 "NOT RESTORED: the static pods in {}",
                 directory.display()
             ));
+        }
+        if saved(contents)?.is_some_and(|saved| saved.name != server.name) {
+            remarks.push("local volumes stay tied to the names of their nodes, and this machine has another name than the server that saved the backup".to_owned());
+        }
+        let present = std::fs::read_to_string(server.keys.pki.join("ca.key")).ok();
+        if present.is_some_and(|present| contents.keys.get("ca.key").is_some_and(|saved| *saved != present)) {
+            remarks.push("WARNING: the backup has another CA than this machine, as after `trireme keys rotate`; other machines must leave and join again".to_owned());
         }
         remarks.push("images and the contents of volumes aren't part of a backup".to_owned());
         Ok(Self {

@@ -1,0 +1,240 @@
+//! Scheduled backups in a folder. Each server saves its own, so they go on while any server has a quorum.
+//!
+//! The newest file determines the time of the last backup, so a restart neither skips nor repeats one. Without a
+//! quorum, nothing is saved or deleted. A file dated in the future comes from a wrong clock, so it is ignored and kept.
+//! A server deletes only its own backups, because servers and clusters may share a folder. It records those that it
+//! writes, and knows those of earlier releases by their contents.
+
+use super::archive::Contents;
+use super::progress::{self, Progress, Work};
+use super::settings::Settings;
+use super::{Staleness, Written, ensure_room, last, remember, write};
+use crate::access::Access;
+use anyhow::{Context as _, bail};
+use disk::Checkpoint;
+use jiff::Timestamp;
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use tokio::time::sleep;
+use trireme_config::flags::Server;
+use trireme_host::files;
+
+/// The longest interval between checks whether a backup is due.
+const LOOK: Duration = Duration::from_secs(20);
+/// The longest pause after failures. Each attempt may cost the store a snapshot.
+const LONGEST_PAUSE: Duration = Duration::from_secs(600);
+const NAME: &str = "trireme-%Y%m%dT%H%M%SZ";
+
+/// Creates a folder for backups. An existing one keeps its mode, because it may have other uses.
+pub fn create(folder: &Path) -> anyhow::Result<()> {
+    if folder.is_dir() {
+        return Ok(());
+    }
+    files::private_directory(folder)
+}
+
+/// Saves backups according to `settings`, until dropped.
+pub async fn follow(client: &kube::Client, server: &Server, settings: &Settings) {
+    let usual = LOOK.min(settings.policy.interval().unwrap_or(LOOK));
+    let (mut examined, mut recorded, mut pause) = (BTreeSet::new(), None, usual);
+    loop {
+        match look(server, settings, &mut examined).await {
+            Ok(newest) => {
+                pause = usual;
+                if let Some((time, file)) = newest.filter(|(time, _)| Some(*time) != recorded) {
+                    match report(client, time, &file).await {
+                        Ok(()) => recorded = Some(time),
+                        Err(error) => {
+                            tracing::warn!(error = format!("{error:#}"), "failed to record a backup")
+                        }
+                    }
+                }
+            }
+            Err(error) => {
+                progress::failed(client, Work::Folder, &server.name, &error).await;
+                pause = LONGEST_PAUSE.min(pause * 2);
+            }
+        }
+        sleep(pause).await;
+    }
+}
+
+/// Records a backup in the cluster, unless it knows a newer one.
+async fn report(client: &kube::Client, time: Timestamp, file: &Path) -> anyhow::Result<()> {
+    let known = last(client)
+        .await?
+        .and_then(|record| record.time.parse::<Timestamp>().ok());
+    if known.is_none_or(|known| known < time || known > Timestamp::now()) {
+        remember(client, file, time).await?;
+    }
+    if Progress::read(client).await?.last(Work::Folder, Timestamp::now()) < Some(time) {
+        progress::succeeded(client, Work::Folder, time).await?;
+    }
+    Ok(())
+}
+
+/// Saves a backup if one is due, and returns the newest. The files in `examined` aren't opened again, because deriving a
+/// key is slow.
+async fn look(
+    server: &Server,
+    settings: &Settings,
+    examined: &mut BTreeSet<PathBuf>,
+) -> anyhow::Result<Option<(Timestamp, PathBuf)>> {
+    let (keys, policy) = (&server.keys.pki, &settings.policy);
+    let now = Timestamp::from_second(Timestamp::now().as_second())?;
+    if now < settings.begins(now) {
+        return Ok(None);
+    }
+    let record = record(keys);
+    // Backups go on without the record, which is then rebuilt.
+    let mut own = record
+        .load()
+        .unwrap_or_else(|error| {
+            tracing::warn!(%error, "failed to read the list of scheduled backups");
+            None
+        })
+        .unwrap_or_default();
+    let folder = policy
+        .folder
+        .clone()
+        .unwrap_or_else(|| server.data.join("backups"));
+    // A chosen folder that has disappeared may be on a disk that isn't mounted.
+    if policy.folder.is_none() || !own.iter().any(|path| path.parent() == Some(&folder)) {
+        create(&folder)?;
+    }
+    let found = dated(&folder, now)?;
+    let newest = found.iter().rfind(|(_, path)| own.contains(path)).cloned();
+    if now < settings.due(newest.as_ref().map(|(time, _)| *time), now) {
+        return Ok(newest);
+    }
+    let mut earlier: Vec<PathBuf> = found.into_iter().map(|(_, path)| path).collect();
+    let access = Access::by_kubeconfig(&keys.join("admin.conf"))?;
+    if policy.folder.is_none() {
+        ensure_room(&access, &folder).await?;
+    }
+    let path = folder.join(format!("{}-{}.backup", now.strftime(NAME), server.name));
+    if path.symlink_metadata().is_ok() {
+        bail!("{} exists already", path.display());
+    }
+    for unfinished in own.iter().filter(|path| path.parent() == Some(&folder)) {
+        files::remove(&files::with_suffix(unfinished, "new.part"))?;
+    }
+    // Record it first. Otherwise a record that can't be written would fill the folder with backups.
+    own.retain(|path| !matches!(path.try_exists(), Ok(false)));
+    own.push(path.clone());
+    record.save(&own)?;
+    let passphrase = settings.key.clone();
+    let Written { bytes, contents } = write(&access, &path, &passphrase, Staleness::Refused).await?;
+    tracing::info!(file = %path.display(), bytes, "saved a backup of the cluster");
+    let mut unknown = earlier.clone();
+    let suffix = format!("Z-{}.backup", server.name);
+    let may_be_ours = |name: &str| name.ends_with("Z.backup") || name.ends_with(&suffix);
+    unknown.retain(|path| {
+        !own.contains(path) && !examined.contains(path) && may_be_ours(&path.to_string_lossy())
+    });
+    let recognized = tokio::task::spawn_blocking(move || recognize(unknown, &passphrase, &contents)).await?;
+    if !recognized.is_empty() {
+        own.extend(recognized);
+        record.save(&own)?;
+    }
+    *examined = earlier
+        .iter()
+        .filter(|path| !own.contains(path))
+        .cloned()
+        .collect();
+    earlier.retain(|path| own.contains(path));
+    for old in earlier.iter().rev().skip(policy.kept() - 1) {
+        std::fs::remove_file(old).with_context(|| format!("failed to remove {}", old.display()))?;
+    }
+    Ok(Some((now, path)))
+}
+
+/// Returns those of `files` that the server has saved whose backup has the contents `own`.
+fn recognize(mut files: Vec<PathBuf>, passphrase: &[u8], own: &Contents) -> Vec<PathBuf> {
+    files.retain(|file| Contents::peek(file, passphrase).is_ok_and(|found| found.has_origin_of(own)));
+    files
+}
+
+fn record(keys: &Path) -> Checkpoint<Vec<PathBuf>> {
+    Checkpoint::new(
+        keys.join("scheduled-backups.json"),
+        "the server rebuilds it at the next backup",
+    )
+}
+
+/// Lists the files in `directory` that are named like a scheduled backup from up to `now`, oldest first.
+fn dated(directory: &Path, now: Timestamp) -> anyhow::Result<Vec<(Timestamp, PathBuf)>> {
+    let mut found = Vec::new();
+    for entry in
+        std::fs::read_dir(directory).with_context(|| format!("failed to read {}", directory.display()))?
+    {
+        let entry = entry?;
+        if let Ok(time) = time_of(&entry.file_name().to_string_lossy())
+            && time <= now
+            && entry.file_type()?.is_file()
+        {
+            found.push((time, entry.path()));
+        }
+    }
+    found.sort();
+    Ok(found)
+}
+
+fn time_of(name: &str) -> anyhow::Result<Timestamp> {
+    // Earlier releases didn't add the server's name.
+    let stem = name.strip_suffix(".backup").context("not a backup")?;
+    let time = stem
+        .split_once("Z-")
+        .map_or(stem.to_owned(), |(time, _)| format!("{time}Z"));
+    let time = jiff::civil::DateTime::strptime(NAME, time)?;
+    Ok(time.to_zoned(jiff::tz::TimeZone::UTC)?.timestamp())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Contents, NAME, dated, recognize, time_of};
+    use jiff::Timestamp;
+
+    #[test]
+    fn an_unrecorded_backup_is_ours_only_with_our_key_and_address() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let contents = |key: &str, address: &str| {
+            let mut contents = Contents::of(directory.path()).expect("no files");
+            contents.keys.insert("store-ca.key".to_owned(), key.to_owned());
+            contents.server = Some(format!("{{name: m1, address: {address}, pki: /p, data: /d}}"));
+            contents
+        };
+        let files = [("a", "10.0.0.1"), ("a", "10.0.0.2"), ("b", "10.0.0.1")].map(|(key, address)| {
+            let path = directory.path().join(format!("{key}-{address}"));
+            let out = std::fs::File::create(&path).expect("a file");
+            let snapshot = tempfile::tempfile().expect("a file");
+            let packed = contents(key, address).pack(&snapshot, out, b"phrase", &support::Random::from_os());
+            packed.expect("a backup");
+            path
+        });
+        assert_eq!(
+            recognize(files.to_vec(), b"phrase", &contents("a", "10.0.0.1")),
+            files[..1]
+        );
+    }
+
+    #[test]
+    fn only_backups_of_the_past_are_counted() {
+        let time = Timestamp::from_second(1_800_000_000).expect("a time");
+        let name = format!("{}-m1.backup", time.strftime(NAME));
+        assert_eq!(time_of("trireme-20270115T080000Z.backup").expect("a name"), time);
+        assert_eq!(time_of(&name).expect("a name"), time);
+        let directory = tempfile::tempdir().expect("a directory");
+        for other in [
+            "mine.backup",
+            "trireme-20990101T000000Z.backup",
+            &format!("{name}.new.part"),
+            &name,
+        ] {
+            std::fs::write(directory.path().join(other), "").expect("a file");
+        }
+        let found = dated(directory.path(), time).expect("read");
+        assert_eq!(found, [(time, directory.path().join(&name))]);
+    }
+}

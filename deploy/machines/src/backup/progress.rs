@@ -1,0 +1,243 @@
+//! What the servers have saved, and what is overdue. It is kept in a Lease, because it changes all the time.
+
+use super::policy::interval_text;
+use super::settings::{self, MOST_AHEAD, Settings};
+use crate::diagnosis::failure;
+use diagnosis_core::{Problem, Severity};
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::coordination::v1::Lease;
+use kube::api::{Api, Patch, PatchParams, PostParams};
+use parking_lot::Mutex;
+use serde_json::json;
+use std::collections::BTreeMap;
+use trireme_config::api;
+
+const NAME: &str = "trireme-backup-progress";
+/// How long a full backup may take.
+const GRACE: SignedDuration = SignedDuration::from_mins(15);
+/// How old the record of shipped changes may be.
+const LAG: SignedDuration = SignedDuration::from_mins(2);
+const LONGEST_REASON: usize = 500;
+
+/// The samples of the last look, so that a scrape waits for nothing.
+static SAMPLES: Mutex<[Option<i64>; 3]> = Mutex::new([None; 3]);
+const GAUGES: [(&str, &str); 3] = [
+    (
+        "trireme_backup_interval_seconds",
+        "Interval between scheduled backups.",
+    ),
+    (
+        "trireme_backup_last_success_timestamp_seconds",
+        "Time of the cluster's newest scheduled backup, in seconds since 1970; 0 if there is none.",
+    ),
+    (
+        "trireme_backup_changes_shipped_timestamp_seconds",
+        "Time up to which changes are known to be in the bucket, in seconds since 1970; 0 if none are.",
+    ),
+];
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Work {
+    Folder,
+    Bucket,
+    Changes,
+}
+
+impl Work {
+    /// Returns the annotations for its last success and for a failure since then.
+    fn annotations(self) -> [&'static str; 2] {
+        match self {
+            Self::Folder => ["trireme.io/folder", "trireme.io/folder-failure"],
+            Self::Bucket => ["trireme.io/bucket", "trireme.io/bucket-failure"],
+            Self::Changes => ["trireme.io/changes", "trireme.io/changes-failure"],
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+pub struct Progress(BTreeMap<String, String>);
+
+pub fn leases(client: &kube::Client) -> Api<Lease> {
+    Api::namespaced(client.clone(), super::NAMESPACE)
+}
+
+impl Progress {
+    pub async fn read(client: &kube::Client) -> anyhow::Result<Self> {
+        let lease = api::bounded(leases(client).get_opt(NAME)).await?;
+        Ok(Self(
+            lease
+                .and_then(|lease| lease.metadata.annotations)
+                .unwrap_or_default(),
+        ))
+    }
+
+    pub fn last(&self, work: Work, now: Timestamp) -> Option<Timestamp> {
+        let time: Timestamp = self.0.get(work.annotations()[0])?.parse().ok()?;
+        (time <= now + MOST_AHEAD).then_some(time)
+    }
+
+    fn problems(&self, settings: &Settings, now: Timestamp) -> Vec<Problem> {
+        let problem = |work: Work| {
+            let (last, reason) = (self.last(work, now), self.0.get(work.annotations()[1]));
+            let (due, grace, cause) = match work {
+                Work::Folder => (settings.due(last, now), GRACE, "The scheduled backup is overdue."),
+                Work::Bucket => (
+                    settings.due(last, now),
+                    GRACE,
+                    "The full backup in the bucket is overdue.",
+                ),
+                Work::Changes => (
+                    settings.begins(now).max(last.unwrap_or_default()),
+                    LAG,
+                    "Changes don't reach the bucket.",
+                ),
+            };
+            let late = now.duration_since(due);
+            let newest = last.map_or_else(|| "never".to_owned(), |last| format!("{last:.0}"));
+            let evidence = [format!("last success: {newest}")]
+                .into_iter()
+                .chain(reason.cloned());
+            let remedy = "`journalctl -u trireme-server` on the servers gives the reason. `trireme backup schedule` \
+                          changes where backups go.";
+            (late > grace || reason.is_some() && !late.is_negative()).then(|| Problem {
+                severity: Severity::Warning,
+                ..failure("backup", cause.to_owned(), evidence.collect(), remedy)
+            })
+        };
+        works(settings).into_iter().filter_map(problem).collect()
+    }
+
+    /// Sets the values that [`metrics`] returns.
+    pub fn publish(&self, settings: Option<&Settings>, now: Timestamp) {
+        let works = settings.map(works).unwrap_or_default();
+        let second = |work: &Work| self.last(*work, now).map_or(0, Timestamp::as_second);
+        let last = works
+            .iter()
+            .filter(|work| **work != Work::Changes)
+            .map(second)
+            .min();
+        let every = last
+            .and(settings)
+            .and_then(|settings| settings.policy.interval().ok());
+        let shipped = works.iter().find(|work| **work == Work::Changes).map(second);
+        *SAMPLES.lock() = [
+            every.and_then(|every| every.as_secs().try_into().ok()),
+            last,
+            shipped,
+        ];
+    }
+}
+
+fn works(settings: &Settings) -> Vec<Work> {
+    let mut works = Vec::from_iter(settings.policy.uses_folder().then_some(Work::Folder));
+    if settings.policy.bucket().is_some() {
+        works.extend([Work::Bucket, Work::Changes]);
+    }
+    works
+}
+
+/// Returns the backup metrics in the Prometheus text format.
+pub fn metrics() -> String {
+    let gauge = |((name, help), value): (&(&str, &str), Option<i64>)| {
+        let sample = value.map(|value| format!("{name} {value}\n")).unwrap_or_default();
+        format!("# HELP {name} {help}\n# TYPE {name} gauge\n{sample}")
+    };
+    let samples = *SAMPLES.lock();
+    GAUGES.iter().zip(samples).map(gauge).collect()
+}
+
+/// Records a success, and removes an earlier failure.
+pub async fn succeeded(client: &kube::Client, work: Work, time: Timestamp) -> anyhow::Result<()> {
+    let [success, failure] = work.annotations();
+    annotate(client, json!({success: time.to_string(), failure: null})).await
+}
+
+/// Logs a failure of `server`, and records it for `trireme status`.
+pub async fn failed(client: &kube::Client, work: Work, server: &str, error: &anyhow::Error) {
+    tracing::warn!(
+        ?work,
+        error = format!("{error:#}"),
+        "failed to back up the cluster; trying again"
+    );
+    let reason: String = format!("{server}: {error:#}")
+        .chars()
+        .take(LONGEST_REASON)
+        .collect();
+    let [_, failure] = work.annotations();
+    if let Err(error) = annotate(client, json!({failure: reason})).await {
+        tracing::debug!(error = format!("{error:#}"), "failed to record a failed backup");
+    }
+}
+
+async fn annotate(client: &kube::Client, annotations: serde_json::Value) -> anyhow::Result<()> {
+    let (leases, options) = (leases(client), PatchParams::default());
+    let patch = Patch::Merge(json!({"metadata": {"annotations": annotations}}));
+    match api::bounded(leases.patch(NAME, &options, &patch)).await {
+        Err(error) if api::is_status(&error, 404) => {}
+        patched => return patched.map(drop),
+    }
+    let mut lease = Lease::default();
+    lease.metadata.name = Some(NAME.to_owned());
+    match api::bounded(leases.create(&PostParams::default(), &lease)).await {
+        Err(error) if !api::is_status(&error, 409) => Err(error),
+        _ => api::bounded(leases.patch(NAME, &options, &patch)).await.map(drop),
+    }
+}
+
+/// Describes a schedule in one line.
+pub fn describe(settings: &Settings) -> String {
+    let policy = &settings.policy;
+    if policy.off {
+        return "off".to_owned();
+    }
+    let folder = policy.uses_folder().then(|| match &policy.folder {
+        Some(folder) => format!("{} on each server", folder.display()),
+        None => "each server's data directory".to_owned(),
+    });
+    let bucket = policy
+        .bucket()
+        .map(|s3| format!("{}, which also gets all changes", s3.url));
+    format!(
+        "every {} to {}; the last {} are kept",
+        interval_text(policy.interval().unwrap_or_default().as_secs()),
+        Vec::from_iter(folder.into_iter().chain(bucket)).join(" and to "),
+        policy.kept()
+    )
+}
+
+/// Returns the schedule and its problems for `trireme status`, or `None` if there is none that the user may see.
+pub async fn examine(client: &kube::Client) -> anyhow::Result<Option<(String, Vec<Problem>)>> {
+    match tokio::try_join!(settings::read(client), Progress::read(client)) {
+        Err(error) if api::is_status(&error, 403) => Ok(None),
+        Err(error) => Err(error),
+        Ok((settings, progress)) => Ok(settings.map(|settings| {
+            (
+                describe(&settings),
+                progress.problems(&settings, Timestamp::now()),
+            )
+        })),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Progress, Settings, Work};
+    use jiff::Timestamp;
+
+    #[test]
+    fn a_backup_is_overdue_after_its_grace_or_a_failure_but_not_in_a_new_cluster() {
+        let at = |minutes: i64| Timestamp::from_second(1_800_000_000 + minutes * 60).expect("a time");
+        let (mut settings, mut progress) = (Settings::by_default(None, at(0)), Progress::default());
+        let late = |progress: &Progress, minutes: [i64; 2]| {
+            minutes.map(|minutes| progress.problems(&settings, at(minutes)).len())
+        };
+        assert_eq!(late(&progress, [0, 21]), [0, 1]);
+        let [success, failure] = Work::Folder.annotations().map(str::to_owned);
+        progress.0.insert(success, at(10).to_string());
+        assert_eq!(late(&progress, [371, 386]), [0, 1]);
+        progress.0.insert(failure, "m1: the disk is full".to_owned());
+        assert_eq!(late(&progress, [369, 371]), [0, 1]);
+        settings.policy.off = true;
+        assert!(progress.problems(&settings, at(9999)).is_empty());
+    }
+}
