@@ -2,9 +2,7 @@
 
 use crate::founding::{init, lan, status_says, tell};
 use jiff::Timestamp;
-use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
-use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Instant;
 use test_machines::{Machine, run, wait};
 
@@ -67,10 +65,8 @@ fn ships(server: &Machine) {
     });
 }
 
-fn put(machine: &Machine, file: &str, text: &str) -> PathBuf {
-    let path = machine.path(file);
-    std::fs::write(&path, text).expect("written");
-    path
+fn put(machine: &Machine, file: &str, text: &str) {
+    std::fs::write(machine.path(file), text).expect("written");
 }
 
 #[test]
@@ -146,30 +142,12 @@ fn a_cluster_returns_from_the_bucket_and_the_passphrase() {
     servers.sort_by_key(|server| server.name() == name);
     servers[2].kill();
     servers[0].kubectl_until(holder, |holder| holder != name);
-    let (stop, kubeconfig) = (AtomicBool::new(false), Path::new("/etc/trireme/admin.conf"));
-    let acknowledged = std::thread::scope(|scope| {
-        let load = scope.spawn(|| {
-            let mut acknowledged = Vec::new();
-            while !stop.load(SeqCst) {
-                let name = format!("load-{}", Timestamp::now().as_millisecond());
-                let words = [
-                    "--kubeconfig",
-                    &kubeconfig.to_string_lossy(),
-                    "create",
-                    "configmap",
-                    &name,
-                ];
-                if servers[0].output("kubectl", &words).status.success() {
-                    acknowledged.push((name, Instant::now()));
-                }
-                if acknowledged.len() == 100 {
-                    stop.store(true, SeqCst);
-                }
-            }
-            acknowledged
-        });
-        load.join().expect("the load")
-    });
+    let mut acknowledged = Vec::new();
+    for number in 0..100 {
+        let name = format!("load-{number}");
+        servers[0].kubectl(&format!("create configmap {name}"));
+        acknowledged.push((name, Instant::now()));
+    }
     servers.iter_mut().for_each(Machine::kill);
     let destroyed = Instant::now();
     drop(servers);

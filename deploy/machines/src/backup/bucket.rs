@@ -378,7 +378,8 @@ impl Bucket {
         let mut attempt = 1;
         loop {
             let mut answer = Limited(Vec::new(), limit);
-            match self.send(method.clone(), url, body.clone(), &mut answer).await {
+            let sent = self.send(method.clone(), url, body.clone(), &mut answer).await;
+            match sent {
                 Err(error) if attempt < ATTEMPTS && !error.is::<Refused>() => {}
                 sent => return Ok((sent?, answer.0)),
             }

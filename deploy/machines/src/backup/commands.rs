@@ -1,7 +1,7 @@
 //! `trireme backup schedule` and `trireme backup key`, and what `trireme init` says about backups.
 
 use super::bucket::Bucket;
-use super::policy::{self, Policy, interval_text};
+use super::policy::{self, Policy, S3, interval_text};
 use super::progress::describe;
 use super::schedule::{KEY_COPY, settle};
 use super::{folder, released, settings};
@@ -38,7 +38,7 @@ pub async fn schedule(options: &Schedule) -> anyhow::Result<()> {
             every: Some(interval_text(options.every.as_secs())),
             keep: Some(options.keep.max(1)),
             folder: absolute(&options.directory)?,
-            s3: options.s3.as_deref().map(|url| options.bucket.at(url)),
+            s3: options.s3.as_deref().map(|url| S3::of(url, &options.bucket)),
             key_file: absolute(&options.key_file)?,
         };
     }

@@ -100,7 +100,7 @@ async fn look(
         .clone()
         .unwrap_or_else(|| server.data.join("backups"));
     // A chosen folder that has disappeared may be on a disk that isn't mounted.
-    if policy.folder.is_none() || !own.iter().any(|path| path.parent() == Some(&folder)) {
+    if policy.folder.is_none() || !own.iter().any(|path| path.parent() == Some(folder.as_path())) {
         create(&folder)?;
     }
     let found = dated(&folder, now)?;
@@ -117,7 +117,7 @@ async fn look(
     if path.symlink_metadata().is_ok() {
         bail!("{} exists already", path.display());
     }
-    for unfinished in own.iter().filter(|path| path.parent() == Some(&folder)) {
+    for unfinished in own.iter().filter(|path| path.parent() == Some(folder.as_path())) {
         files::remove(&files::with_suffix(unfinished, "new.part"))?;
     }
     // Record it first. Otherwise a record that can't be written would fill the folder with backups.

@@ -2,6 +2,7 @@
 
 use super::bucket::{Address, Connection, Credentials};
 use super::settings::{self, Origin, Settings};
+use crate::cli::operations::BucketFlags;
 use crate::passphrase::Passphrase;
 use anyhow::{Context as _, ensure};
 use jiff::Timestamp;
@@ -94,6 +95,16 @@ impl Policy {
 }
 
 impl S3 {
+    pub(crate) fn of(url: &str, flags: &BucketFlags) -> Self {
+        Self {
+            url: url.to_owned(),
+            endpoint: flags.s3_endpoint.clone(),
+            region: flags.s3_region.clone(),
+            credentials_file: flags.s3_credentials_file.clone(),
+            ca_file: flags.s3_ca_file.clone(),
+        }
+    }
+
     /// Reads the files that it names.
     pub(crate) fn connection(&self) -> anyhow::Result<Connection> {
         Ok(Connection {

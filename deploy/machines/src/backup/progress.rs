@@ -84,7 +84,7 @@ impl Progress {
                 Work::Bucket => (
                     settings.due(last, now),
                     GRACE,
-                    "The full backup in the bucket is overdue.",
+                    "Full backups to the bucket fail or are overdue.",
                 ),
                 Work::Changes => (
                     settings.begins(now).max(last.unwrap_or_default()),
@@ -99,7 +99,9 @@ impl Progress {
                 .chain(reason.cloned());
             let remedy = "`journalctl -u trireme-server` on the servers gives the reason. `trireme backup schedule` \
                           changes where backups go.";
-            (late > grace || reason.is_some() && !late.is_negative()).then(|| Problem {
+            // After a gap in the changes, the bucket needs a full backup before it is due.
+            let is_needed = !late.is_negative() || work != Work::Folder;
+            (late > grace || reason.is_some() && is_needed).then(|| Problem {
                 severity: Severity::Warning,
                 ..failure("backup", cause.to_owned(), evidence.collect(), remedy)
             })

@@ -82,7 +82,11 @@ async fn find(bucket: &Bucket, wanted: Wanted) -> anyhow::Result<Candidate> {
     all.retain(|backup| backup.time <= at);
     let mut candidates = Vec::new();
     for cluster in BTreeSet::from_iter(all.iter().map(|backup| backup.cluster)) {
-        let own = || all.iter().copied().filter(|backup| backup.cluster == cluster);
+        let own = || {
+            all.iter()
+                .copied()
+                .filter(move |backup| backup.cluster == cluster)
+        };
         let (Some(first), Some(backup)) = (own().min(), own().max()) else {
             continue;
         };

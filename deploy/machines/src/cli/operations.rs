@@ -1,6 +1,5 @@
 //! The commands that maintain a cluster.
 
-use crate::backup::policy::S3;
 use crate::cli::{Machine, Output, Target};
 use crate::passphrase::Passphrase;
 use clap::{Args, Subcommand};
@@ -154,16 +153,6 @@ pub struct BucketFlags {
 }
 
 impl BucketFlags {
-    pub fn at(&self, url: &str) -> S3 {
-        S3 {
-            url: url.to_owned(),
-            endpoint: self.s3_endpoint.clone(),
-            region: self.s3_region.clone(),
-            credentials_file: self.s3_credentials_file.clone(),
-            ca_file: self.s3_ca_file.clone(),
-        }
-    }
-
     pub fn is_given(&self) -> bool {
         *self != Self::default()
     }

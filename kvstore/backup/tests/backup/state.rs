@@ -331,3 +331,36 @@ fn the_history_hash_does_not_depend_on_when_a_compaction_is_done() {
     hash_history(&database, Revision(4)).expect_err("compacted");
     hash_history(&database, Revision(9)).expect_err("in the future");
 }
+
+#[test]
+fn a_backup_with_later_events_equals_the_later_state() {
+    let state = State::empty();
+    state.run(&put_command(b"a", b"1", 0));
+    state.run(&put_command(b"b", b"1", 0));
+    let database = Database::open(state.file()).expect("opens");
+    state.run(&grant_command(7, 60));
+    state.run(&delete_command(b"a", b"c"));
+    state.run(&put_command(b"b", b"2", 7));
+    let event = |kind, key: &'static str, mod_revision| Event {
+        r#type: kind,
+        kv: Some(proto::mvccpb::KeyValue {
+            key: key.into(),
+            mod_revision,
+            ..Default::default()
+        }),
+        prev_kv: None,
+    };
+    let mut events = [event(1, "a", 4), event(1, "b", 4), event(0, "b", 5)];
+    let kv = events[2].kv.as_mut().expect("a value");
+    (kv.value, kv.create_revision, kv.version, kv.lease) = ("2".into(), 5, 1, 7);
+    let extended = |events: &[Event]| {
+        let mut events = events.iter().cloned().map(Ok);
+        kvstore_backup::extend(&database, &mut events, 60, Cursor::new(Vec::new()))
+    };
+    let (file, _) = extended(&events).expect("extends");
+    let (restored, _) = restore(file.into_inner(), None).expect("imports");
+    for space in [Space::History, Space::Live, Space::Leases, Space::LeaseKeys] {
+        assert_eq!(restored.records(space), state.records(space), "{space:?}");
+    }
+    assert!(extended(&events[2..]).is_err(), "a gap is accepted");
+}
