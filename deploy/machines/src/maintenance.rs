@@ -35,7 +35,7 @@ pub async fn run(server: Server, cancel: CancellationToken) -> anyhow::Result<()
             tokio::join!(
                 supervise(UNIT, || revocation::keep_valid(&env, &server)),
                 supervise(UNIT, || taints::apply(client)),
-                supervise(UNIT, || schedule::follow(&server.keys.pki)),
+                supervise(UNIT, || schedule::follow(client, &server)),
                 supervise(UNIT, || images::spread(&env, &server)),
             );
         };

@@ -355,6 +355,7 @@ async fn get_ready(
         "\nkubectl --kubeconfig {} get nodes\n",
         directories.admin().display()
     );
+    crate::backup::commands::announce(&client, server).await;
     println!("{how_to_join}");
     Ok(())
 }
