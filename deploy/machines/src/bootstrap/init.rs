@@ -42,6 +42,9 @@ pub async fn init(options: &Init, cancel: CancellationToken) -> anyhow::Result<(
     let machine = &options.machine;
     sudo::require_root()?;
     options.api.check()?;
+    if let Some(file) = machine.cluster_file()? {
+        desired::apply::backups(&file)?;
+    }
     if let Some(file) = &options.scheduling.scheduler_config {
         ensure!(
             file.is_absolute(),

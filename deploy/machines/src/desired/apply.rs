@@ -6,6 +6,7 @@ use super::rollout::{self, Part, Progress, Rollout, Standing};
 use super::settings::{self, Settings, changes};
 use super::state::{NodeSettings, State};
 use crate::access::Access;
+use crate::backup::policy::{self, Policy};
 use crate::cli::Target;
 use crate::cli::operations::Apply;
 use crate::named_files::NamedFiles;
@@ -145,6 +146,7 @@ pub async fn apply(access: &Access, file: &ClusterFile, is_dry_run: bool) -> any
         stored.context("no server of the cluster follows a desired state yet; upgrade the servers first")?;
     let state = &stored.state;
     let wanted = Wanted::new(file, state, &server.keys.pki)?;
+    apply_backups(&access.client, file, is_dry_run).await?;
     let nodes = nodes(access).await?;
     let before = Rollout::of(&record, state, &nodes).await?;
     let mut lines = wanted.differences(state);
@@ -183,6 +185,31 @@ pub async fn apply(access: &Access, file: &ClusterFile, is_dry_run: bool) -> any
     Ok(())
 }
 
+/// Returns the file's policy for backups. Without one, the cluster keeps its own.
+pub fn backups(file: &ClusterFile) -> anyhow::Result<Option<Policy>> {
+    let parse = |section: &serde_json::Value| {
+        let policy: Policy = serde_json::from_value(section.clone())?;
+        policy.check().map(|()| policy)
+    };
+    file.backups.as_ref().map(parse).transpose().context("backups")
+}
+
+/// The policy for backups needs no restart, so it has no revision.
+async fn apply_backups(admin: &kube::Client, file: &ClusterFile, is_dry_run: bool) -> anyhow::Result<()> {
+    let Some(wanted) = backups(file)? else {
+        return Ok(());
+    };
+    let values = |policy: &Policy| serde_json::to_value(policy).and_then(serde_json::from_value);
+    let present = policy::current(admin).await?.unwrap_or_default();
+    for change in changes(&values(&present)?, &values(&wanted)?) {
+        println!("backups: {}", printable(&change.to_string()));
+    }
+    if !is_dry_run && policy::apply(admin, &wanted).await.context("backups")? {
+        println!("the backups follow the file from now on");
+    }
+    Ok(())
+}
+
 fn changes_virtual_ip(wanted: &Wanted, state: &State) -> bool {
     wanted.servers.values.get("virtual-ip") != state.servers.values.get("virtual-ip")
 }
@@ -195,6 +222,9 @@ pub async fn found(record: &Record, server: &Server, file: &ClusterFile) -> anyh
         let mut wanted = Wanted::new(file, &stored.state, &server.keys.pki)?;
         if stored.state.enforced != 0 || stored.state.revision > 1 {
             return Ok(wanted.differences(&stored.state).is_empty());
+        }
+        if let Some(backups) = backups(file)? {
+            policy::apply(&record.admin, &backups).await.context("backups")?;
         }
         // The server has the file's settings already, and those of the command line.
         wanted.servers = stored.state.servers.clone();
