@@ -207,6 +207,16 @@ pub async fn require(subject: &Subject) -> anyhow::Result<()> {
     enforce(&examine(subject).await)
 }
 
+/// Like [`require`], for a machine on which the program that is about to be replaced still has the ports.
+///
+/// # Errors
+/// Fails if any other check finds an error.
+pub async fn require_except_ports(subject: &Subject) -> anyhow::Result<()> {
+    let mut findings = examine(subject).await;
+    findings.retain(|finding| finding.check != ports::PORTS.0);
+    enforce(&findings)
+}
+
 /// Runs only the checks that are essential for starting. A full disk or an unreachable server must not prevent a start.
 ///
 /// # Errors

@@ -3,6 +3,7 @@
 //! Both translate one snapshot in etcd's format into another. Neither changes its source.
 
 pub mod export;
+mod flags;
 pub mod import;
 mod kubeadm;
 mod settings;

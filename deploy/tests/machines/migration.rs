@@ -36,6 +36,13 @@ fn objects(list: &str) -> Vec<Value> {
     list["items"].as_array().expect("a list").clone()
 }
 
+/// Whether `docs/migration.md` says that a move may add this object, or the test has caused it.
+fn is_listed(key: &str) -> bool {
+    ["trireme", "/leases/", "/pods/shop/idle-"]
+        .iter()
+        .any(|part| key.contains(part))
+}
+
 #[test]
 fn a_kubeadm_cluster_moves_in_and_back() {
     let lan = lan();
@@ -49,6 +56,13 @@ fn a_kubeadm_cluster_moves_in_and_back() {
         "{report}"
     );
     assert_eq!(server.run("ls", &["-A", "/etc/trireme"]), "");
+    // A dry run checks the machine as the import does.
+    for mode in ["", " --dry-run"] {
+        let refusal = server.refuses(&format!("{import} --address 10.200.0.1{mode}"));
+        assert!(refusal.contains("is in the range of pods"), "{refusal}");
+        let refusal = server.refuses(&format!("{import} --address 10.77.0.9{mode}"));
+        assert!(refusal.contains("can't run a cluster yet"), "{refusal}");
+    }
     server.start(&import);
     server.says("trireme join", 1);
     assert_eq!(checksums(&server), before);
@@ -118,6 +132,11 @@ fn a_kubeadm_cluster_moves_in_and_back() {
             .iter()
             .any(|part| key.contains(part))
     };
+    let known: BTreeSet<&str> = original.split_whitespace().collect();
+    let added = exported
+        .iter()
+        .filter(|key| !known.contains(*key) && !is_passing(key) && !is_listed(key));
+    assert_eq!(added.collect::<Vec<_>>(), [&""; 0]);
     let original = original.split_whitespace().filter(|key| !is_passing(key));
     assert_eq!(
         original.filter(|key| !exported.contains(key)).collect::<Vec<_>>(),

@@ -12,7 +12,7 @@ use trireme_config::flags::Cni;
 use trireme_config::machine::Part;
 use trireme_config::members::{CLIENT_PORT, PEER_PORT};
 
-const PORTS: Check = Check("ports");
+pub const PORTS: Check = Check("ports");
 const SERVICES: Check = Check("services");
 
 /// A component's name, the process that runs it (server or agent), and its listen address.

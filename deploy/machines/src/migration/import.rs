@@ -4,6 +4,7 @@
 //! - Everything is translated and reported before the machine changes. From then on, an import is a restore.
 //! - The cluster keeps its kubelets, service proxy, DNS and network plugin. So this machine gets no agent.
 
+use super::flags;
 use super::settings::{Carried, ENCRYPTION_FLAG};
 use super::snapshot::{self, Tally};
 use crate::backup::archive::Contents;
@@ -21,7 +22,7 @@ use std::fs::{File, TryLockError};
 use std::path::Path;
 use support::Env;
 use support::tls::CertificateAuthority;
-use trireme_config::flags::{Cli, Command, ServerRole};
+use trireme_config::flags::{Cli, Command, Server, ServerRole};
 use trireme_config::pki::{self, ENCRYPTION_KEY};
 use trireme_host::steps::Steps;
 use trireme_host::{files, sudo};
@@ -72,6 +73,7 @@ pub async fn import(options: &Import) -> anyhow::Result<()> {
         translated.losses.is_empty() || options.allow_partial,
         "not everything can be carried over, so nothing was changed; --allow-partial imports the rest"
     );
+    check_machine(&translated.settings.server, options.dry_run).await?;
     if options.dry_run {
         steps.finish("the cluster can be imported; nothing was changed");
         return Ok(());
@@ -82,8 +84,6 @@ pub async fn import(options: &Import) -> anyhow::Result<()> {
         snapshot,
         ..
     } = translated;
-    let checked = doctor::require(&Subject::planned(Some(&settings.server), None)).await;
-    checked.context("nothing was changed; kube-apiserver and etcd must be stopped before an import")?;
     let ownership = restore::survey(&settings)?;
     let exchange = Exchange::begin(directories)?;
     let staging = async { restore::stage(&env, &exchange, &settings.server, &contents, snapshot) };
@@ -96,6 +96,26 @@ pub async fn import(options: &Import) -> anyhow::Result<()> {
         println!("  {remark}");
     }
     init::start(&steps, &settings.init, support::shutdown_signal()?).await
+}
+
+/// Checks whether the server can run on this machine. During a dry run, the old control plane may still have its ports.
+async fn check_machine(server: &Server, is_dry_run: bool) -> anyhow::Result<()> {
+    let pods = ipnet::IpNet::V4(server.network.pod_cidr.v4);
+    ensure!(
+        !pods.contains(&server.address),
+        "this machine's address {} is in the range of pods, {pods}, so nothing was changed; narrow --cluster-cidr of \
+         kube-controller-manager to the addresses that pods have",
+        server.address
+    );
+    let subject = Subject::planned(Some(server), None);
+    doctor::require_except_ports(&subject)
+        .await
+        .context("nothing was changed")?;
+    if is_dry_run {
+        return Ok(());
+    }
+    doctor::require_ports(&subject)
+        .context("nothing was changed; kube-apiserver and etcd must be stopped before an import")
 }
 
 fn report(translated: &Translated) {
@@ -118,7 +138,6 @@ fn report(translated: &Translated) {
 /// Reads and translates everything. Writes only to a temporary file.
 pub(super) fn translate(env: &Env, options: &Import) -> anyhow::Result<Translated> {
     let carried = Carried::read(&options.from)?;
-    let settings = settings(options, &carried)?;
     let providers = carried
         .encryption
         .as_deref()
@@ -138,12 +157,16 @@ pub(super) fn translate(env: &Env, options: &Import) -> anyhow::Result<Translate
         ("store-ca.key", store_ca.key_pem().to_owned()),
         (ENCRYPTION_KEY, encryption_key),
     ];
+    let is_encrypted = carried.encryption.is_some();
     let copied = carried.encryption.map(|text| (ENCRYPTION_FILE, text));
     let more = created.into_iter().chain(copied);
     contents
         .keys
         .extend(more.map(|(name, text)| (name.to_owned(), text)));
-    rehearse(env, &settings, &contents).context("Trireme can't run with the cluster's keys and settings")?;
+    let plan = |flags: &[String]| settings(options, carried.address, is_encrypted, flags);
+    let usable = flags::usable(carried.settings, |flags| rehearse(env, &plan(flags)?, &contents));
+    let (flags, unusable) = usable.context("Trireme can't run with the cluster's keys and settings")?;
+    let settings = plan(&flags)?;
 
     let snapshot = tempfile::tempfile().context("failed to create a temporary file")?;
     let migration = Migration::new(codec.clone(), &carried.etcd_prefix);
@@ -158,7 +181,12 @@ pub(super) fn translate(env: &Env, options: &Import) -> anyhow::Result<Translate
         Ok(translation)
     });
     let tally = tally.with_context(|| format!("failed to read {}", options.snapshot.display()))?;
-    let losses: Vec<String> = carried.losses.into_iter().chain(tally.losses()).collect();
+    let losses: Vec<String> = carried
+        .losses
+        .into_iter()
+        .chain(unusable)
+        .chain(tally.losses())
+        .collect();
     ensure!(
         tally.objects.contains_key("namespaces"),
         "{} has no readable namespaces below {}{}",
@@ -195,16 +223,21 @@ fn open(path: &Path) -> anyhow::Result<File> {
     Ok(file)
 }
 
-fn settings(options: &Import, carried: &Carried) -> anyhow::Result<Settings> {
+fn settings(
+    options: &Import,
+    address: Option<std::net::IpAddr>,
+    is_encrypted: bool,
+    flags: &[String],
+) -> anyhow::Result<Settings> {
     let mut init = restore::default_init()?;
     init.machine.name.clone_from(&options.name);
-    init.machine.address = options.address.or(carried.address);
+    init.machine.address = options.address.or(address);
     init.machine.no_node = true;
     init.machine.foreground = options.foreground;
     init.machine.directories.clone_from(&options.directories);
     let planned = init::plan(&init)?;
     let pki = &planned.keys.pki;
-    let encryption = carried.encryption.as_ref().map(|_| pki.join(ENCRYPTION_FILE));
+    let encryption = is_encrypted.then(|| pki.join(ENCRYPTION_FILE));
     let own = [
         format!("--pki={}", pki.display()),
         format!("--address={}", planned.address),
@@ -214,14 +247,14 @@ fn settings(options: &Import, carried: &Carried) -> anyhow::Result<Settings> {
     ];
     let words = ["trireme", "server"].map(str::to_owned).into_iter().chain(own);
     let words = words.chain(encryption.map(|file| format!("--{ENCRYPTION_FLAG}={}", file.display())));
-    let parsed = Cli::try_parse_from(words.chain(carried.flags.iter().cloned())).map_err(|error| {
+    let parsed = Cli::try_parse_from(words.chain(flags.iter().cloned())).map_err(|error| {
         let text = error.to_string();
         let cause = text
             .split("\n\n")
             .next()
             .unwrap_or_default()
             .trim_start_matches("error: ");
-        anyhow::anyhow!("a flag in the manifests can't be carried over: {cause}")
+        anyhow::anyhow!("{}", Vec::from_iter(cause.split_whitespace()).join(" "))
     })?;
     let Command::Server(ServerRole::Run(server)) = parsed.command else {
         bail!("internal error: the flags aren't those of a server");

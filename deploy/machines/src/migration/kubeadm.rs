@@ -7,12 +7,19 @@ use trireme_host::files;
 
 /// Where kubeadm keeps its files.
 pub const DIRECTORY: &str = "/etc/kubernetes";
+pub const API_SERVER: &str = "kube-apiserver";
+pub const CONTROLLERS: &str = "kube-controller-manager";
+pub const SCHEDULER: &str = "kube-scheduler";
 
 /// One component of the control plane, as its manifest describes it.
 pub struct Component {
     pub name: &'static str,
     /// The names and values of its flags, in their order. A flag without a value has the value `true`.
     pub flags: Vec<(String, String)>,
+    /// The names of its environment variables.
+    pub variables: Vec<String>,
+    /// What else its pod has, such as further containers.
+    pub extras: Vec<String>,
     image: String,
     /// Pairs of a path in the container and the path on the host that is mounted there.
     mounts: Vec<(PathBuf, PathBuf)>,
@@ -46,7 +53,26 @@ impl Component {
             let source = on_host(&mount.name)?.join(mount.sub_path.as_deref().unwrap_or(""));
             Some((PathBuf::from(&mount.mount_path), source))
         });
+        let all = spec
+            .containers
+            .iter()
+            .chain(spec.init_containers.iter().flatten());
+        let others = all
+            .filter(|other| other.name != name)
+            .map(|other| format!("the container {}", other.name));
+        let aliases = spec
+            .host_aliases
+            .iter()
+            .flatten()
+            .map(|alias| format!("the host alias for {}", alias.ip));
         Ok(Self {
+            variables: container
+                .env
+                .iter()
+                .flatten()
+                .map(|variable| variable.name.clone())
+                .collect(),
+            extras: others.chain(aliases).collect(),
             name,
             flags: flags_of(container),
             image: container.image.clone().unwrap_or_default(),
@@ -61,14 +87,14 @@ impl Component {
         given.map(|(_, value)| value.as_str())
     }
 
-    /// Returns the last value of a flag, which is the one that counts.
+    /// Returns the last value of a flag, which is the one that counts. As in Go, an empty value is the same as none.
     pub fn value(&self, flag: &str) -> Option<&str> {
-        self.values(flag).last()
+        self.values(flag).last().filter(|value| !value.is_empty())
     }
 
     /// Reads the file that a flag names. The flag must be there.
     pub fn file(&self, flag: &str) -> anyhow::Result<String> {
-        let path = self.value(flag).filter(|path| !path.is_empty());
+        let path = self.value(flag);
         let path = path.with_context(|| format!("{} has no --{flag}", self.name))?;
         files::read(&self.host_path(path)).with_context(|| format!("--{flag} of {}", self.name))
     }

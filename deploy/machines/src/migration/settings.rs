@@ -1,88 +1,24 @@
 //! Derives the keys and flags of `trireme server` from kubeadm's control plane.
-//!
-//! A flag is carried over if `trireme server` has one of the same name. Every other flag is reported, unless a table here
-//! or the catalogue of kube-apiserver's flags says that Trireme behaves the same without it.
 
-use super::kubeadm::Component;
+use super::flags::{Setting, Sorted};
+use super::kubeadm::{API_SERVER, CONTROLLERS, Component, SCHEDULER};
 use anyhow::{Context as _, ensure};
-use clap::{ArgAction, CommandFactory as _};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
 use trireme_config::configuration::API_PORT;
-use trireme_config::flags::{Cli, names_file};
-use trireme_config::kube_apiserver::catalogue::{self, Support};
 use trireme_config::pki;
 
 /// The newest minor version of Kubernetes whose fields we know.
 const KNOWN_MINOR: u32 = 36;
-const API_SERVER: &str = "kube-apiserver";
 pub const ENCRYPTION_FLAG: &str = "encryption-provider-config";
-
-/// Flags that are read separately, or that only connect upstream's components with each other.
-const REPLACED: &[&str] = &[
-    "advertise-address",
-    "authentication-kubeconfig",
-    "authorization-kubeconfig",
-    "bind-address",
-    "client-ca-file",
-    "cluster-name",
-    "cluster-signing-cert-file",
-    "cluster-signing-key-file",
-    ENCRYPTION_FLAG,
-    "etcd-cafile",
-    "etcd-certfile",
-    "etcd-keyfile",
-    "etcd-prefix",
-    "etcd-servers",
-    "kubeconfig",
-    "kubelet-certificate-authority",
-    "kubelet-client-certificate",
-    "kubelet-client-key",
-    "leader-elect",
-    "profiling",
-    "requestheader-client-ca-file",
-    "root-ca-file",
-    "secure-port",
-    "service-account-key-file",
-    "service-account-private-key-file",
-    "service-account-signing-key-file",
-    "tls-cert-file",
-    "tls-private-key-file",
-    "use-service-account-credentials",
-    "v",
-];
-/// Flags and values of kube-controller-manager that say what Trireme always does.
-const BUILT_IN: &[(&str, &str)] = &[
-    ("allocate-node-cidrs", "true"),
-    ("controllers", "*,bootstrapsigner,tokencleaner"),
-    ("node-cidr-mask-size", "24"),
-    ("node-cidr-mask-size-ipv4", "24"),
-    ("node-cidr-mask-size-ipv6", "64"),
-];
-/// Flags that we know by another name.
-const RENAMED: &[(&str, &str)] = &[
-    ("cluster-cidr", "pod-cidr"),
-    ("config", "scheduler-config"),
-    ("service-cluster-ip-range", "service-cidr"),
-];
-/// What applies unless a manifest says otherwise: upstream's defaults where ours differ, and the cluster's own network
-/// plugin.
-const DEFAULTS: &[(&str, &str)] = &[
-    ("cni", "none"),
-    ("default-not-ready-toleration-seconds", "300"),
-    ("default-unreachable-toleration-seconds", "300"),
-    ("disable", "load-balancer"),
-    ("node-monitor-grace-period", "50s"),
-    ("node-monitor-period", "5s"),
-];
 
 /// What a server takes over from kubeadm's control plane. It holds private keys, so it doesn't implement `Debug`.
 pub struct Carried {
     /// The contents of key files, by their names in our PKI directory.
     pub keys: BTreeMap<String, String>,
     /// Flags of `trireme server`.
-    pub flags: Vec<String>,
+    pub settings: Vec<Setting>,
     pub address: Option<IpAddr>,
     /// The text of the `EncryptionConfiguration`.
     pub encryption: Option<String>,
@@ -97,20 +33,20 @@ impl Carried {
     /// Reads the manifests and keys in kubeadm's `directory`.
     pub fn read(directory: &Path) -> anyhow::Result<Self> {
         let api = Component::read(directory, API_SERVER)?;
-        let controllers = Component::read(directory, "kube-controller-manager")?;
-        let scheduler = Component::read(directory, "kube-scheduler")?;
+        let controllers = Component::read(directory, CONTROLLERS)?;
+        let scheduler = Component::read(directory, SCHEDULER)?;
         let keys = keys(&api, &controllers)?;
         let Sorted {
-            mut flags,
+            mut settings,
             mut losses,
             without_effect,
-        } = Sorted::of([&api, &controllers, &scheduler])?;
+        } = Sorted::of(&api, [&controllers, &scheduler])?;
         if let Some(minor) = api.minor_version().filter(|minor| *minor > KNOWN_MINOR) {
             losses.push(format!(
                 "the fields that Kubernetes 1.{minor} has added since 1.{KNOWN_MINOR}"
             ));
         }
-        flags.push(format!("--listen={}", listen(&api)?));
+        let mut flags = vec![format!("--listen={}", listen(&api)?)];
         flags.extend(endpoints(&api)?);
         match api.value("kubelet-certificate-authority") {
             None => flags.push("--kubelet-insecure-tls".to_owned()),
@@ -121,9 +57,14 @@ impl Carried {
         }
         let address = api.value("advertise-address").map(str::parse).transpose();
         let encryption = api.value(ENCRYPTION_FLAG).map(|_| api.file(ENCRYPTION_FLAG));
+        settings.push(Setting {
+            name: "listen".to_owned(),
+            words: flags,
+            origin: None,
+        });
         Ok(Self {
             keys,
-            flags,
+            settings,
             address: address.context("failed to parse --advertise-address of kube-apiserver")?,
             encryption: encryption.transpose()?,
             etcd_prefix: api.value("etcd-prefix").unwrap_or("/registry").to_owned(),
@@ -167,74 +108,6 @@ fn keys(api: &Component, controllers: &Component) -> anyhow::Result<BTreeMap<Str
         .into_iter()
         .map(|(name, text)| (name.to_owned(), text))
         .collect())
-}
-
-/// The flags of kubeadm's components, sorted by what becomes of them.
-#[derive(Default)]
-struct Sorted {
-    /// Flags of `trireme server`.
-    flags: Vec<String>,
-    losses: Vec<String>,
-    without_effect: BTreeMap<&'static str, Vec<String>>,
-}
-
-impl Sorted {
-    fn of(components: [&Component; 3]) -> anyhow::Result<Self> {
-        let program = Cli::command();
-        let server = program.find_subcommand("server");
-        let server = server.context("internal error: no subcommand has the name of this role")?;
-        let (mut sorted, mut carried) = (Self::default(), BTreeMap::<&str, Vec<String>>::new());
-        for component in components {
-            for (name, value) in &component.flags {
-                if REPLACED.contains(&name.as_str()) || BUILT_IN.contains(&(name, value)) {
-                    continue;
-                }
-                let renamed = RENAMED.iter().find(|(theirs, _)| theirs == name);
-                let ours = renamed.map_or(name.as_str(), |(_, ours)| ours);
-                let Some(flag) = server.get_arguments().find(|flag| flag.get_long() == Some(ours)) else {
-                    sorted.leave_out(component, name, value);
-                    continue;
-                };
-                let words = carried.entry(ours).or_default();
-                if !matches!(flag.get_action(), ArgAction::Append) {
-                    words.clear();
-                }
-                match flag.get_action() {
-                    ArgAction::SetTrue => words.extend((value == "true").then(|| format!("--{ours}"))),
-                    _ if names_file(flag) => {
-                        words.push(format!("--{ours}={}", component.host_path(value).display()))
-                    }
-                    _ => words.push(format!("--{ours}={value}")),
-                }
-            }
-        }
-        for (name, value) in DEFAULTS {
-            carried
-                .entry(name)
-                .or_insert_with(|| vec![format!("--{name}={value}")]);
-        }
-        sorted.flags = carried.into_values().flatten().collect();
-        Ok(sorted)
-    }
-
-    /// Records a flag that `trireme server` doesn't have. Its value is never reported, because it may be a secret.
-    fn leave_out(&mut self, component: &Component, name: &str, value: &str) {
-        let group = catalogue::find(name).filter(|_| component.name == API_SERVER);
-        let reason = match group.map(|group| (group.support, group.reason)) {
-            Some((Support::Only(only) | Support::Fixed(only), _)) if only == value => return,
-            Some((Support::NoEffect, reason)) => {
-                return self
-                    .without_effect
-                    .entry(reason)
-                    .or_default()
-                    .push(format!("--{name}"));
-            }
-            Some((_, reason)) => reason,
-            None => "Trireme has no such setting",
-        };
-        self.losses
-            .push(format!("--{name} of {}: {reason}", component.name));
-    }
 }
 
 fn listen(api: &Component) -> anyhow::Result<SocketAddr> {

@@ -65,7 +65,10 @@ async fn nothing_of_a_cluster_with_kubeadms_defaults_is_lost() {
         ("service-cidr", json!("10.96.0.0/12")),
         ("pod-cidr", json!("10.200.0.0/16")),
         ("cni", json!("none")),
-        ("disable", json!(["load-balancer"])),
+        (
+            "disable",
+            json!(["load-balancer", "dns", "default-storage-class"]),
+        ),
         ("default-unreachable-toleration-seconds", json!(300)),
         ("kubelet-insecure-tls", json!(true)),
         (
@@ -87,7 +90,7 @@ async fn flags_are_carried_over_or_reported() {
         "--audit-policy-file=/etc/kubernetes/enc/policy.yaml",
         "--audit-log-path=/var/log/audit.log",
         "--token-auth-file=hunter2",
-        "--allow-privileged=false",
+        "--service-account-lookup=False",
         "--unheard-of",
         "--audit-log-maxage=30",
         "--audit-log-maxbackup=50",
@@ -114,7 +117,7 @@ async fn flags_are_carried_over_or_reported() {
         translated.losses,
         [
             "--token-auth-file of kube-apiserver: this isn't implemented",
-            "--allow-privileged of kube-apiserver: this is always on",
+            "--service-account-lookup of kube-apiserver: this is always on",
             "--unheard-of of kube-apiserver: Trireme has no such setting",
             "--audit-log-maxage of kube-apiserver: audit logs are kept by number, not by age",
             "--audit-log-maxbackup of kube-apiserver: ten old audit logs are kept",
@@ -123,6 +126,63 @@ async fn flags_are_carried_over_or_reported() {
     );
     let mut unneeded = translated.without_effect.values().flatten();
     assert!(unneeded.any(|flag| flag == "--audit-log-compress"));
+}
+
+#[tokio::test]
+async fn the_flags_of_kubespray_and_kind_are_read_by_their_meaning() {
+    let sample = with_flags(&[
+        "--anonymous-auth=False",
+        "--service-account-lookup=True",
+        "--request-timeout=1m0s",
+        "--runtime-config=",
+        "--audit-log-path=/var/log/audit.log",
+        // The manifest's later value counts.
+        "--allow-privileged=false",
+    ]);
+    let controllers = sample
+        .path()
+        .join("kubernetes/manifests/kube-controller-manager.yaml");
+    let more = [
+        "--terminated-pod-gc-threshold=12500",
+        "--leader-elect-lease-duration=15s",
+        "--tls-min-version=VersionTLS13",
+        "--controllers=*,tokencleaner,bootstrapsigner",
+    ];
+    edit(
+        &controllers,
+        "--controllers=*,bootstrapsigner,tokencleaner",
+        &more.join("\n    - "),
+    );
+    let translated = import(&sample).expect("imported");
+    assert_eq!(translated.losses, [""; 0]);
+    assert_eq!(settings(&translated)["anonymous-auth"], false);
+}
+
+#[tokio::test]
+async fn an_unusable_value_or_a_variable_is_a_named_loss_and_the_rest_is_carried_over() {
+    let sample = with_flags(&[
+        "--enable-admission-plugins=Nonsense,AlwaysPullImages",
+        "--audit-policy-file=/etc/kubernetes/enc/policy.yaml",
+        "--audit-log-path=/var/log/audit.log",
+    ]);
+    let policy = sample.path().join("kubernetes/enc/policy.yaml");
+    let rules = "{apiVersion: audit.k8s.io/v1, kind: Policy, rules: [{level: Metadata}]}";
+    std::fs::write(&policy, rules).expect("written");
+    let variable = "    env: [{name: HTTPS_PROXY, value: hunter2}]\n    image:";
+    edit(&sample.path().join(API), "    image:", variable);
+    let translated = import(&sample).expect("imported");
+    let losses = &translated.losses;
+    assert!(
+        matches!(&losses[..], [variable, plugin] if variable.starts_with("the variable HTTPS_PROXY of kube-apiserver")
+            && !variable.contains("hunter2") && plugin.starts_with("Nonsense in --enable-admission-plugins")),
+        "{losses:?}"
+    );
+    let settings = settings(&translated);
+    assert_eq!(
+        settings["enable-admission-plugins"],
+        json!(["AlwaysPullImages", "NodeRestriction"])
+    );
+    assert_eq!(settings["audit-policy-file"], json!(policy));
 }
 
 #[tokio::test]
@@ -166,7 +226,6 @@ async fn what_would_keep_the_server_from_working_is_found_beforehand() {
     assert!(with_damaged("kubernetes/pki/ca.key").contains("failed to read the CA and its key"));
     assert!(with_damaged("kubernetes/pki/sa.key").contains("failed to read the service account keys"));
     assert!(refusal(&with_flags(&["--etcd-prefix=/other"])).contains("no readable namespaces below /other"));
-    assert!(refusal(&with_flags(&["--enable-admission-plugins=Nonsense"])).contains("Nonsense"));
 
     let sample = sample();
     let pki = sample.path().join("kubernetes/pki");
