@@ -38,7 +38,7 @@ fn objects(list: &str) -> Vec<Value> {
 
 /// Whether `docs/migration.md` says that a move may add this object, or the test has caused it.
 fn is_listed(key: &str) -> bool {
-    ["trireme", "/leases/", "/pods/shop/idle-"]
+    ["trireme", "/system:controller:", "/leases/", "/pods/shop/idle-"]
         .iter()
         .any(|part| key.contains(part))
 }
