@@ -8,7 +8,7 @@ mod tests;
 
 pub use listings::Listing;
 
-use crate::{dashboard, debug, manual, version, why};
+use crate::{dashboard, debug, history, manual, undo, version, why};
 use clap::error::ErrorKind;
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use std::ffi::OsString;
@@ -45,6 +45,10 @@ pub enum Command {
     Local(trireme_local::cli::Command),
     /// Show what is broken in a cluster, a namespace or an object, with cause, evidence and remedy
     Why(why::Why),
+    /// List who changed what, or show one change
+    History(history::History),
+    /// Bring back a changed or deleted object or namespace, after a preview
+    Undo(undo::Undo),
     /// Open the web console, signed in as the user of the kubeconfig
     Dashboard(dashboard::Dashboard),
     #[command(flatten)]

@@ -6,8 +6,11 @@
 mod cli;
 mod dashboard;
 mod debug;
+mod history;
 mod manual;
 mod operations;
+mod subject;
+mod undo;
 mod version;
 mod why;
 
@@ -78,6 +81,10 @@ fn run(
             .block_on(dashboard::open(&options))
             .map(|()| ExitCode::SUCCESS),
         Command::Why(options) => single_threaded()?.block_on(why::run(&options)),
+        Command::History(options) => single_threaded()?
+            .block_on(history::run(&options))
+            .map(|()| ExitCode::SUCCESS),
+        Command::Undo(options) => single_threaded()?.block_on(undo::run(&options)),
         Command::Doctor(options) => single_threaded()?.block_on(doctor(&options)),
         Command::Bootstrap(command) => {
             bootstrap::run(command, listing.output, |name| Cluster::open(name)?.client())

@@ -1,14 +1,14 @@
 //! `trireme why`: prints the API server's diagnosis, as the user of the kubeconfig.
 
-mod subject;
+mod recent;
 mod unanswered;
 
+use crate::subject::{Subject, escaped};
 use anyhow::bail;
 use clap::Args;
 use diagnosis_core::{Log, Problem, Report, Verdict};
 use futures::future::join_all;
 use std::process::ExitCode;
-use subject::{Subject, escaped};
 use trireme_config::api;
 use trireme_host::output::{explain, print_json, printable};
 use trireme_local::access;
@@ -119,12 +119,11 @@ async fn print(client: &kube::Client, subject: &Subject, report: &Report) {
         None => Vec::new(),
     };
     let logs = join_all(report.problems.iter().enumerate().map(log)).await;
+    let changes = recent::changes(client, &report.problems).await;
     for (problem, log) in report.problems.iter().zip(logs) {
-        println!(
-            "{}\n{}\n",
-            diagnosis::headline(problem),
-            diagnosis::details(problem, &log).join("\n")
-        );
+        let mut lines = diagnosis::details(problem, &log);
+        lines.extend(recent::lines(problem, &changes, jiff::Timestamp::now()));
+        println!("{}\n{}\n", diagnosis::headline(problem), lines.join("\n"));
     }
     for line in diagnosis::footer(report, usize::MAX) {
         println!("{line}");

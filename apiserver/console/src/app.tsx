@@ -8,6 +8,7 @@ import { signOut, token } from "./api/session";
 import { context, whoAmI } from "./identity";
 import { Apply } from "./pages/apply";
 import { ActivityPage } from "./pages/activity";
+import { ChangesPage } from "./pages/changes";
 import { List } from "./pages/list";
 import { ObjectPage } from "./pages/object";
 import { Overview } from "./pages/overview";
@@ -137,6 +138,8 @@ function Page({ route }: { route: Route }) {
       return <Overview />;
     case "activity":
       return <ActivityPage />;
+    case "changes":
+      return <ChangesPage />;
     case "apply":
       return <Apply />;
     case "list":
@@ -163,6 +166,9 @@ function SideBar() {
       </a>
       <a href="#/activity" aria-current={now.page === "activity" ? "page" : undefined}>
         Activity
+      </a>
+      <a href="#/changes" aria-current={now.page === "changes" ? "page" : undefined}>
+        Changes
       </a>
       {SECTIONS.map(([title, links]) => (
         <section key={title}>

@@ -13,6 +13,7 @@ export interface Problem {
   commands: string[];
   log?: { pod: Reference; container: string; previous: boolean };
   see?: Reference;
+  dependsOn?: Reference[];
   affects: Reference[];
   affected: number;
   pods: number;

@@ -1,6 +1,6 @@
 // The API server's history, which reaches further back than the store. See docs/history.md.
 
-import { ApiError, request, withQuery } from "./api/client";
+import { ApiError, getJson, request, withQuery } from "./api/client";
 import { LEASES } from "./api/paths";
 import type { Moment } from "./time";
 
@@ -16,6 +16,7 @@ export interface Change {
   /** Unix milliseconds. */
   time: number;
   type: "Created" | "Updated" | "Deleted";
+  user?: string;
   /** Empty if the object doesn't tell who wrote. */
   managers: string[];
   onlyStatus: boolean;
@@ -52,7 +53,31 @@ export async function changesOf(path: string, name: string, before?: number): Pr
   return { oldest, changes, more };
 }
 
-export function headline({ type, managers, onlyStatus }: Change): string {
+/** A change in the response of `GET /history`. */
+export interface Listed extends Change {
+  group: string;
+  resource: string;
+  kind: string;
+  namespace: string;
+  name: string;
+}
+
+export interface Listing {
+  oldest: Moment;
+  /** Newest first. */
+  changes: Listed[];
+  /** Gives the next page, if there may be one. */
+  before?: number;
+  forbidden: string[];
+}
+
+export function listChanges(query: Record<string, string | number | undefined>): Promise<Listing> {
+  return getJson<Listing>(withQuery("/history", query));
+}
+
+export function headline({ type, user, managers, onlyStatus }: Change): string {
   const what = onlyStatus ? "Status changed" : type === "Updated" ? "Changed" : type;
-  return managers.length > 0 ? `${what} by ${managers.join(", ")}` : what;
+  const through = managers.join(", ");
+  const author = user && through ? `${user} (${through})` : user || through;
+  return author ? `${what} by ${author}` : what;
 }

@@ -8,6 +8,7 @@ import type { Reference } from "./api/objects";
 export type Route =
   | { page: "overview" }
   | { page: "activity" }
+  | { page: "changes" }
   | { page: "apply" }
   | { page: "list"; group: string; name: string }
   | { page: "object"; group: string; name: string; namespace: string; object: string; tab: string };
@@ -28,6 +29,7 @@ export function read(hash: string): Route {
     return { page: "object", group, name: parts[2] ?? "", namespace, object: parts[4], tab: parts[5] ?? "" };
   }
   if (parts[0] === "activity") return { page: "activity" };
+  if (parts[0] === "changes") return { page: "changes" };
   if (parts[0] === "apply") return { page: "apply" };
   return { page: "overview" };
 }

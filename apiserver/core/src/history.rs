@@ -4,14 +4,18 @@
 //! earlier revision is in the first record after that revision, or else it is the object's present value. So there are no
 //! snapshots, and the oldest records can be dropped at any time. `docs/history.md` has the reasons.
 
+mod author;
 mod change;
 mod frame;
+mod listing;
 
+pub use author::Author;
 pub use change::{Change, ChangeType, FieldChange, describe};
 pub use frame::{Batch, Block, Damaged, Head, LENGTH_BYTES, Record, head_length, open_index, open_values};
+pub use listing::{Entry, Listing, PATH, State, Subject, is_only_status};
 
 use apiserver_objects_core::tree;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::borrow::Cow;
 use std::time::Duration;
@@ -26,7 +30,7 @@ const SEGMENTS: u32 = 16;
 const MAX_SEGMENT_BYTES: u64 = 64 << 20;
 
 /// A revision of the store, and when an API server learned of it.
-#[derive(Clone, Copy, PartialEq, Eq, Serialize, prost::Message)]
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize, prost::Message)]
 pub struct Moment {
     #[prost(int64, tag = "1")]
     pub revision: i64,

@@ -65,6 +65,9 @@ pub struct Problem {
     /// Another object that shows more, such as one of the pods.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub see: Option<Reference>,
+    /// The first objects that `about` depends on. A change to one of them may have caused the problem.
+    #[serde(rename = "dependsOn", skip_serializing_if = "Vec::is_empty")]
+    pub depends_on: Vec<Reference>,
     /// The first objects whose problems follow from this one.
     pub affects: Vec<Reference>,
     /// The number of all such objects.

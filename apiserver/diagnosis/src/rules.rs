@@ -25,14 +25,17 @@ pub(crate) use service::unreachable_pods;
 use crate::context::{Context, controller_of, has_ended, holds, is_deleted, metadata, workload_of};
 use crate::finding::Finding;
 use crate::kind::{self, Kind};
+use crate::references::needs;
 use crate::report::{Reference, Severity};
 use kubeview::View;
 use kubeview::apps_v1::ReplicaSet;
 use kubeview::core_v1::Pod;
 use serde_json::Value;
+use std::collections::BTreeSet;
 
 /// Lists the rules whose findings about an object are intended.
 const IGNORE_ANNOTATION: &str = "trireme.io/ignore-problems";
+const MAX_DEPENDENCIES: usize = 20;
 
 /// Returns what is wrong with an object. If it is the subject of the question, that includes a failure that its owner
 /// has got over.
@@ -64,7 +67,20 @@ pub fn examine(context: &Context<'_>, object: &Value, is_subject: bool) -> Vec<F
     let is_outage = own.kind() == kind::POD
         && !(is_deleted(object) || has_ended(object) || holds(object, "Ready"))
         && owner.as_ref().is_some_and(workload::is_down);
-    for Finding { problem, .. } in &mut found {
+    let needed = needs(owner.as_ref().unwrap_or(object)).0;
+    for Finding {
+        problem, suspects, ..
+    } in &mut found
+    {
+        let others = suspects
+            .iter()
+            .chain(needed.keys())
+            .filter(|other| **other != about && other.kind() != kind::POD);
+        problem.depends_on = BTreeSet::from_iter(others)
+            .into_iter()
+            .take(MAX_DEPENDENCIES)
+            .cloned()
+            .collect();
         if is_outage {
             problem.severity = Severity::Failing;
         }

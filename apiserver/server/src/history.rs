@@ -1,16 +1,19 @@
 //! Keeps the history of objects on this server's disk, for longer than the store does.
 //!
 //! Each server records for itself what the writes in the store replaced (`recorder`), appends that to its files
-//! (`journal`), and searches them for requests (`reader`). Nothing is written to the store. The rules and the format are in
-//! [`apiserver_core::history`], and the requests in `verbs::past`.
+//! (`journal`), and searches them for requests (`reader`). The rules and the format are in [`apiserver_core::history`].
+//! `verbs::past` serves the past of one resource, and `listing` the changes of all.
 
 mod journal;
+mod listing;
 mod reader;
 mod recorder;
+mod search;
 mod shares;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use listing::{is_asked, list_changes};
 pub(crate) use reader::{Located, Reader};
 pub(crate) use recorder::{is_recorded, record};
 pub(crate) use shares::OMITTED;
@@ -24,7 +27,7 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use support::Env;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 
 /// The maximum number of searches at a time. Each takes a thread.
 const SEARCHES: usize = 2;
@@ -59,6 +62,8 @@ pub(crate) struct History {
     shares: Mutex<Shares>,
     figures: Mutex<Figures>,
     searches: Arc<Semaphore>,
+    /// The last revision that has been added to the pending records.
+    reached: watch::Sender<i64>,
 }
 
 #[derive(Default, Clone, Copy)]
@@ -80,6 +85,7 @@ impl History {
             shares: Mutex::default(),
             figures: Mutex::default(),
             searches: Arc::new(Semaphore::new(SEARCHES)),
+            reached: watch::Sender::new(0),
         }
     }
 

@@ -90,6 +90,7 @@ impl Writer {
         Guard {
             revision,
             term: self.term.as_deref(),
+            author: (self.subresource != "status").then_some((&self.user.username, &self.manager)),
         }
     }
 

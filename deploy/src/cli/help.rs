@@ -9,7 +9,7 @@ pub(super) const GROUPS: [(&str, &[&str]); 6] = [
         "up", "start", "stop", "pause", "unpause", "delete", "profile", "config", "node", "logs", "ssh", "cp", "mount", "ip",
         "kubectl", "update-context", "snapshot", "fault", "chaos",
     ]),
-    ("Any cluster", &["status", "why", "dashboard", "service", "image", "addons"]),
+    ("Any cluster", &["status", "why", "history", "undo", "dashboard", "service", "image", "addons"]),
     ("Machines", &["init", "join", "leave", "token", "doctor"]),
     ("Maintenance", &["upgrade", "backup", "restore", "keys", "import", "export", "debug"]),
     ("Components", &[

@@ -1,6 +1,6 @@
 //! Finds out what it can without the API server's diagnosis.
 
-use super::subject::Subject;
+use crate::subject::Subject;
 use diagnosis_core::{Gap, Report};
 use trireme_machines::access::Access;
 use trireme_machines::diagnosis::{self, Error};

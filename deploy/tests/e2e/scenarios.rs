@@ -6,13 +6,14 @@ use crate::daily_work::client_libraries;
 use crate::images::{BUSYBOX, Image};
 use crate::registry::addon;
 use crate::world::World;
-use crate::{devices, operator, workloads};
+use crate::{devices, operator, undo, workloads};
 use std::thread;
 
 type Scenario = (&'static str, fn(&World));
 
-const SCENARIOS: [Scenario; 8] = [
+const SCENARIOS: [Scenario; 9] = [
     ("cron", workloads::a_cron_job_runs),
+    ("undo", undo::a_deleted_namespace_serves_again),
     ("autoscaling", workloads::replicas_follow_load),
     ("network", workloads::services_and_policies_take_effect),
     (

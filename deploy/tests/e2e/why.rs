@@ -30,6 +30,7 @@ pub fn explains_broken_workloads(world: &World) {
         "exited with code 3",
         "| starting version 2.4",
         "remedy:",
+        "created deployment/orders",
     ];
     says(world, "why deploy/orders -n shop", 4, &crash);
     says(world, "why deployment web -n shop", 0, &["no problems"]);

@@ -1,5 +1,6 @@
-// What changed in an object, when, and by which field manager. It works for deleted objects too.
+// What changed in an object, when, and by whom. It works for deleted objects too.
 
+import type { ComponentChildren } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { changesOf, headline, type Change, type Changes } from "../history";
 import { at, dateTime } from "../time";
@@ -39,7 +40,7 @@ export function ChangeList({ path, name, version }: { path: string; name: string
       </label>
       <ol>
         {shown.map((change) => (
-          <Entry key={change.revision} change={change} withStatus={withStatus} />
+          <ChangeEntry key={change.revision} change={change} withStatus={withStatus} />
         ))}
       </ol>
       {before !== undefined && (
@@ -58,7 +59,8 @@ export function ChangeList({ path, name, version }: { path: string; name: string
   );
 }
 
-function Entry({ change, withStatus }: { change: Change; withStatus: boolean }) {
+/** `children` follow the headline. */
+export function ChangeEntry({ change, withStatus, children }: { change: Change; withStatus: boolean; children?: ComponentChildren }) {
   // A deleted object is shown as it was last.
   const revision = change.type === "Deleted" ? change.revision - 1 : change.revision;
   const fields = change.fields.filter(({ path }) => withStatus || !/^status\b/.test(path));
@@ -68,7 +70,7 @@ function Entry({ change, withStatus }: { change: Change; withStatus: boolean }) 
         <button type="button" title="Show the cluster at this moment" onClick={() => (at.value = { revision, time: change.time })}>
           {dateTime(change.time)}
         </button>{" "}
-        <b>{headline(change)}</b>
+        <b>{headline(change)}</b> {children}
       </p>
       {fields.map(({ path, before, after }) => (
         <p key={path} class="field">

@@ -5,6 +5,8 @@ import type { ApiError } from "../api/client";
 import { connected, useFeed } from "../api/feeds";
 import { followLeases, leaderChanges } from "../activity";
 import { EVENTS, LEASES } from "../api/paths";
+import { usePolled } from "../api/polling";
+import { listChanges } from "../history";
 import { Marks, TONES } from "../marks";
 import { namespace } from "../settings";
 import { at, backToNow, clock, clockTime, dateTime, dayAndTime, duration, findOldest, goTo, oldest } from "../time";
@@ -13,6 +15,8 @@ import { at, backToNow, clock, clockTime, dateTime, dayAndTime, duration, findOl
 const LOOK_AGAIN_MS = 60_000;
 /** When that failed. */
 const RETRY_MS = 3000;
+/** The marks show so many of the latest changes. */
+const MOST_CHANGES = 1000;
 const STEP_MS = 1000;
 /** The handle has to rest this long. */
 const SETTLE_MS = 180;
@@ -53,6 +57,9 @@ export function Timeline() {
   const [marks] = useState(() => new Marks());
   marks.follow(events);
   for (const change of leaderChanges.value) marks.add(change);
+  // Events expire after an hour. Changes reach as far back as the strip.
+  const changed = usePolled(() => listChanges({ namespace: namespace.value, limit: MOST_CHANGES }), LOOK_AGAIN_MS, namespace.value);
+  for (const { time } of changed.value?.changes ?? []) marks.add({ time, tone: "normal" });
   if (!start) {
     return (
       <footer class="timeline">
@@ -103,6 +110,15 @@ export function Timeline() {
           onInput={(event) => take(Number(event.currentTarget.value))}
         />
       </div>
+      <input
+        class="typed-time"
+        type="datetime-local"
+        step={1}
+        aria-label="Go to a time"
+        title="Type a time, and press Enter"
+        onFocus={({ currentTarget }) => (currentTarget.value ||= localText(shown))}
+        onKeyDown={({ key, currentTarget }) => key === "Enter" && currentTarget.value && take(Math.max(start, new Date(currentTarget.value).getTime()))}
+      />
       {at.value || held ? (
         <button type="button" class="now past" onClick={backToNow} title="Back to now (Escape)">
           <b>{dayAndTime(shown)}</b> {duration(now - shown)} ago · back to now
@@ -112,6 +128,11 @@ export function Timeline() {
       )}
     </footer>
   );
+}
+
+/** The value of a `datetime-local` field. */
+function localText(time: number): string {
+  return new Date(time - new Date(time).getTimezoneOffset() * 60_000).toISOString().slice(0, 19);
 }
 
 function Now() {

@@ -1,7 +1,7 @@
 //! Describes one write to an object: which fields changed, and which field manager changed them.
 
-use super::Moment;
-use serde::Serialize;
+use super::{Author, Moment};
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,19 +18,22 @@ const DERIVED: [&str; 4] = [
 /// The items of a list are compared by the first of these fields that identifies each of them.
 const ITEM_KEYS: [&str; 2] = ["name", "type"];
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ChangeType {
     Created,
     Updated,
     Deleted,
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Change {
     #[serde(flatten)]
     pub at: Moment,
     pub r#type: ChangeType,
+    /// Empty if the write had no [`Author`].
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub user: String,
     /// Empty if the managed fields don't tell, as for a deletion or for a write that only removes fields.
     pub managers: BTreeSet<String>,
     pub only_status: bool,
@@ -39,7 +42,7 @@ pub struct Change {
 }
 
 /// A changed field. Its values are JSON, and long ones are cut.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct FieldChange {
     pub path: String,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -56,6 +59,7 @@ pub fn describe(at: Moment, before: Option<&Value>, after: Option<&Value>) -> Ch
     let mut change = Change {
         at,
         r#type: ChangeType::Deleted,
+        user: String::new(),
         managers: BTreeSet::new(),
         only_status: false,
         fields: Vec::new(),
@@ -93,6 +97,18 @@ fn manager(entry: &Value) -> &str {
 }
 
 impl Change {
+    /// Names the author, who is known for certain, in place of what the managed fields suggest.
+    #[must_use]
+    pub fn by(mut self, author: Option<Author>) -> Self {
+        if let Some(Author { user, manager }) = author {
+            self.user = user;
+            if !manager.is_empty() {
+                self.managers = BTreeSet::from([manager]);
+            }
+        }
+        self
+    }
+
     fn compare(&mut self, path: &str, before: Option<&Value>, after: Option<&Value>, owners: &[Owner<'_>]) {
         if before == after || DERIVED.contains(&path) {
             return;

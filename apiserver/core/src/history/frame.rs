@@ -7,7 +7,7 @@
 //! The head, each index and each block's values are pieces: a CRC-32C, and LZ4 data. Heads and indexes are protobuf. A
 //! block holds records of one resource, so a reader skips other resources, and unpacks only the values that it needs.
 
-use super::Moment;
+use super::{Author, Moment};
 use prost::Message as _;
 use std::collections::BTreeMap;
 
@@ -61,6 +61,11 @@ pub struct Record {
     start: u64,
     #[prost(uint64, tag = "6")]
     end: u64,
+    #[prost(message, optional, tag = "7")]
+    pub author: Option<Author>,
+    /// Whether the write is known to have changed only the status. A search skips it without reading values.
+    #[prost(bool, tag = "8")]
+    pub only_status: bool,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -113,11 +118,17 @@ pub struct Batch {
 
 impl Batch {
     /// Adds a write to the key `key` below `directory`. `replaced` is the earlier value with its revision.
-    pub fn record(&mut self, directory: &str, key: &str, at: Moment, replaced: Option<(i64, &[u8])>) {
-        let blocks = match self.blocks.get_mut(directory) {
-            Some(blocks) => blocks,
-            None => self.blocks.entry(directory.to_owned()).or_default(),
-        };
+    pub fn record(
+        &mut self,
+        directory: &str,
+        key: &str,
+        at: Moment,
+        replaced: Option<(i64, &[u8])>,
+    ) -> &mut Record {
+        if !self.blocks.contains_key(directory) {
+            self.blocks.insert(directory.to_owned(), Vec::new());
+        }
+        let blocks = self.blocks.get_mut(directory).expect("the directory was added");
         if blocks
             .last()
             .is_none_or(|(_, values)| values.len() >= BLOCK_BYTES)
@@ -135,8 +146,11 @@ impl Batch {
             replaced,
             start,
             end: values.len() as u64,
+            author: None,
+            only_status: false,
         });
         self.bytes += size_of::<Record>() + key.len() + value.len();
+        index.records.last_mut().expect("a record was added")
     }
 
     /// Notes that all writes up to `moment` have been added.

@@ -13,7 +13,7 @@ use crate::faults::Faults;
 use crate::flow_control::{FlowController, Seat};
 use crate::health::{Health, is_health_check};
 use crate::heartbeats::Heartbeats;
-use crate::history::History;
+use crate::history::{self, History};
 use crate::http::{
     Compressible, Handler, Peer, Response, bytes_response, compress, read_body, text_response,
 };
@@ -292,6 +292,13 @@ impl HandlerChain {
                 record.decided(None);
             }
             return within(timeout, Box::pin(self.diagnosis.respond(state, &user, query))).await;
+        }
+        if history::is_asked(&info, &user) {
+            if let Some(record) = &mut request_state.record {
+                record.decided(None);
+            }
+            let listing = history::list_changes(state, self.history.as_ref(), &user, query);
+            return within(timeout, Box::pin(listing)).await;
         }
         let authorized = authorize(state, &user, &info, selectors(&info, query)).await;
         if let Some(record) = &mut request_state.record {

@@ -20,6 +20,7 @@ pub(crate) struct Reader {
 }
 
 /// A record, and where the values of its block are.
+#[derive(Clone)]
 pub(crate) struct Located {
     pub record: Record,
     values: Place,
@@ -125,6 +126,16 @@ impl Reader {
         revision: i64,
         mut visit: impl FnMut(Located),
     ) -> Result<(), HistoryError> {
+        self.scan_all(|other| other == directory, revision, |_, write| visit(write))
+    }
+
+    /// Visits the writes after `revision` to the wanted resources. Those to one resource come oldest first.
+    pub(super) fn scan_all(
+        &self,
+        is_wanted: impl Fn(&str) -> bool,
+        revision: i64,
+        mut visit: impl FnMut(&str, Located),
+    ) -> Result<(), HistoryError> {
         for (index, segment) in self.segments.iter().enumerate() {
             let end = self.segments.get(index + 1).map_or(self.end, |next| next.start);
             if end.revision <= revision {
@@ -138,10 +149,10 @@ impl Reader {
                         offset: offset + block.index_bytes,
                         bytes: block.values_bytes,
                     };
-                    if block.directory == directory && frames.reached.revision > revision {
+                    if frames.reached.revision > revision && is_wanted(&block.directory) {
                         let records = open_index(&frames.read(offset, block.index_bytes)?)?;
                         let later = records.into_iter().filter(|record| record.revision > revision);
-                        later.for_each(|record| visit(Located { record, values }));
+                        later.for_each(|record| visit(&block.directory, Located { record, values }));
                     }
                     offset = values.offset + values.bytes;
                 }

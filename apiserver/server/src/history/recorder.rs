@@ -4,12 +4,12 @@
 //! the store sends no progress notifications.
 
 use super::journal::{Journal, erase};
-use super::{History, HistoryError, blocking};
+use super::{History, HistoryError, OMITTED, blocking};
 use crate::cache::prefix_end;
 use crate::ledger::account_of;
-use crate::store::layout::{REGISTRY, split_key};
+use crate::store::layout::{AUTHOR, EVENTS, LEASES, REGISTRY, split_key};
 use crate::store::{Replacement, StoreClient, StoreError, StoreWatch};
-use apiserver_core::history::{Batch, Moment, without_secret_copies};
+use apiserver_core::history::{Author, Batch, Moment, is_only_status, without_secret_copies};
 use k8s_openapi::api::coordination::v1::Lease;
 use sha2::{Digest as _, Sha256};
 use std::convert::Infallible;
@@ -22,7 +22,6 @@ use tokio::time::Instant;
 
 /// Changes with the format of the files, so that a release drops the files that it can't read.
 const FORMAT: u32 = 1;
-const LEASES: &str = "/registry/coordination.k8s.io/leases/";
 /// The pending records are written at this interval, or when they have this size.
 const FLUSH_INTERVAL: Duration = Duration::from_secs(10);
 const FLUSH_BYTES: usize = 1 << 20;
@@ -39,8 +38,8 @@ enum Interruption {
     Rewind,
 }
 
-/// Whether the objects below a resource's key prefix have a history. The files aren't encrypted, so nothing that the
-/// store encrypts has one.
+/// Whether the objects below a resource's key prefix have their values in the history. The files aren't encrypted, so
+/// of what the store encrypts they hold only the keys, which the store doesn't encrypt either.
 pub(crate) fn is_recorded(store: &StoreClient, directory: &str) -> bool {
     directory != LEASES && !store.codec().is_confidential(directory)
 }
@@ -51,6 +50,7 @@ pub(crate) async fn record(history: &Arc<History>, store: &StoreClient) {
         drop_all(history).await;
         return std::future::pending().await;
     }
+    store.note_authors();
     let random = history.env.random.clone();
     let mut backoff = Backoff::new(Duration::from_millis(100), FLUSH_INTERVAL, random);
     let mut rewinds = store.rewinds();
@@ -136,6 +136,7 @@ async fn follow(
     if store.cluster() != cluster {
         return Err(StoreError::Compacted.into());
     }
+    history.reached.send_replace(reached.revision);
     let mut flush_at = Instant::now() + FLUSH_INTERVAL;
     loop {
         if rewinds.borrow_and_update().has_changed() {
@@ -143,6 +144,7 @@ async fn follow(
         }
         if let Ok(writes) = tokio::time::timeout_at(flush_at, watch.next_replacements(store)).await {
             reached = add(history, store, &writes?, reached, present);
+            history.reached.send_replace(reached.revision);
         }
         if history.settings.retention.is_ahead(reached, history.now()) {
             return Err(Interruption::Clock);
@@ -176,19 +178,21 @@ fn add(
             revision: write.revision,
             time: time.map_or(at.time, |time| time.min(now).max(at.time)),
         };
-        if let Some((directory, key)) = key.filter(|(directory, _)| is_recorded(store, directory)) {
-            match &write.previous {
-                Some((revision, value)) => {
-                    let value = history.shares.lock().charge(account_of(directory, key), value);
-                    batch.record(
-                        directory,
-                        key,
-                        at,
-                        Some((*revision, &without_secret_copies(value))),
-                    );
-                }
-                None => batch.record(directory, key, at, None),
-            }
+        if let Some((directory, key)) = key.filter(|(directory, _)| *directory != LEASES) {
+            let has_values = is_recorded(store, directory);
+            let replaced = write.previous.as_ref().map(|(revision, value)| {
+                let kept = match has_values {
+                    true => history.shares.lock().charge(account_of(directory, key), value),
+                    false => OMITTED,
+                };
+                (*revision, without_secret_copies(kept))
+            });
+            let replaced = replaced.as_ref().map(|(revision, value)| (*revision, &**value));
+            let record = batch.record(directory, key, at, replaced);
+            record.author = author_of(write, writes.get(index + 1));
+            record.only_status = record.author.is_none()
+                && directory != EVENTS
+                && (write.previous.as_ref()).is_some_and(|(_, before)| is_only_status(before, &write.value));
         }
         if writes
             .get(index + 1)
@@ -198,6 +202,12 @@ fn add(
         }
     }
     at
+}
+
+/// The note with the author follows its write, in the same revision.
+fn author_of(write: &Replacement, next: Option<&Replacement>) -> Option<Author> {
+    let note = next.filter(|next| next.revision == write.revision && next.key == AUTHOR.as_bytes())?;
+    serde_json::from_slice(&note.value).ok()
 }
 
 fn renewal(lease: &[u8]) -> Option<i64> {

@@ -16,7 +16,7 @@ use proto::etcdserverpb::{
 };
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 use support::traces::{self, Span};
 use support::{Env, InjectedBug};
@@ -54,6 +54,8 @@ pub(crate) struct StoreClient {
     /// The known compaction revision. The history before it is gone.
     compacted: AtomicI64,
     pub(super) injected_bug: InjectedBug,
+    /// Whether writes name their authors. Only a history has a use for that.
+    pub(super) notes_authors: AtomicBool,
 }
 
 impl StoreClient {
@@ -65,6 +67,7 @@ impl StoreClient {
             progress: OnceCell::new(),
             compacted: AtomicI64::new(0),
             injected_bug: env.injected_bug,
+            notes_authors: AtomicBool::new(false),
         }
     }
 

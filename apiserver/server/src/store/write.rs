@@ -43,11 +43,17 @@ pub(crate) struct Guard<'a> {
     pub revision: i64,
     /// The store key of a Lease, and the term that the Lease must still have.
     pub term: Option<&'a (String, Fence)>,
+    /// The user and the field manager, for the history.
+    pub author: Option<(&'a str, &'a str)>,
 }
 
 impl From<i64> for Guard<'_> {
     fn from(revision: i64) -> Self {
-        Self { revision, term: None }
+        Self {
+            revision,
+            term: None,
+            author: None,
+        }
     }
 }
 
@@ -79,7 +85,7 @@ impl StoreClient {
         if guard.revision == 0 && !self.injected_bug.is(Bug::UnknownWriteRepeated) {
             return Box::pin(self.create(request, key, value, guard)).await;
         }
-        let result = self.txn(request, guard, RetryPolicy::Always, None).await?;
+        let result = self.txn(key, request, guard, RetryPolicy::Always, None).await?;
         self.outcome(result, key, guard, Some(value)).await
     }
 
@@ -93,7 +99,9 @@ impl StoreClient {
         // The outcome of a lost creation can only be determined if the store supports progress requests, because only a
         // progress notification proves that the key's history has no further event.
         if !self.knows_progress() || !self.can_fence() {
-            let result = self.txn(request, guard, RetryPolicy::NeverButWait, None).await?;
+            let result = self
+                .txn(key, request, guard, RetryPolicy::NeverButWait, None)
+                .await?;
             return self.outcome(result, key, guard, Some(value)).await;
         }
         for _ in 0..CREATION_ATTEMPTS {
@@ -105,6 +113,7 @@ impl StoreClient {
             };
             let result = self
                 .txn(
+                    key,
                     request.clone(),
                     guard,
                     RetryPolicy::Never,
@@ -131,7 +140,7 @@ impl StoreClient {
             ..Default::default()
         };
         let request = guarded(key, guard.revision, Op::RequestDeleteRange(delete));
-        let result = self.txn(request, guard, RetryPolicy::Always, None).await?;
+        let result = self.txn(key, request, guard, RetryPolicy::Always, None).await?;
         self.outcome(result, key, guard, None).await
     }
 
@@ -173,6 +182,7 @@ impl StoreClient {
     /// `not_revoked`, and `revocable` receives the revision that the last attempt passed to it.
     async fn txn(
         &self,
+        key: &str,
         mut request: TxnRequest,
         guard: Guard<'_>,
         repeat: RetryPolicy,
@@ -185,6 +195,7 @@ impl StoreClient {
             .failure
             .extend(revocable.is_some().then(|| read_of(identity::KEY)));
         let (mut in_doubt, mut has_reidentified) = (false, false);
+        request.success.extend(self.note_of(key, guard));
         loop {
             let seen = self.endpoints.identity().await.ok();
             let since = revocable.as_deref_mut().map(|since| {
@@ -202,6 +213,11 @@ impl StoreClient {
                 async move { kv(channel).txn(request).await }
             });
             let written = traced("etcdserverpb.KV/Txn", Box::pin(write)).await;
+            // A full store still takes a deletion, but not together with a note.
+            if matches!(written, Err(StoreError::Full | StoreError::TooLarge)) && request.success.len() > 1 {
+                request.success.truncate(1);
+                continue;
+            }
             let (response, was_repeated) = written.map_err(|error| error.after_doubt(in_doubt))?;
             self.connectivity().confirmed();
             in_doubt |= was_repeated;

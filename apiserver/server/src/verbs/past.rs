@@ -12,7 +12,7 @@ use crate::state::State;
 use crate::store::{Pager, read_object};
 use apiserver_core::authorization::node_name_of;
 use apiserver_core::continue_token::ContinueToken;
-use apiserver_core::history::{Change, Moment, describe, without_secret_copies};
+use apiserver_core::history::{Author, Change, Moment, describe, without_secret_copies};
 use apiserver_core::options::ListOptions;
 use apiserver_core::request_info::query_value;
 use apiserver_core::{ApiError, Reason, Resource};
@@ -284,10 +284,11 @@ impl<'a> Past<'a> {
             reader.load(writes.into(), |record, value| {
                 has_gap |= value == OMITTED;
                 story.continues_with((record.replaced != 0).then_some(value));
-                story.write = Some(Moment {
+                let at = Moment {
                     revision: record.revision,
                     time: record.time,
-                });
+                };
+                story.write = Some((at, record.author));
             })?;
             if has_gap {
                 return Err(HistoryError::Omitted);
@@ -309,14 +310,14 @@ struct Story {
     changes: Vec<Change>,
     /// The last value, and the write that replaced it.
     value: Option<Value>,
-    write: Option<Moment>,
+    write: Option<(Moment, Option<Author>)>,
 }
 
 impl Story {
     fn continues_with(&mut self, stored: Option<&[u8]>) {
         let value = stored.map(|stored| read_object(stored).unwrap_or_else(|_| json!({})));
         let before = std::mem::replace(&mut self.value, value);
-        let change = |at| describe(at, before.as_ref(), self.value.as_ref());
+        let change = |(at, author)| describe(at, before.as_ref(), self.value.as_ref()).by(author);
         self.changes.extend(self.write.take().map(change));
     }
 }

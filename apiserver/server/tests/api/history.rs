@@ -72,6 +72,73 @@ async fn values(client: &Client, query: &str) -> Vec<String> {
     }
 }
 
+/// Lists in pages of two, and returns a line for each change.
+async fn listed(client: &Client, query: &str) -> Vec<String> {
+    let (mut lines, mut before) = (Vec::new(), i64::MAX);
+    loop {
+        let (code, page) = client
+            .get(&format!("/history?limit=2&before={before}&{query}"))
+            .await;
+        assert_eq!(code, 200, "{page}");
+        for change in page["changes"].as_array().expect("changes") {
+            let words = ["type", "kind", "name"].map(|field| change[field].as_str().unwrap_or_default());
+            lines.push(words.join(" "));
+        }
+        match page["before"].as_i64() {
+            Some(next) => before = next,
+            None => return lines,
+        }
+    }
+}
+
+async fn changes_are_listed_for_those_who_may_read_them(cluster: &Cluster, admin: &Client) {
+    let maps = [
+        "Created ConfigMap new",
+        "Deleted ConfigMap deleted",
+        "Updated ConfigMap changed",
+        "Created ConfigMap same",
+        "Created ConfigMap deleted",
+        "Created ConfigMap changed",
+    ];
+    assert_eq!(listed(admin, "namespace=default&resource=configmaps").await, maps);
+    assert_eq!(
+        listed(admin, "name=hush").await,
+        ["Deleted Secret hush", "Created Secret hush"]
+    );
+
+    let carol = cluster.client_to(0, Some(&cluster.issue("carol", "guests", Usage::Client)));
+    let (_, page) = carol.get("/history?namespace=default&name=hush&limit=1").await;
+    assert_eq!((&page["changes"], &page["before"]), (&json!([]), &Value::Null));
+    assert!(
+        page["forbidden"]
+            .as_array()
+            .expect("a list")
+            .contains(&json!("secrets"))
+    );
+
+    let rbac = "/apis/rbac.authorization.k8s.io/v1/namespaces/default";
+    let rule = json!({"apiGroups": [""], "resources": ["configmaps"], "verbs": ["list", "delete"]});
+    admin
+        .create(
+            &format!("{rbac}/roles"),
+            json!({"metadata": {"name": "maps"}, "rules": [rule]}),
+        )
+        .await;
+    let binding = json!({"metadata": {"name": "maps"}, "roleRef": {"kind": "Role", "name": "maps"}, "subjects": [{"kind": "User", "name": "carol"}]});
+    admin.create(&format!("{rbac}/rolebindings"), binding).await;
+    until("the binding counts", async || carol.get(MAPS).await.0 == 200).await;
+    assert_eq!(listed(&carol, "").await, maps);
+    assert_eq!(
+        carol
+            .json(Method::DELETE, &format!("{MAPS}/same"), &json!({}))
+            .await
+            .0,
+        200
+    );
+    assert_eq!(listed(admin, "user=carol").await, ["Deleted ConfigMap same"]);
+    assert_eq!(admin.get("/history?since=yesterday").await.0, 400);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn the_past_outlives_compaction_and_a_restart_but_secrets_do_not() {
     let mut cluster = Cluster::without_server().await;
@@ -149,6 +216,8 @@ async fn the_past_outlives_compaction_and_a_restart_but_secrets_do_not() {
     for path in [changes_of("deleted"), format!("{MAPS}?history=objects&{exact}")] {
         assert_eq!(stranger.get(&path).await.0, 403);
     }
+
+    changes_are_listed_for_those_who_may_read_them(&cluster, &client).await;
 
     // Once ConfigMaps are encrypted, the history with their plain values goes.
     let configuration = "{apiVersion: apiserver.config.k8s.io/v1, kind: EncryptionConfiguration, resources: \

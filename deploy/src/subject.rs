@@ -1,4 +1,4 @@
-//! What `trireme why` is asked about, with kinds named as for kubectl.
+//! What `why`, `history` and `undo` are asked about, with kinds named as for kubectl.
 
 use serde_json::Value;
 use std::fmt;
@@ -11,10 +11,10 @@ const DISCOVERY: &str =
 #[derive(Debug, Default)]
 pub struct Subject {
     pub namespace: String,
-    group: String,
+    pub group: String,
     /// What the user has typed, until [`Subject::discover`] replaces it with the plural.
-    resource: String,
-    name: String,
+    pub resource: String,
+    pub name: String,
 }
 
 impl Subject {
@@ -46,17 +46,11 @@ impl Subject {
         if self.resource.is_empty() {
             return Ok(());
         }
-        let mut groups = Vec::new();
-        for path in ["/api", "/apis"] {
-            let text = diagnosis::get(client, path, DISCOVERY).await?;
-            let document: Value = serde_json::from_str(&text).map_err(|_| Error::Unsupported)?;
-            groups.extend_from_slice(document["items"].as_array().ok_or(Error::Unsupported)?);
-        }
-        self.resolve(&groups)
+        self.resolve(&groups(client).await?)
     }
 
     /// As in kubectl, a full name wins over a short one, and an earlier group over a later one.
-    fn resolve(&mut self, groups: &[Value]) -> Result<(), Error> {
+    pub fn resolve(&mut self, groups: &[Value]) -> Result<(), Error> {
         let (word, suffix) = self.resource.split_once('.').unwrap_or((&self.resource, ""));
         let mut candidates = Vec::new();
         for group in groups {
@@ -125,6 +119,17 @@ impl fmt::Display for Subject {
     }
 }
 
+/// Returns the API groups that the server has, in the aggregated form of discovery.
+pub async fn groups(client: &kube::Client) -> Result<Vec<Value>, Error> {
+    let mut groups = Vec::new();
+    for path in ["/api", "/apis"] {
+        let text = diagnosis::get(client, path, DISCOVERY).await?;
+        let document: Value = serde_json::from_str(&text).map_err(|_| Error::Unsupported)?;
+        groups.extend_from_slice(document["items"].as_array().ok_or(Error::Unsupported)?);
+    }
+    Ok(groups)
+}
+
 /// Percent-encodes a path segment or the value of a parameter.
 pub fn escaped(text: &str) -> String {
     let escape = |byte: u8| match byte {
@@ -134,11 +139,11 @@ pub fn escaped(text: &str) -> String {
     text.bytes().map(escape).collect()
 }
 
-fn text(value: &Value) -> &str {
+pub fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
-fn items(value: &Value) -> impl Iterator<Item = &Value> {
+pub fn items(value: &Value) -> impl Iterator<Item = &Value> {
     value.as_array().into_iter().flatten()
 }
 

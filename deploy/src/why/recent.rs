@@ -1,0 +1,98 @@
+//! What changed last in the objects that a problem is about.
+
+use crate::history::requests::{self, Query};
+use crate::history::words;
+use apiserver_core::history::Entry;
+use diagnosis_core::{Problem, Reference};
+use jiff::{SignedDuration, Timestamp};
+use std::collections::{BTreeMap, BTreeSet};
+
+const REACH: SignedDuration = SignedDuration::from_hours(24);
+/// The changes of so many problems are read, and so many are shown for each.
+const MOST_PROBLEMS: usize = 20;
+const MOST_SHOWN: usize = 3;
+const MOST_READ: usize = 200;
+
+fn involved(problem: &Problem) -> impl Iterator<Item = &Reference> {
+    problem.about.iter().chain(&problem.depends_on)
+}
+
+/// Returns the changes newest first. A diagnosis is complete without them, so a server that has no history adds none.
+pub async fn changes(client: &kube::Client, problems: &[Problem]) -> Vec<Entry> {
+    let mut names: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+    for object in problems.iter().take(MOST_PROBLEMS).flat_map(involved) {
+        names.entry(&object.namespace).or_default().insert(&object.name);
+    }
+    let mut changes = BTreeMap::new();
+    for (namespace, names) in names {
+        let query = Query {
+            since: Some(Timestamp::now() - REACH),
+            namespace: namespace.to_owned(),
+            name: Vec::from_iter(names).join("/"),
+            ..Query::default()
+        };
+        if let Ok(listing) = requests::changes(client, &query, MOST_READ).await {
+            changes.extend(
+                listing
+                    .changes
+                    .into_iter()
+                    .map(|entry| (entry.change.at.revision, entry)),
+            );
+        }
+    }
+    changes.into_values().rev().collect()
+}
+
+/// Returns the lines below a problem's details.
+pub fn lines(problem: &Problem, changes: &[Entry], now: Timestamp) -> Vec<String> {
+    let is_involved = |Entry { subject, .. }: &&Entry| {
+        involved(problem).any(|object| {
+            object.kind == subject.kind
+                && object.namespace == subject.namespace
+                && object.name == subject.name
+        })
+    };
+    let mut label = "changed:";
+    let line = |entry: &Entry| {
+        let age = words::age(now.as_millisecond() - entry.change.at.time);
+        format!(
+            "  {:<9} {age} ago, {}",
+            std::mem::take(&mut label),
+            words::sentence(entry)
+        )
+    };
+    changes
+        .iter()
+        .filter(is_involved)
+        .take(MOST_SHOWN)
+        .map(line)
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Timestamp, lines};
+    use serde_json::json;
+
+    #[test]
+    fn a_problem_shows_the_changes_of_its_object_and_of_what_that_needs() {
+        let object = |kind: &str| json!({"kind": kind, "namespace": "shop", "name": "web"});
+        let problem = json!({"about": object("Deployment"), "dependsOn": [object("ConfigMap")]});
+        let changes = ["ConfigMap", "Service"].map(|kind| {
+            let entry = json!({
+                "kind": kind, "namespace": "shop", "name": "web", "revision": 7, "time": 0, "type": "Deleted",
+                "user": "alice", "managers": ["kubectl"], "onlyStatus": false, "fields": [], "omittedFields": 0,
+                "derived": false, "withoutValues": false,
+            });
+            serde_json::from_value(entry).unwrap()
+        });
+        assert_eq!(
+            lines(
+                &serde_json::from_value(problem).unwrap(),
+                &changes,
+                Timestamp::from_second(300).unwrap()
+            ),
+            ["  changed:  5m ago, alice (kubectl) deleted configmap/web [change 7]"]
+        );
+    }
+}
