@@ -6,7 +6,11 @@ use apiserver_core::history::Entry;
 use diagnosis_core::{Problem, Reference};
 use jiff::{SignedDuration, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use tokio::time::{Instant, timeout_at};
 
+/// Without a quorum, the history has no answer, and the diagnosis is needed most.
+const READ_TIMEOUT: Duration = Duration::from_secs(3);
 const REACH: SignedDuration = SignedDuration::from_hours(24);
 /// The changes of so many problems are read, and so many are shown for each.
 const MOST_PROBLEMS: usize = 20;
@@ -24,6 +28,7 @@ pub async fn changes(client: &kube::Client, problems: &[Problem]) -> Vec<Entry> 
         names.entry(&object.namespace).or_default().insert(&object.name);
     }
     let mut changes = BTreeMap::new();
+    let deadline = Instant::now() + READ_TIMEOUT;
     for (namespace, names) in names {
         let query = Query {
             since: Some(Timestamp::now() - REACH),
@@ -31,7 +36,7 @@ pub async fn changes(client: &kube::Client, problems: &[Problem]) -> Vec<Entry> 
             name: Vec::from_iter(names).join("/"),
             ..Query::default()
         };
-        if let Ok(listing) = requests::changes(client, &query, MOST_READ).await {
+        if let Ok(Ok(listing)) = timeout_at(deadline, requests::changes(client, &query, MOST_READ)).await {
             changes.extend(
                 listing
                     .changes
