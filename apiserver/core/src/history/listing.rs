@@ -9,6 +9,12 @@ use std::fmt;
 
 /// The route. `docs/history.md` lists its parameters.
 pub const PATH: &str = "/history";
+const COMPONENT_MANAGERS: [&str; 4] = [
+    "kube-controller-manager",
+    "kube-scheduler",
+    "kube-apiserver",
+    "kubelet",
+];
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Listing {
@@ -136,7 +142,15 @@ impl Entry {
             kind.clone_into(&mut subject.kind);
         }
         let is_program = change.user.is_empty() || change.user.starts_with("system:serviceaccount:");
-        let derived = Author::is_component(&change.user)
+        // A write to a status has no author, but may change annotations, as that of a Deployment's revision does.
+        let is_by_component = match change.user.as_str() {
+            "" => change
+                .managers
+                .iter()
+                .any(|manager| COMPONENT_MANAGERS.contains(&manager.as_str())),
+            user => Author::is_component(user),
+        };
+        let derived = is_by_component
             || before.is_terminating()
             || is_program && (before.has_controller() || after.has_controller())
             || change.user.is_empty()
@@ -229,7 +243,10 @@ mod tests {
     fn what_controllers_write_is_derived() {
         let owned = State::Known(object(json!({"ownerReferences": [{"controller": true}]}), 1, 1));
         let free = State::Known(object(json!({}), 1, 1));
+        let managed = json!({"managedFields": [{"manager": "kube-controller-manager"}]});
+        let managed = State::Known(object(managed, 1, 1));
         for (user, object, derived) in [
+            ("", &managed, true),
             ("alice", &owned, false),
             ("system:serviceaccount:ci:deployer", &free, false),
             ("", &free, false),
