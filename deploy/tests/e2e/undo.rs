@@ -14,7 +14,8 @@ spec:
   versions:
   - {name: v1, served: true, storage: true, schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}}
 ";
-const OAR: &str = "{apiVersion: undo.example.com/v1, kind: Oar, metadata: {name: left}, spec: {length: 4}}";
+const OAR: &str =
+    "---\n{apiVersion: undo.example.com/v1, kind: Oar, metadata: {name: left}, spec: {length: 4}}";
 
 pub fn a_deleted_namespace_serves_again(world: &World) {
     let kubectl = |line: &str| world.kubectl(&Vec::from_iter(line.split(' ')));
@@ -33,7 +34,7 @@ pub fn a_deleted_namespace_serves_again(world: &World) {
     );
     world.apply(
         &format!(
-            "{{apiVersion: v1, kind: ConfigMap, metadata: {{name: of-oar, ownerReferences: [{owner}]}}}}"
+            "---\n{{apiVersion: v1, kind: ConfigMap, metadata: {{name: of-oar, ownerReferences: [{owner}]}}}}"
         ),
         &[],
     );

@@ -9,6 +9,12 @@ use std::fmt;
 
 /// The route. `docs/history.md` lists its parameters.
 pub const PATH: &str = "/history";
+/// The groups and resources whose writes come from the cluster itself, unless they name a user.
+const MADE_BY_CLUSTER: [(&str, &str); 3] = [
+    ("", "pods"),
+    ("", "endpoints"),
+    ("networking.k8s.io", "ipaddresses"),
+];
 const COMPONENT_MANAGERS: [&str; 4] = [
     "kube-controller-manager",
     "kube-scheduler",
@@ -153,9 +159,7 @@ impl Entry {
         let derived = is_by_component
             || before.is_terminating()
             || is_program && (before.has_controller() || after.has_controller())
-            || change.user.is_empty()
-                && subject.group.is_empty()
-                && matches!(&*subject.resource, "pods" | "endpoints");
+            || change.user.is_empty() && MADE_BY_CLUSTER.contains(&(&*subject.group, &*subject.resource));
         Some(Self {
             subject,
             change,
