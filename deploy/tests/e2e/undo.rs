@@ -21,7 +21,7 @@ pub fn a_deleted_namespace_serves_again(world: &World) {
     let kubectl = |line: &str| world.kubectl(&Vec::from_iter(line.split(' ')));
     let trireme = |line: &str| world.trireme(&Vec::from_iter(line.split(' ')));
     let serves = || {
-        let url = world.url("web");
+        let url = trireme("service web -n undo --url").trim().to_owned();
         assert!(wait(|| get(&url).is_ok()), "{url}: {:?}", get(&url));
     };
     world.apply(DEFINITION, &[]);
