@@ -49,11 +49,11 @@ pub fn a_deleted_namespace_serves_again(world: &World) {
     assert!(listed.contains(r#"data.colour: "blue" -> "red""#), "{listed}");
     says(
         world,
-        "undo cm/settings",
+        "undo cm/settings -n undo",
         1,
         &["-  colour: red", "+  colour: blue", "add --yes"],
     );
-    trireme("undo cm/settings --yes");
+    trireme("undo cm/settings -n undo --yes");
 
     let addresses = || kubectl("get service web -o jsonpath={.spec.clusterIP}:{.spec.ports[0].nodePort}");
     let before = addresses();
