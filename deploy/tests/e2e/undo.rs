@@ -14,13 +14,14 @@ spec:
   versions:
   - {name: v1, served: true, storage: true, schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}}
 ";
-const OAR: &str = "{apiVersion: undo.example.com/v1, kind: Oar, metadata: {name: left}, spec: {length: 4}}";
+const OAR: &str =
+    "---\n{apiVersion: undo.example.com/v1, kind: Oar, metadata: {name: left}, spec: {length: 4}}";
 
 pub fn a_deleted_namespace_serves_again(world: &World) {
     let kubectl = |line: &str| world.kubectl(&Vec::from_iter(line.split(' ')));
     let trireme = |line: &str| world.trireme(&Vec::from_iter(line.split(' ')));
     let serves = || {
-        let url = world.url("web");
+        let url = trireme("service web -n undo --url").trim().to_owned();
         assert!(wait(|| get(&url).is_ok()), "{url}: {:?}", get(&url));
     };
     world.apply(DEFINITION, &[]);
@@ -33,7 +34,7 @@ pub fn a_deleted_namespace_serves_again(world: &World) {
     );
     world.apply(
         &format!(
-            "{{apiVersion: v1, kind: ConfigMap, metadata: {{name: of-oar, ownerReferences: [{owner}]}}}}"
+            "---\n{{apiVersion: v1, kind: ConfigMap, metadata: {{name: of-oar, ownerReferences: [{owner}]}}}}"
         ),
         &[],
     );
@@ -48,11 +49,11 @@ pub fn a_deleted_namespace_serves_again(world: &World) {
     assert!(listed.contains(r#"data.colour: "blue" -> "red""#), "{listed}");
     says(
         world,
-        "undo cm/settings",
+        "undo cm/settings -n undo",
         1,
         &["-  colour: red", "+  colour: blue", "add --yes"],
     );
-    trireme("undo cm/settings --yes");
+    trireme("undo cm/settings -n undo --yes");
 
     let addresses = || kubectl("get service web -o jsonpath={.spec.clusterIP}:{.spec.ports[0].nodePort}");
     let before = addresses();
