@@ -288,7 +288,8 @@ impl<'a> Joining<'a> {
             }
             let server = match self.with_present_settings(&server, admin, &store).await? {
                 Some(server) => Server {
-                    protection: (server.protection.clone()).or_hardened(self.machine.runtime.containers.hardened),
+                    protection: (server.protection.clone())
+                        .or_hardened(self.machine.runtime.containers.hardened),
                     ..server
                 },
                 // The servers run an earlier release, so the token has the only settings.
