@@ -1,12 +1,13 @@
 //! `--config FILE`: YAML whose keys are the names of flags, a `KubeletConfiguration`, or a cluster file. The command
 //! line takes precedence.
 
+pub mod cluster;
 mod kubelet;
-pub(crate) mod value;
+mod value;
 
-use crate::cluster_file::ClusterFile;
 use anyhow::Context as _;
 use clap::Command;
+use cluster::ClusterFile;
 use std::ffi::{OsStr, OsString};
 use std::path::PathBuf;
 

@@ -2,7 +2,6 @@
 //! store clients from them.
 
 pub mod api;
-pub mod cluster_file;
 pub mod config_file;
 pub mod configuration;
 pub mod encryption;

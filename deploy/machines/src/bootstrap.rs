@@ -6,6 +6,7 @@ mod call_back;
 pub mod init;
 mod join;
 mod reconfigure;
+mod start;
 
 use crate::access::client_of;
 use crate::cli::{Cluster, Command, CreateToken, Output, Target, TokenCommand};

@@ -10,7 +10,7 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
-use trireme_config::cluster_file::ClusterFile;
+use trireme_config::config_file::cluster::ClusterFile;
 use trireme_config::flags::{
     Agent, AgentPods, AgentRuntime, ApiSettings, ClusterNetwork, ConfigFile, ExternalStore, Location,
     NodeMonitoring, Scheduling, StoreTimers, Tolerations, VirtualIp, duration,

@@ -19,7 +19,7 @@ pub fn save(options: &Save, open: Open) -> Running<'_> {
 
 /// Runs `trireme apply`.
 pub fn apply(options: &crate::cli::operations::Apply, open: Open) -> Running<'_> {
-    Box::pin(crate::desired::apply::run(options, open))
+    Box::pin(crate::convergence::apply::run(options, open))
 }
 
 /// Runs `trireme backup schedule`.

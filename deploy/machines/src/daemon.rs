@@ -7,7 +7,8 @@ pub use nodeagent_server::SmallPages;
 
 use crate::backup::schedule;
 use crate::cli::Output;
-use crate::desired::{self, local::Local};
+use crate::convergence;
+use crate::desired::local::Local;
 use crate::overview::AFTER_REMOVAL;
 use crate::rejoin::rejoin;
 use crate::reset_quorum::reset_quorum;
@@ -39,7 +40,7 @@ pub fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Server(ServerRole::Run(server)) => {
             Local::of_process(&server.keys.pki, machine::Part::Server, &server.file)
         }
-        Command::Agent(agent) => desired::node::local(agent),
+        Command::Agent(agent) => convergence::node::local(agent),
         _ => None,
     };
     // A machine whose disk is full or read-only must still start.
@@ -310,7 +311,7 @@ pub async fn agent(options: Agent, cancel: CancellationToken) -> anyhow::Result<
         let found = cancel.run_until_cancelled(address::follow(&options)).await;
         return found.map_or(Ok(()), |anew| Err(anew.into()));
     }
-    if desired::node::local(&options).is_some() && !server_label::is_on_server(&options) {
+    if convergence::node::local(&options).is_some() && !server_label::is_on_server(&options) {
         namesake::refuse_at_start(&Env::production(), &options).await?;
     }
     let mut config = configuration::agent(&options)?;
@@ -333,7 +334,7 @@ pub async fn agent(options: Agent, cancel: CancellationToken) -> anyhow::Result<
         tokio::select! {
             anew = supervise("background task", || rotation::node::follow(&env, &options)) => anew.into(),
             anew = supervise("background task", || address::follow(&options)) => anew.into(),
-            end = supervise("background task", || desired::node::follow(&env, &options, since)) => end,
+            end = supervise("background task", || convergence::node::follow(&env, &options, since)) => end,
         }
     };
     let mut running = nodeagent_server::run_on_linux(config, env.clone(), stop.clone());

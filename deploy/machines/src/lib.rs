@@ -10,6 +10,7 @@ pub mod bootstrap;
 mod bundle;
 pub mod cli;
 pub mod commands;
+pub mod convergence;
 pub mod daemon;
 pub mod desired;
 pub mod diagnosis;

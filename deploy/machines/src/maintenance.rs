@@ -6,7 +6,7 @@ mod store;
 mod taints;
 
 use crate::backup::schedule;
-use crate::{desired, records, revocation, rotation};
+use crate::{convergence, records, revocation, rotation};
 use support::Env;
 use support::panics::supervise;
 use tokio_util::sync::CancellationToken;
@@ -52,6 +52,6 @@ pub async fn run(server: Server, cancel: CancellationToken) -> anyhow::Result<()
         () = cancel.cancelled() => Ok(()),
         ended = all => ended,
         anew = supervise(UNIT, || rotation::machine::follow(&env, &server)) => Err(anew.into()),
-        anew = supervise(UNIT, || desired::server::follow(&env, &server)) => Err(anew.into()),
+        anew = supervise(UNIT, || convergence::server::follow(&env, &server)) => Err(anew.into()),
     }
 }

@@ -1,6 +1,6 @@
 //! Keeps two machines from running under one name, as happens to machines from one image.
 
-use crate::desired::node::reporting_address;
+use crate::desired::state::reporting_address;
 use crate::discovery::UnverifiedServer;
 use crate::setup::as_node;
 use k8s_openapi::api::core::v1::Node;

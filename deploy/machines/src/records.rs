@@ -10,6 +10,8 @@ use trireme_config::store::Notes;
 
 /// The key that an API server writes to claim a store. Machine records are written only once this key exists.
 const TAKEN: &str = "/registry/trireme/store";
+/// The prefix of the servers' reports on their settings. An address follows it.
+pub const REPORTS: &str = "/registry/trireme/reports/";
 const RETRY: Duration = Duration::from_millis(500);
 /// Interval between checks of this machine's record. The record must be rewritten after the store migrates to dedicated
 /// machines, and after a restore deletes it.
@@ -83,7 +85,7 @@ pub async fn all(notes: &Notes) -> anyhow::Result<Vec<Machine>> {
 
 /// Removes the record of the machine at this address. If that machine is still running, it writes a new one.
 pub async fn remove(notes: &Notes, address: &str) -> anyhow::Result<()> {
-    crate::desired::record::forget(notes, address).await?;
+    notes.remove(&format!("{REPORTS}{address}"), false).await?;
     notes.remove(&format!("{MACHINES}{address}"), false).await
 }
 

@@ -1,6 +1,4 @@
-//! The last part of `init` and `join`: starts the machine's server and agent, and waits until they are ready.
-
-mod units;
+//! The last part of `init` and `join`: prepares the machine's server and agent, and waits until they are ready.
 
 use crate::cli::Machine;
 use crate::foreground::Children;
@@ -39,46 +37,8 @@ const CERTIFICATE_PATIENCE: Duration = Duration::from_secs(10);
 /// The label for control plane nodes, as in kubeadm.
 pub const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
 
-/// Starts the machine's server and agent, and waits for `ready`. If a signal interrupts the wait, the error calls the
-/// machine `what`.
-///
-/// With systemd, this returns once the processes are ready, and leaves them running even after a failure. In the
-/// foreground, it supervises them until a signal arrives.
-///
-/// `former` is the server's configuration before this command changed it. `ready` gets the time since which the agent
-/// must have reported.
-pub async fn run(
-    steps: &Steps,
-    machine: &Machine,
-    what: &str,
-    former: Option<&str>,
-    ready: impl AsyncFnOnce(Timestamp) -> anyhow::Result<()>,
-    cancel: CancellationToken,
-) -> anyhow::Result<()> {
-    let (directories, now) = (&machine.directories, Timestamp::now());
-    if machine.foreground || !systemd::is_running() {
-        if !machine.foreground {
-            println!("  systemd isn't running: everything runs in the foreground until SIGTERM or Ctrl-C");
-        }
-        let children = Children::start(directories, &directories.parts())?;
-        return attend(Some(children), what, ready(now), cancel).await;
-    }
-    let starting = async {
-        let started = units::start(steps, directories, former).await?;
-        if started.is_empty() {
-            println!("  nothing has changed, so nothing is restarted");
-        }
-        ready(if started.contains(&Part::Agent) {
-            now
-        } else {
-            Timestamp::UNIX_EPOCH
-        })
-        .await
-    };
-    attend(None, what, starting, cancel).await
-}
-
-/// The part of [`run`] that follows the start.
+/// Waits for `ready`, and then supervises the `children` until a signal arrives. If a signal interrupts the wait, the
+/// error calls the machine `what`.
 pub(crate) async fn attend(
     children: Option<Children>,
     what: &str,

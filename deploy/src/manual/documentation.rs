@@ -33,7 +33,7 @@ fn the_cluster_files_are_valid() {
     assert!(!files.is_empty());
     for text in files {
         assert!(
-            trireme_config::cluster_file::ClusterFile::parse(text)
+            trireme_config::config_file::cluster::ClusterFile::parse(text)
                 .expect(text)
                 .is_some()
         );

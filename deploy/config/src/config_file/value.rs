@@ -8,7 +8,7 @@ use std::error::Error as _;
 use yaml::{Content, Node, Scalar};
 
 /// Converts the entry `key: node` to command-line flags.
-pub(crate) fn flags(flag: &Arg, key: &str, node: &Node) -> anyhow::Result<Vec<String>> {
+pub(super) fn flags(flag: &Arg, key: &str, node: &Node) -> anyhow::Result<Vec<String>> {
     let values = match (&node.content, flag.get_action()) {
         _ if node.is_null() || is_unset(flag, node) => &[],
         (_, ArgAction::SetTrue) => {

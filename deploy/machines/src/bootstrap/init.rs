@@ -7,7 +7,8 @@
 
 use crate::bootstrap::{admission, reconfigure};
 use crate::cli::{Init, Machine};
-use crate::desired::{self, record::Record};
+use crate::convergence;
+use crate::desired::record::Record;
 use crate::doctor::{self, Subject};
 use crate::named_files::{self, NamedFiles};
 use crate::ownership::Ownership;
@@ -43,7 +44,7 @@ pub async fn init(options: &Init, cancel: CancellationToken) -> anyhow::Result<(
     sudo::require_root()?;
     options.api.check()?;
     if let Some(file) = machine.cluster_file()? {
-        desired::apply::backups(&file)?;
+        convergence::apply::backups(&file)?;
     }
     if let Some(file) = &options.scheduling.scheduler_config {
         ensure!(
@@ -120,7 +121,7 @@ async fn restart(
     let (env, machine) = (Env::production(), &options.machine);
     let server = machine.directories.server()?;
     let ready = async |since| get_ready(&env, steps, options, &server, since).await;
-    setup::run(steps, machine, "server", former, ready, cancel).await
+    super::start::run(steps, machine, "server", former, ready, cancel).await
 }
 
 /// Fails if a file that the settings name is missing, because the server wouldn't start.
@@ -375,7 +376,7 @@ async fn share_settings(
         println!("\n    the other servers take these settings over in turn, as revision {revision}");
     }
     if let Some(file) = options.machine.cluster_file()?
-        && !desired::apply::found(&record, server, &file).await?
+        && !convergence::apply::found(&record, server, &file).await?
     {
         println!(
             "\n    note: the cluster's settings differ from the file; `trireme apply -f FILE` changes them"

@@ -9,7 +9,8 @@ mod contact;
 use super::{call_back, init};
 use crate::bootstrap::reconfigure;
 use crate::cli::{Join, Machine};
-use crate::desired::{self, record::Record};
+use crate::convergence;
+use crate::desired::record::Record;
 use crate::discovery::{self, UnverifiedServer};
 use crate::doctor::{self, Subject};
 use crate::namesake;
@@ -71,7 +72,7 @@ pub async fn join(options: &Join, cancel: CancellationToken) -> anyhow::Result<(
         former = repeat(&env, options).await?;
     }
     let ready = async |since| get_ready(&env, &steps, machine, since).await;
-    setup::run(&steps, machine, "machine", former.as_deref(), ready, cancel).await
+    super::start::run(&steps, machine, "machine", former.as_deref(), ready, cancel).await
 }
 
 /// Applies the arguments of a repeated `join` to a machine that has already joined. Returns what
@@ -339,7 +340,7 @@ impl<'a> Joining<'a> {
             outside.external.urls = store.iter().map(|member| format!("https://{member}")).collect();
         }
         let record = Record::new(self.env, &outside, admin)?;
-        desired::server::settings_for(&record, server).await
+        convergence::server::settings_for(&record, server).await
     }
 
     async fn prepare_store(

@@ -27,7 +27,7 @@ const CRASHES: u32 = 2;
 
 /// A revision that a machine has taken over.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct Applied {
+pub(crate) struct Applied {
     pub revision: u64,
     pub enforced: u64,
     pub settings: Settings,
@@ -35,7 +35,7 @@ pub(super) struct Applied {
 
 /// A file that new settings change.
 #[derive(Clone, Serialize, Deserialize)]
-pub(super) struct Replaced {
+pub(crate) struct Replaced {
     /// The content to return to, in base64. `None` leaves the new file in place, where nothing names it.
     before: Option<String>,
     /// The digest of what the trial has written. Any other content is the user's.
@@ -43,7 +43,7 @@ pub(super) struct Replaced {
 }
 
 #[derive(Clone, Serialize, Deserialize)]
-pub(super) struct Trial {
+pub(crate) struct Trial {
     pub tried: Applied,
     pub machine: String,
     files: BTreeMap<PathBuf, Replaced>,
@@ -53,7 +53,7 @@ pub(super) struct Trial {
 /// It holds the former contents of files, so it doesn't implement `Debug`.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Memory {
+pub(crate) struct Memory {
     pub applied: Option<Applied>,
     pub trial: Option<Trial>,
     pub failure: Option<Failure>,
@@ -62,7 +62,7 @@ pub(super) struct Memory {
 }
 
 /// A file's change: what to write, if anything, and what to return to.
-pub(super) struct Edit {
+pub(crate) struct Edit {
     pub path: PathBuf,
     pub before: Option<Vec<u8>>,
     pub after: Option<Vec<u8>>,
@@ -87,7 +87,7 @@ impl Local {
         (file.config.as_deref() == Some(&config(pki, part))).then(|| Self::new(pki, part))
     }
 
-    pub(super) fn config(&self) -> PathBuf {
+    pub(crate) fn config(&self) -> PathBuf {
         config(&self.pki, self.part)
     }
 
@@ -100,7 +100,7 @@ impl Local {
     }
 
     /// Without its memory, a machine takes each difference from the cluster's settings for an edit of its own.
-    pub(super) fn load(&self) -> anyhow::Result<Memory> {
+    pub(crate) fn load(&self) -> anyhow::Result<Memory> {
         match self.checkpoint().load() {
             Err(error @ disk::CheckpointError::Damaged { .. }) => {
                 tracing::warn!(%error, "failed to read the machine's revision");
@@ -110,12 +110,12 @@ impl Local {
         }
     }
 
-    pub(super) fn save(&self, memory: &Memory) -> anyhow::Result<()> {
+    pub(crate) fn save(&self, memory: &Memory) -> anyhow::Result<()> {
         Ok(self.checkpoint().save(memory)?)
     }
 
     /// Returns the part of a report that servers and agents have in common.
-    pub(super) fn report(&self, address: IpAddr, memory: &Memory) -> anyhow::Result<Report> {
+    pub(crate) fn report(&self, address: IpAddr, memory: &Memory) -> anyhow::Result<Report> {
         Ok(Report {
             id: machine_id(&self.pki)?,
             address: address.to_string(),
@@ -127,13 +127,13 @@ impl Local {
     }
 
     /// Notes that a revision has been taken over.
-    pub(super) fn accept(&self, memory: &mut Memory, applied: Applied) -> anyhow::Result<()> {
+    pub(crate) fn accept(&self, memory: &mut Memory, applied: Applied) -> anyhow::Result<()> {
         (memory.applied, memory.trial, memory.failure) = (Some(applied), None, None);
         self.save(memory)
     }
 
     /// Saves the way back, and changes the files. The process must then restart.
-    pub(super) fn begin_trial(
+    pub(crate) fn begin_trial(
         &self,
         memory: &mut Memory,
         tried: Applied,

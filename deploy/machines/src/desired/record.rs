@@ -6,7 +6,7 @@ use super::files::{self, Contents};
 use super::settings::is_shared;
 use super::state::{Report, Reporter, State};
 use crate::given_flags::GivenFlags;
-use crate::records;
+use crate::records::{self, REPORTS};
 use anyhow::Context as _;
 use jiff::Timestamp;
 use support::Env;
@@ -14,17 +14,15 @@ use trireme_config::flags::Server;
 use trireme_config::store::Notes;
 
 const STATE: &str = "/registry/trireme/desired";
-/// The prefix of the servers' reports. An address follows it.
-const REPORTS: &str = "/registry/trireme/reports/";
 
 /// A server's access to the desired state.
 pub struct Record {
     notes: Notes,
-    pub(super) admin: kube::Client,
+    pub(crate) admin: kube::Client,
 }
 
 /// The state, and the store's revision of its key.
-pub(super) struct Stored {
+pub(crate) struct Stored {
     pub state: State,
     version: i64,
 }
@@ -36,7 +34,7 @@ impl Record {
     }
 
     /// Returns `None` if no server of this release has run yet.
-    pub(super) async fn read(&self) -> anyhow::Result<Option<Stored>> {
+    pub(crate) async fn read(&self) -> anyhow::Result<Option<Stored>> {
         let Some(note) = self.notes.bytes(STATE).await? else {
             return Ok(None);
         };
@@ -47,7 +45,7 @@ impl Record {
     }
 
     /// Reads the state. If there is none, the settings of `server` become its first revision.
-    pub(super) async fn read_or_create(&self, server: &Server) -> anyhow::Result<Stored> {
+    pub(crate) async fn read_or_create(&self, server: &Server) -> anyhow::Result<Stored> {
         loop {
             if let Some(stored) = self.read().await? {
                 return Ok(stored);
@@ -62,7 +60,7 @@ impl Record {
     }
 
     /// Writes the next revision, with the `contents` of its new files. Returns false if another one was written first.
-    pub(super) async fn replace(
+    pub(crate) async fn replace(
         &self,
         former: &Stored,
         next: &State,
@@ -74,7 +72,7 @@ impl Record {
     }
 
     /// Returns the servers of the cluster with their reports.
-    pub(super) async fn servers(&self) -> anyhow::Result<Vec<Reporter>> {
+    pub(crate) async fn servers(&self) -> anyhow::Result<Vec<Reporter>> {
         let reports = self.notes.below::<Report>(REPORTS).await?;
         let machines = records::all(&self.notes).await?.into_iter();
         let servers = machines.filter(|machine| machine.api.is_some()).map(|machine| {
@@ -93,7 +91,7 @@ impl Record {
     }
 
     /// Writes a server's report, unless the store has it.
-    pub(super) async fn report(&self, report: &Report) -> anyhow::Result<()> {
+    pub(crate) async fn report(&self, report: &Report) -> anyhow::Result<()> {
         let key = format!("{REPORTS}{}", report.address);
         let present = self.notes.read::<Report>(&key).await.ok().flatten();
         if present.is_some_and(|present| present.content == *report) {
@@ -131,9 +129,4 @@ impl Record {
             }
         }
     }
-}
-
-/// Removes the report of the server at this address.
-pub async fn forget(notes: &Notes, address: &str) -> anyhow::Result<()> {
-    notes.remove(&format!("{REPORTS}{address}"), false).await
 }

@@ -1,8 +1,7 @@
 //! How far the machines have come with the desired state, for `trireme status` and `trireme apply`.
 
-use super::node::report_of;
 use super::record::Record;
-use super::state::{Failure, Report, State};
+use super::state::{Failure, Report, State, report_of};
 use crate::access::Access;
 use crate::diagnosis::failure;
 use anyhow::Context as _;
@@ -23,20 +22,20 @@ pub struct Rollout {
     pub revision: u64,
     /// The failure for which this revision has returned to earlier settings.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) undone: Option<Failure>,
-    pub(super) machines: Vec<Progress>,
+    pub(crate) undone: Option<Failure>,
+    pub(crate) machines: Vec<Progress>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub(super) enum Part {
+pub(crate) enum Part {
     Server,
     Node,
 }
 
 /// The state of a server or an agent.
 #[derive(Debug, Serialize)]
-pub(super) struct Progress {
+pub(crate) struct Progress {
     pub name: String,
     pub part: Part,
     pub address: String,
@@ -49,7 +48,7 @@ pub(super) struct Progress {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub(super) enum Standing {
+pub(crate) enum Standing {
     Current,
     /// It has an earlier revision, and may say what it waits for.
     Behind(Option<String>),
@@ -59,7 +58,7 @@ pub(super) enum Standing {
 }
 
 /// Returns the server whose keys `access` has, and its access to the desired state.
-pub(super) fn open(access: &Access) -> anyhow::Result<Option<(Server, Record)>> {
+pub(crate) fn open(access: &Access) -> anyhow::Result<Option<(Server, Record)>> {
     let (Some(mut server), Some(pki)) = (access.own_server()?, access.keys.clone()) else {
         return Ok(None);
     };
@@ -81,7 +80,7 @@ impl Rollout {
         }
     }
 
-    pub(super) async fn of(record: &Record, state: &State, nodes: &[Node]) -> anyhow::Result<Self> {
+    pub(crate) async fn of(record: &Record, state: &State, nodes: &[Node]) -> anyhow::Result<Self> {
         let servers = record
             .servers()
             .await
@@ -148,7 +147,7 @@ impl Rollout {
     }
 }
 
-pub(super) fn undone(failure: &Failure) -> String {
+pub(crate) fn undone(failure: &Failure) -> String {
     let Failure {
         revision,
         machine,
@@ -158,7 +157,7 @@ pub(super) fn undone(failure: &Failure) -> String {
 }
 
 impl Progress {
-    pub(super) fn new(name: String, part: Part, report: Option<Report>, revision: u64) -> Self {
+    pub(crate) fn new(name: String, part: Part, report: Option<Report>, revision: u64) -> Self {
         let standing = match &report {
             None => Standing::Silent,
             Some(report) if report.revision == revision => Standing::Current,
@@ -182,18 +181,18 @@ impl Progress {
         }
     }
 
-    pub(super) fn deviates(&self) -> bool {
+    pub(crate) fn deviates(&self) -> bool {
         !self.drift.is_empty() || matches!(self.standing, Standing::Failed(_))
     }
 
-    pub(super) fn title(&self) -> String {
+    pub(crate) fn title(&self) -> String {
         match self.part {
             Part::Server => format!("server {}", self.name),
             Part::Node => format!("node {}", self.name),
         }
     }
 
-    pub(super) fn state(&self) -> String {
+    pub(crate) fn state(&self) -> String {
         match &self.standing {
             Standing::Current if self.drift.is_empty() => "up to date".to_owned(),
             Standing::Current => format!("DRIFT in {}", self.drift.join(", ")),

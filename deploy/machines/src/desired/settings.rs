@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use trireme_config::cluster_file::Flags;
+use trireme_config::config_file::cluster::Flags;
 use trireme_config::flags::{Cli, Command, Server, ServerRole};
 use trireme_config::machine::Part;
 use trireme_host::yaml_edit;

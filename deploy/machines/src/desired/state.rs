@@ -1,12 +1,27 @@
 //! The desired state, what machines report about it, and the rules by which it changes.
 
 use super::settings::{Settings, Values};
+use k8s_openapi::api::core::v1::Node;
+use kube::ResourceExt as _;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// A failure undoes a change only within this many seconds. A server that was off for longer must not take settings away
 /// that the others have long been running with.
 const UNDO_SECONDS: i64 = 3600;
+
+/// The annotation of a Node with its machine's report.
+pub const REPORT: &str = "trireme.io/machine";
+
+/// Returns the report of a node's machine. Kubelets and agents of earlier releases write none.
+pub fn report_of(node: &Node) -> Option<Report> {
+    serde_json::from_str(node.annotations().get(REPORT)?).ok()
+}
+
+/// Returns the address of the machine that has last reported as this node.
+pub fn reporting_address(node: &Node) -> Option<String> {
+    report_of(node).map(|report| report.address)
+}
 
 /// The record in the store.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

@@ -10,7 +10,7 @@ use kubeclient::Credentials;
 use std::time::Duration;
 use support::Env;
 use trireme_config::api;
-use trireme_config::cluster_file::ClusterFile;
+use trireme_config::config_file::cluster::ClusterFile;
 use trireme_host::ip;
 use trireme_host::steps::{Steps, until};
 

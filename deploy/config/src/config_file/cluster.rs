@@ -9,7 +9,7 @@ mod tests;
 
 pub use schema::schema;
 
-use crate::config_file::{has_flag, value};
+use super::{has_flag, value};
 use crate::flags::{Agent, ClusterNetwork, Server, StoreTimers, names_file};
 use crate::machine::{Directories, check_name};
 use anyhow::{Context as _, bail, ensure};

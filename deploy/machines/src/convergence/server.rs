@@ -1,11 +1,11 @@
 //! Keeps a server at the cluster's desired state.
 
-use super::files::{self, Contents, digest};
-use super::local::{Applied, Edit, Local, Memory};
-use super::record::{Record, Stored};
-use super::settings::{self, Settings};
-use super::state::{Failure, NodeSettings, State};
-use super::{local, node};
+use super::node;
+use crate::desired::files::{self, Contents, digest};
+use crate::desired::local::{Applied, Edit, Local, Memory};
+use crate::desired::record::{Record, Stored};
+use crate::desired::settings::{self, Settings};
+use crate::desired::state::{Failure, NodeSettings, State};
 use crate::restart::Restart;
 use crate::upgrade::{PATIENCE, Turn};
 use crate::{address, named_files};
@@ -294,7 +294,7 @@ pub async fn settings_for(record: &Record, server: &Server) -> anyhow::Result<Op
                 "{} exists on this machine with other content, which is kept",
                 path.display()
             ),
-            None => local::Edit {
+            None => Edit {
                 path: path.clone(),
                 before: None,
                 after: Some(contents.require(path, new)?.to_vec()),

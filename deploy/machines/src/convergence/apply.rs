@@ -1,14 +1,14 @@
 //! `trireme apply`: compares a cluster file with the desired state, writes a new revision, and waits for the machines.
 
-use super::files::{self, Contents};
-use super::record::{Record, Stored};
-use super::rollout::{self, Part, Progress, Rollout, Standing};
-use super::settings::{self, Settings, changes};
-use super::state::{NodeSettings, State};
 use crate::access::Access;
 use crate::backup::policy::{self, Policy};
 use crate::cli::Target;
 use crate::cli::operations::Apply;
+use crate::desired::files::{self, Contents};
+use crate::desired::record::{Record, Stored};
+use crate::desired::rollout::{self, Part, Progress, Rollout, Standing};
+use crate::desired::settings::{self, Settings, changes};
+use crate::desired::state::{NodeSettings, State};
 use crate::named_files::NamedFiles;
 use crate::overview::Overview;
 use crate::upgrade::TURN;
@@ -19,7 +19,7 @@ use kube::api::Api;
 use std::collections::BTreeSet;
 use std::path::Path;
 use trireme_config::api;
-use trireme_config::cluster_file::{self, ClusterFile, Flags};
+use trireme_config::config_file::cluster::{self, ClusterFile, Flags};
 use trireme_config::flags::Server;
 use trireme_config::simulated_nodes::real_nodes;
 use trireme_host::output::{explain, print_json, printable};
@@ -121,7 +121,7 @@ impl Wanted {
 /// Runs `trireme apply`.
 pub async fn run(options: &Apply, open: fn(&Target) -> anyhow::Result<Access>) -> anyhow::Result<()> {
     let Some(path) = &options.file else {
-        return print_json(&cluster_file::schema());
+        return print_json(&cluster::schema());
     };
     let file = read(path)?;
     apply(&open(&options.target)?, &file, options.dry_run).await
@@ -246,7 +246,7 @@ fn note_machines(file: &ClusterFile, rollout: &Rollout) {
     let listed = file
         .machines
         .iter()
-        .filter(|listed| listed.role != cluster_file::Role::Store);
+        .filter(|listed| listed.role != cluster::Role::Store);
     for listed in listed.filter(|listed| rollout.machines.iter().all(|machine| machine.name != listed.name)) {
         println!(
             "note: {} hasn't joined; run `trireme join --config FILE` on it",

@@ -1,14 +1,14 @@
 use super::apply::{Wanted, pending, verdict};
-use super::files::{Contents, settings_of};
-use super::local::{Applied, Local, Memory};
-use super::rollout::{Part as Role, Progress, Rollout};
 use super::server::Plan;
-use super::settings::Settings;
-use super::state::{Failure, Report, Reporter, State};
+use crate::desired::files::{Contents, settings_of};
+use crate::desired::local::{Applied, Local, Memory};
+use crate::desired::rollout::{Part as Role, Progress, Rollout};
+use crate::desired::settings::Settings;
+use crate::desired::state::{Failure, Report, Reporter, State};
 use std::collections::BTreeSet;
 use std::fs::{read_to_string, write};
 use std::path::Path;
-use trireme_config::cluster_file::ClusterFile;
+use trireme_config::config_file::cluster::ClusterFile;
 use trireme_config::machine::Part;
 use trireme_config::saved::server_of;
 

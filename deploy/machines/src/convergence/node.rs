@@ -3,9 +3,9 @@
 //! Nodes have no access to the store. Servers copy the nodes' settings to a ConfigMap, and each agent reports in an
 //! annotation of its Node. One node tries new settings, and then all others follow. Pods keep running.
 
-use super::local::{Applied, Edit, Local, Memory};
-use super::settings::{self, Settings, Values};
-use super::state::{Failure, NodeSettings, Report};
+use crate::desired::local::{Applied, Edit, Local, Memory};
+use crate::desired::settings::{self, Settings, Values};
+use crate::desired::state::{Failure, NodeSettings, REPORT, report_of, reporting_address};
 use crate::namesake::{self, Namesake};
 use crate::permissions::{self, SYSTEM};
 use crate::restart::Restart;
@@ -32,22 +32,10 @@ use trireme_host::output::explain;
 /// The name of the ConfigMap, and of its Role and RoleBinding.
 const NAME: &str = "trireme-nodes";
 const KEY: &str = "settings";
-/// The annotation of a Node with its machine's report.
-const REPORT: &str = "trireme.io/machine";
 const RETRY: Duration = Duration::from_secs(2);
 /// The interval between checks while the cluster has no settings for nodes, so that there is nothing to watch.
 const QUIET: Duration = Duration::from_secs(30);
 const WATCH: Duration = Duration::from_secs(240);
-
-/// Returns the report of a node's machine. Kubelets and agents of earlier releases write none.
-pub(super) fn report_of(node: &Node) -> Option<Report> {
-    serde_json::from_str(node.annotations().get(REPORT)?).ok()
-}
-
-/// Returns the address of the machine that has last reported as this node.
-pub fn reporting_address(node: &Node) -> Option<String> {
-    report_of(node).map(|report| report.address)
-}
 
 /// Copies the nodes' settings to their ConfigMap, once there are any.
 pub(super) async fn publish(admin: &kube::Client, settings: &NodeSettings) -> anyhow::Result<()> {
