@@ -28,7 +28,9 @@ pub fn run(mut command: Command) -> anyhow::Result<()> {
         Command::Backup(Backup::Schedule(options)) => backup::schedule::set(&options),
         Command::Restore(options) => runtime::multi_threaded()?.block_on(commands::restore(&options)),
         Command::Import(options) => runtime::multi_threaded()?.block_on(commands::import(&options)),
-        Command::Export(options) => single_threaded()?.block_on(commands::export(&options, access::open)),
+        Command::Export(options) => {
+            runtime::multi_threaded()?.block_on(commands::export(&options, access::open))
+        }
         Command::Upgrade(options) => single_threaded()?.block_on(upgrade::upgrade(&options)),
     }
 }

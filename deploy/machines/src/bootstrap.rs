@@ -3,7 +3,7 @@
 
 mod call_back;
 pub mod init;
-mod join;
+pub(crate) mod join;
 mod reconfigure;
 
 use crate::access::client_of;
