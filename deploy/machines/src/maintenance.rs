@@ -6,7 +6,7 @@ mod store;
 mod taints;
 
 use crate::backup::schedule;
-use crate::{records, rotation};
+use crate::{convergence, records, revocation, rotation};
 use support::Env;
 use support::panics::supervise;
 use tokio_util::sync::CancellationToken;
@@ -22,7 +22,8 @@ const UNIT: &str = "background task";
 /// Runs the background tasks until cancelled.
 ///
 /// # Errors
-/// Fails if the keys can't be read. Returns [`Restart`](crate::restart::Restart) after they have been rotated.
+/// Fails if the keys can't be read. Returns [`Restart`](crate::restart::Restart) after they have been rotated, or
+/// for new settings.
 pub async fn run(server: Server, cancel: CancellationToken) -> anyhow::Result<()> {
     let env = Env::production();
     let all = async {
@@ -32,8 +33,9 @@ pub async fn run(server: Server, cancel: CancellationToken) -> anyhow::Result<()
         let of_control_plane = async {
             let Some(client) = &client else { return };
             tokio::join!(
+                supervise(UNIT, || revocation::keep_valid(&env, &server)),
                 supervise(UNIT, || taints::apply(client)),
-                supervise(UNIT, || schedule::follow(&server.keys.pki)),
+                supervise(UNIT, || schedule::follow(client, &server)),
                 supervise(UNIT, || images::spread(&env, &server)),
             );
         };
@@ -50,5 +52,6 @@ pub async fn run(server: Server, cancel: CancellationToken) -> anyhow::Result<()
         () = cancel.cancelled() => Ok(()),
         ended = all => ended,
         anew = supervise(UNIT, || rotation::machine::follow(&env, &server)) => Err(anew.into()),
+        anew = supervise(UNIT, || convergence::server::follow(&env, &server)) => Err(anew.into()),
     }
 }

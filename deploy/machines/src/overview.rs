@@ -18,6 +18,7 @@ pub use servers::answers;
 pub use store::{StoreMember, store};
 
 use crate::access::Access;
+use crate::desired::rollout::Rollout;
 use crate::leaders::{self, Leader};
 use crate::{backup, diagnosis};
 use apiserver_server::store_health::Quorum;
@@ -60,10 +61,17 @@ pub struct Overview {
     pub round_trips: Vec<round_trips::RoundTrip>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub regions: Vec<regions::Region>,
+    /// The cluster's desired state, and how far each machine has come. Only [`Overview::for_status`] on a server fills
+    /// this field.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub settings: Option<Rollout>,
     /// The certificates on this machine, sorted by expiry.
     pub certificates: Vec<Certificate>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_backup: Option<backup::Record>,
+    /// When and where backups are taken.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backup_schedule: Option<String>,
     /// The address of the server on which the command runs, if the cluster doesn't list it. Only
     /// [`Overview::seen_from`] fills this field.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -83,6 +91,7 @@ pub enum Section {
     Servers,
     Leaders,
     Nodes,
+    Settings,
     LastBackup,
     Diagnosis,
 }
@@ -165,16 +174,26 @@ impl Overview {
         let (mut overview, client) = Self::of_control_plane(access).await;
         match &client {
             Ok(client) => {
-                let (leaders, nodes, backup) = tokio::join!(
+                let (leaders, nodes, backup, schedule) = tokio::join!(
                     leaders::within(client, leaders::HANDOVER),
                     nodes(client),
-                    backup::last(client)
+                    backup::last(client),
+                    backup::progress::examine(client)
                 );
                 overview.leaders = leaders;
-                for node in overview.or_unknown(Section::Nodes, nodes) {
+                let nodes = overview.or_unknown(Section::Nodes, nodes);
+                if depth == Depth::Status {
+                    overview.settings =
+                        overview.or_unknown(Section::Settings, Rollout::of_cluster(access, &nodes).await);
+                }
+                for node in nodes {
                     overview.add_node(node);
                 }
                 overview.last_backup = overview.or_unknown(Section::LastBackup, backup);
+                if let Some((schedule, problems)) = overview.or_unknown(Section::LastBackup, schedule) {
+                    overview.backup_schedule = Some(schedule);
+                    overview.diagnosis.problems.extend(problems);
+                }
             }
             Err(reason) => {
                 let sections = [Section::Leaders, Section::Nodes, Section::LastBackup];

@@ -3,9 +3,11 @@
 //! A machine here is a set of namespaces (see `test-machines`). Needs root, and what `cargo xtask setup` installs; without
 //! them these tests fail.
 
+mod bucket;
 mod changes;
 mod damage;
 mod day_two;
+mod declared;
 mod external_store;
 mod founding;
 mod keeping;
@@ -15,5 +17,6 @@ mod migration;
 mod network;
 mod no_anonymous;
 mod pages;
+mod revocation;
 mod stacked;
 mod systemd;

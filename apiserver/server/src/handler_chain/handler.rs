@@ -11,11 +11,12 @@ use crate::clients::{Claim, Load};
 use crate::diagnosis::{self, Diagnosis};
 use crate::faults::Faults;
 use crate::flow_control::{FlowController, Seat};
-use crate::health::{Health, is_health_check};
+use crate::health::Health;
 use crate::heartbeats::Heartbeats;
-use crate::history::History;
+use crate::history::{self, History};
 use crate::http::{
-    Compressible, Handler, Peer, Response, bytes_response, compress, read_body, text_response,
+    Compressible, Handler, Peer, Response, bytes_response, compress, is_health_check, read_body,
+    text_response,
 };
 use crate::in_flight::{InFlight, Kind, Transfer};
 use crate::metrics::{Label, Metrics, MoreMetrics, delays, write_build_info};
@@ -293,6 +294,13 @@ impl HandlerChain {
             }
             return within(timeout, Box::pin(self.diagnosis.respond(state, &user, query))).await;
         }
+        if history::is_asked(&info, &user) {
+            if let Some(record) = &mut request_state.record {
+                record.decided(None);
+            }
+            let listing = history::list_changes(state, self.history.as_ref(), &user, query);
+            return within(timeout, Box::pin(listing)).await;
+        }
         let authorized = authorize(state, &user, &info, selectors(&info, query)).await;
         if let Some(record) = &mut request_state.record {
             record.decided(authorized.as_ref().err().map(|error| error.message.as_str()));
@@ -364,7 +372,7 @@ impl HandlerChain {
         info: &RequestInfo,
         request_state: &mut RequestState,
     ) -> Result<UserInfo, ApiError> {
-        let user = authenticate(&self.state, peer, parts)
+        let user = authenticate(&self.state, peer, parts, info)
             .await
             .inspect_err(|error| {
                 if error.code == 401 {

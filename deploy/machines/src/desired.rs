@@ -1,0 +1,10 @@
+//! The cluster's desired state: its settings, kept in the store with a revision, and what machines report about it.
+//!
+//! [`crate::convergence`] makes the machines follow it.
+
+pub mod files;
+pub mod local;
+pub mod record;
+pub mod rollout;
+pub mod settings;
+pub mod state;
