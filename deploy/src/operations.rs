@@ -6,7 +6,7 @@ use trireme_config::machine::Directories;
 use trireme_host::runtime::{self, single_threaded};
 use trireme_local::cluster::Cluster;
 use trireme_local::profile::Profile;
-use trireme_local::{access, upgrade};
+use trireme_local::{access, apply, upgrade};
 use trireme_machines::cli::DEFAULT_PROFILE;
 use trireme_machines::cli::operations::{Backup, Command};
 use trireme_machines::{commands, keys, server_data, servers};
@@ -19,7 +19,7 @@ pub fn run(mut command: Command) -> anyhow::Result<()> {
         _ => {}
     }
     match command {
-        Command::Apply(options) => single_threaded()?.block_on(commands::apply(&options, access::open)),
+        Command::Apply(options) => single_threaded()?.block_on(apply::run(&options)),
         Command::Keys(options) => keys::run(&options, |profile, pki| {
             Ok(local_cluster(profile, pki)?.map(|cluster| cluster.profile.pki()))
         }),

@@ -3,6 +3,7 @@
 
 mod api;
 mod containers;
+mod endpoint;
 mod eviction;
 pub mod location;
 mod protection;
@@ -12,6 +13,8 @@ mod runtime;
 mod timers;
 
 pub use api::{ApiSettings, BudgetFlags};
+pub use endpoint::endpoint_host;
+use endpoint::saved_endpoint;
 pub use location::Location;
 pub use protection::Protection;
 pub(crate) use protection::encryption_providers;
@@ -126,7 +129,7 @@ pub struct Server {
     #[arg(long, default_value = "0.0.0.0:6443")]
     pub listen: Vec<String>,
     /// Additional name or address of the API servers, such as that of a load balancer; repeatable
-    #[arg(long = "endpoint", value_name = "NAME-OR-IP")]
+    #[arg(long = "endpoint", value_name = "NAME-OR-IP", value_parser = saved_endpoint)]
     #[serde(rename = "endpoint", skip_serializing_if = "Vec::is_empty")]
     pub endpoints: Vec<String>,
     #[command(flatten)]

@@ -3,6 +3,7 @@
 
 mod catalog;
 mod cluster_dns;
+pub(crate) mod declared;
 mod images;
 mod installation;
 mod manifest;

@@ -38,7 +38,7 @@ pub enum Command {
     Logs(Logs),
     /// Show the URLs of a Service, or with `list` those of all Services
     Service(Service),
-    /// Load and build container images; in a local cluster, also list and remove them
+    /// Load, build, list and remove container images
     #[command(subcommand)]
     Image(Image),
     /// Manage the nodes of a local cluster
@@ -105,6 +105,9 @@ pub struct Shown {
 pub struct Up {
     #[command(flatten)]
     pub selected: Selected,
+    /// A cluster file, of which this cluster becomes a twin; or a YAML file with these flags
+    #[arg(long, value_name = "FILE")]
+    pub config: Option<PathBuf>,
     /// Number of nodes; an existing cluster grows but never shrinks [default: 1, or one in each region; `all-in-one`: 0 in addition to the server]
     #[arg(short, long, value_parser = clap::value_parser!(u8).range(1..=i64::from(profile::MAX_NODES)))]
     pub nodes: Option<u8>,
@@ -260,14 +263,19 @@ pub enum Image {
     },
     /// Build an image with this machine's Docker or Podman, and load it into all nodes
     Build(minikube::Build),
-    /// List the images of all nodes of a local cluster
+    /// List the images of all nodes
     #[command(visible_alias = "ls")]
-    List(Shown),
-    /// Remove images from all nodes of a local cluster; running containers aren't affected
+    List {
+        #[command(flatten)]
+        target: Target,
+        #[command(flatten)]
+        format: Format,
+    },
+    /// Remove images from all nodes; running containers aren't affected
     #[command(visible_alias = "remove", alias = "unload")]
     Rm {
         #[command(flatten)]
-        selected: Selected,
+        target: Target,
         /// As `trireme image list` lists them; `app` means `docker.io/library/app:latest`
         #[arg(value_name = "IMAGE", required = true)]
         names: Vec<String>,

@@ -4,11 +4,13 @@ use crate::cli::minikube::Driver;
 use crate::cli::{Command, Fault, Image, Node, Profile, Snapshot, Up};
 use crate::cluster::fault::command;
 use crate::cluster::{self, forwarder};
-use crate::load::load_archive;
+use crate::load::{self, load_archive};
+use crate::twin;
 use crate::{addons, chaos, health, listings, logs, minikube, preflight, service, simulated, snapshot, zstd};
 use anyhow::{Context as _, bail, ensure};
 use std::path::Path;
 use std::process::ExitCode;
+use trireme_config::config_file::cluster::ClusterFile;
 use trireme_host::output::is_for_person;
 use trireme_host::runtime::single_threaded;
 use trireme_machines::cli::{Cluster as Which, DEFAULT_PROFILE, Target};
@@ -35,8 +37,8 @@ pub fn run(command: Command) -> anyhow::Result<ExitCode> {
             read_archive(&archive).and_then(|archive| load_archive(&target, archive))
         }
         Command::Image(Image::Build(options)) => minikube::build_image(&options),
-        Command::Image(Image::List(options)) => listings::images(&options),
-        Command::Image(Image::Rm { selected, names }) => cluster::remove_images(&selected.profile, &names),
+        Command::Image(Image::List { target, format }) => load::list(&target, format.output),
+        Command::Image(Image::Rm { target, names }) => load::remove(&target, &names),
         Command::Node(Node::List(options)) => single_threaded()?.block_on(listings::nodes(&options)),
         Command::Node(Node::Add { selected }) => {
             single_threaded()?.block_on(cluster::add_node(&selected.profile))
@@ -69,11 +71,11 @@ fn needing_machines(command: &Command) -> Option<String> {
         Which::Any(_) => None,
     };
     let selected = match command {
-        Command::Image(Image::Load { target, .. }) => return local(target),
+        Command::Image(
+            Image::Load { target, .. } | Image::List { target, .. } | Image::Rm { target, .. },
+        ) => return local(target),
         Command::Image(Image::Build(build)) => return local(&build.target),
-        Command::Image(Image::List(shown)) => &shown.selected,
-        Command::Image(Image::Rm { selected, .. })
-        | Command::Node(Node::Add { selected } | Node::Delete { selected, .. }) => selected,
+        Command::Node(Node::Add { selected } | Node::Delete { selected, .. }) => selected,
         Command::Node(Node::Stop(node) | Node::Start(node)) => &node.selected,
         Command::Service(service) => &service.selected,
         Command::Fault(
@@ -95,6 +97,10 @@ fn needing_machines(command: &Command) -> Option<String> {
 
 async fn up(mut options: Up) -> anyhow::Result<()> {
     options.expand_ha()?;
+    let file = options.config.as_deref().map_or(Ok(None), ClusterFile::read)?;
+    if let Some(file) = &file {
+        twin::shape(&mut options, file)?;
+    }
     if options.driver == Some(Driver::Simulated) || simulated::exists(&options.selected.profile) {
         return simulated::up(&options).await;
     }
@@ -104,6 +110,9 @@ async fn up(mut options: Up) -> anyhow::Result<()> {
         bail!("`{part}` is in both --addons and --disable");
     }
     cluster::up(&options).await?;
+    if let Some(file) = &file {
+        twin::configure(&options.selected.profile, file).await?;
+    }
     addons::after_up(&options.selected.profile, &wanted, &options.disable).await?;
     if is_for_person() {
         let flag = match &*options.selected.profile {

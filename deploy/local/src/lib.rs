@@ -3,6 +3,7 @@
 
 pub mod access;
 pub mod addons;
+pub mod apply;
 mod chaos;
 pub mod cli;
 pub mod cluster;
@@ -25,6 +26,7 @@ mod service;
 mod shelf;
 pub mod simulated;
 mod snapshot;
+mod twin;
 pub mod upgrade;
 mod visitor;
 mod zstd;

@@ -1,14 +1,12 @@
-//! `trireme node list`, `image list` and `profile list`.
+//! `trireme node list` and `profile list`.
 //!
 //! When the output goes to a program, the lines have no header and keep the columns of the first release.
 
 use crate::cli::Shown;
-use crate::cluster::{Cluster, open_for_images};
+use crate::cluster::Cluster;
 use crate::profile::{self, Profile, Role};
-use crate::{enclosure, health, image, simulated};
-use anyhow::Context as _;
+use crate::{enclosure, health, simulated};
 use serde::Serialize;
-use serde_json::json;
 use std::collections::BTreeMap;
 use trireme_host::output::{is_for_person, print_json, table};
 use trireme_machines::cli::{DEFAULT_PROFILE, Output};
@@ -84,47 +82,6 @@ pub async fn nodes(options: &Shown) -> anyhow::Result<()> {
         ]
     });
     print!("{}", table(["NAME", "ROLE", "ADDRESS", "STATE"], rows));
-    Ok(())
-}
-
-pub fn images(options: &Shown) -> anyhow::Result<()> {
-    let cluster = open_for_images(&options.selected.profile)?;
-    let is_plain = options.format.output == Output::Text && !is_for_person();
-    let mut images: BTreeMap<image::Listed, Vec<&str>> = BTreeMap::new();
-    for node in cluster.profile.with_runtime() {
-        let listed = image::list(&cluster.runtime_socket(node))
-            .with_context(|| format!("failed to list the images on node {}", node.name))?;
-        for image in listed.into_iter().filter(|image| !image.is_id()) {
-            if is_plain {
-                println!("{:<20} {}", node.name, image.name);
-            }
-            images.entry(image).or_default().push(&node.name);
-        }
-    }
-    if options.format.output == Output::Json {
-        let entries = images.iter();
-        let entries =
-            entries.map(|(image, nodes)| json!({"name": image.name, "digest": image.digest, "nodes": nodes}));
-        return print_json(&Vec::from_iter(entries));
-    }
-    if !is_plain {
-        let count = cluster.profile.with_runtime().count();
-        let rows = images.into_iter().map(|(image, nodes)| {
-            let nodes = if nodes.len() == count {
-                "all".to_owned()
-            } else {
-                nodes.join(",")
-            };
-            let digest = image
-                .digest
-                .trim_start_matches("sha256:")
-                .chars()
-                .take(12)
-                .collect();
-            [image.name, digest, nodes]
-        });
-        print!("{}", table(["IMAGE", "DIGEST", "NODES"], rows));
-    }
     Ok(())
 }
 

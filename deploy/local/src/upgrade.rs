@@ -30,6 +30,9 @@ use trireme_machines::upgrade::{PATIENCE, TURN, crashes};
 /// When a machine doesn't become ready. The remaining machines keep running their previous release.
 pub async fn upgrade(options: &Upgrade) -> anyhow::Result<()> {
     sudo::require_root()?;
+    if let Some(order) = &options.order {
+        return trireme_machines::commands::carry_out(&options.target.pki, order).await;
+    }
     let program = match &options.binary {
         Some(program) => std::path::absolute(program)?,
         None => std::env::current_exe().context("failed to find the path of the running executable")?,

@@ -8,6 +8,7 @@ use crate::upgrade::release::Release;
 use futures::future::LocalBoxFuture;
 use std::path::Path;
 use std::process::ExitCode;
+use trireme_config::config_file::cluster::ClusterFile;
 
 type Running<'a, T = ()> = LocalBoxFuture<'a, anyhow::Result<T>>;
 type Open = fn(&Target) -> anyhow::Result<Access>;
@@ -17,9 +18,14 @@ pub fn save(options: &Save, open: Open) -> Running<'_> {
     Box::pin(crate::backup::save(options, open))
 }
 
-/// Runs `trireme apply`.
-pub fn apply(options: &crate::cli::operations::Apply, open: Open) -> Running<'_> {
-    Box::pin(crate::convergence::apply::run(options, open))
+/// Gives a cluster the settings and the release of a cluster file.
+pub fn follow<'a>(access: &'a Access, file: &'a ClusterFile, is_dry_run: bool) -> Running<'a> {
+    Box::pin(crate::convergence::apply::apply(access, file, is_dry_run))
+}
+
+/// Upgrades this machine as `trireme apply` has ordered.
+pub fn carry_out<'a>(pki: &'a Path, order: &'a str) -> Running<'a> {
+    Box::pin(crate::convergence::release::carry_out(pki, order))
 }
 
 /// Runs `trireme backup schedule`.

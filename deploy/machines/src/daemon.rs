@@ -43,12 +43,22 @@ pub fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Agent(agent) => convergence::node::local(agent),
         _ => None,
     };
+    let of_server = match &command {
+        Command::Server(ServerRole::Run(server)) => Some(server.file.clone()),
+        _ => None,
+    };
+    // A process keeps its sandbox when it re-executes itself. So if new settings change the unit, it leaves the restart
+    // to systemd.
+    let restart = || match &of_server {
+        Some(file) if readiness::refresh_unit(machine::Part::Server, file) => Ok(ExitCode::SUCCESS),
+        _ => Err(restart()),
+    };
     // A machine whose disk is full or read-only must still start.
     if local
         .as_ref()
         .is_some_and(|local| local.note_start().unwrap_or(false))
     {
-        return Err(restart());
+        return restart();
     }
     let ended = match command {
         Command::Server(ServerRole::LookAfter(action)) => {
@@ -91,7 +101,7 @@ pub fn run(command: Command) -> anyhow::Result<ExitCode> {
             eprintln!("trireme: {}. {AFTER_REMOVAL}", explain(&error));
             Ok(ExitCode::from(REMOVED))
         }
-        Err(error) if error.is::<Restart>() => Err(restart()),
+        Err(error) if error.is::<Restart>() => restart(),
         ended => ended.map(|()| ExitCode::SUCCESS),
     }
 }

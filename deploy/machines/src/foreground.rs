@@ -18,7 +18,7 @@ const RESTART: Duration = Duration::from_secs(2);
 /// How long to wait before SIGKILL. A server stops in several stages, each with its own timeout.
 const STOP: Duration = Duration::from_secs(30);
 /// Environment variable that makes a child exit with its parent. It contains the parent's process id.
-const PARENT: &str = "TRIREME_PARENT";
+pub(crate) const PARENT: &str = "TRIREME_PARENT";
 
 /// The running child processes.
 pub struct Children(Vec<Running>);

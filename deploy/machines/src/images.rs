@@ -1,49 +1,58 @@
-//! `trireme image load` for any cluster: each node's agent imports the archive and keeps it. The server on which the command is run
-//! also keeps it, for nodes that are down or join later (`maintenance/images.rs`).
+//! `trireme image load`, `list` and `rm` for any cluster.
+//!
+//! Each node's agent imports a loaded archive and keeps it. The cluster records the loads ([`catalog`]), and servers
+//! bring nodes that were down or join later to that record ([`spread`]).
+
+mod agent;
+mod catalog;
+pub(crate) mod spread;
 
 use crate::access::Access;
-use anyhow::{Context as _, bail};
+use agent::{Agent, is_rejection};
+use anyhow::{bail, ensure};
+use catalog::Catalog;
 use k8s_openapi::api::core::v1::Node;
+use kube::ResourceExt as _;
 use kube::api::Api;
 use sha2::{Digest as _, Sha256};
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
-use tokio::time::timeout;
 use trireme_config::api;
-use trireme_config::machine::{Part, config};
-use trireme_config::saved::server_of;
 use trireme_config::simulated_nodes::real_nodes;
 use trireme_host::files;
 use trireme_host::output::explain;
 
-/// Timeout for one upload. It allows for several gigabytes over a slow network.
-const PATIENCE: Duration = Duration::from_secs(1800);
-
 /// Sends an image archive to every reachable node. Returns the image names.
 ///
 /// # Errors
-/// Fails if a runtime rejects the archive, or a node is unreachable and no server keeps the archive for it. All nodes
-/// are tried first.
+/// Fails if a runtime rejects the archive, or neither a node nor this machine keeps it. All nodes are tried first.
 pub async fn load(access: &Access, archive: &[u8]) -> anyhow::Result<Vec<String>> {
-    let nodes: Api<Node> = Api::all(access.client.clone());
-    let nodes = api::patiently(|| async { nodes.list(&real_nodes()).await })
-        .await?
-        .items;
+    let (nodes, file, now) = (
+        nodes(access).await?,
+        file_name(archive),
+        access.env.clock.now().as_second(),
+    );
+    // The record comes first. Otherwise a server would delete the archive if an earlier load of it is outdated.
+    Catalog::change(&access.client, |catalog| catalog.load(&file, now)).await?;
     let kept = access
-        .keys
-        .as_deref()
-        .map(|keys| keep(keys, archive))
+        .own_server()?
+        .map(|server| keep(&server.data, archive))
         .transpose()?;
-    let (mut names, mut rejections, mut missed) = (None, Vec::new(), Vec::new());
+    let (mut names, mut reached, mut rejections, mut missed) = (None, Vec::new(), Vec::new(), Vec::new());
     for node in nodes {
-        let name = node.metadata.name.clone().unwrap_or_default();
-        match async { send(&agent_of(access, &node)?, archive).await }.await {
-            Ok(loaded) => {
+        let name = node.name_any();
+        let sending = async {
+            let agent = Agent::of(access, &node)?;
+            anyhow::Ok((agent.send(archive).await?, agent))
+        };
+        match sending.await {
+            Ok((loaded, agent)) => {
                 println!("{name}: loaded");
                 names = Some(loaded);
+                reached.push(agent);
             }
-            Err(error) if matches!(error.downcast_ref(), Some(kube::Error::Api(_))) => {
-                rejections.push(format!("node {name}: {}", explain(&error)));
+            Err(error) if is_rejection(&error) => {
+                rejections.push(format!("node {name}: {}", explain(&error)))
             }
             Err(error) => {
                 println!("{name}: not reached: {}", explain(&error));
@@ -51,38 +60,110 @@ pub async fn load(access: &Access, archive: &[u8]) -> anyhow::Result<Vec<String>
             }
         }
     }
-    if !rejections.is_empty() {
-        // If no node accepted the archive, delete it. Otherwise the server would keep sending a corrupt archive.
-        if let (Some(file), None) = (&kept, &names) {
-            files::remove(file)?;
+    if let Some(names) = &names {
+        let catalog = Catalog::change(&access.client, |catalog| {
+            names.iter().for_each(|name| catalog.revive(name));
+            catalog.name(&file, names);
+        });
+        let catalog = catalog.await?;
+        for agent in reached {
+            // The servers try again.
+            let _left = agent.prune(&catalog).await;
         }
-        bail!("{}", rejections.join("; "));
+    } else if !rejections.is_empty() || kept.is_none() {
+        // Otherwise servers would keep sending a corrupt archive, or look for one that nobody has.
+        kept.as_deref().map(files::remove).transpose()?;
+        Catalog::change(&access.client, |catalog| catalog.forget(&file)).await?;
+        ensure!(
+            !rejections.is_empty() || missed.is_empty(),
+            "no node was reached; run the command on a server, which keeps the archive and sends it to them later"
+        );
     }
-    match (missed.join(", "), kept) {
-        (missed, _) if missed.is_empty() => {}
-        (missed, Some(_)) => {
-            println!("this server sends the archive to these nodes when they are back: {missed}")
-        }
-        (missed, None) => bail!(
-            "these nodes lack the archive: {missed}; run the command on a server, which keeps the archive and sends it to them later"
-        ),
+    ensure!(rejections.is_empty(), "{}", rejections.join("; "));
+    if !missed.is_empty() {
+        println!(
+            "the servers send the archive to these nodes when they are back: {}",
+            missed.join(", ")
+        );
     }
     Ok(names.unwrap_or_default())
 }
 
-/// Returns a client for the node's agent.
-pub fn agent_of(access: &Access, node: &Node) -> anyhow::Result<kube::Client> {
-    let address = api::internal_address(node).context("the node has no internal IP address")?;
-    access.client_of(&format!("{address}:10250"))
+/// The images of the nodes that were reached.
+pub struct Inventory {
+    /// The nodes that have an image, by its name and ID.
+    pub images: BTreeMap<(String, String), Vec<String>>,
+    /// The number of all nodes.
+    pub nodes: usize,
+    agents: Vec<Agent>,
 }
 
-/// Uploads an archive for an agent to import. Returns the image names.
-pub async fn send(agent: &kube::Client, archive: &[u8]) -> anyhow::Result<Vec<String>> {
-    let request = http::Request::post("/images/import").body(archive.to_vec())?;
-    match timeout(PATIENCE, agent.request_text(request)).await {
-        Ok(response) => Ok(serde_json::from_str(&response?)?),
-        Err(_) => bail!("the upload takes longer than {} minutes", PATIENCE.as_secs() / 60),
+/// Asks all nodes for their images, and warns of those that don't tell.
+pub async fn list(access: &Access) -> anyhow::Result<Inventory> {
+    let nodes = nodes(access).await?;
+    let (mut images, mut agents) = (BTreeMap::<_, Vec<String>>::new(), Vec::new());
+    for node in &nodes {
+        let asking = async {
+            let agent = Agent::of(access, node)?;
+            anyhow::Ok((agent.names().await?, agent))
+        };
+        match asking.await {
+            Ok((names, agent)) => {
+                names
+                    .into_iter()
+                    .for_each(|image| images.entry(image).or_default().push(node.name_any()));
+                agents.push(agent);
+            }
+            Err(error) => eprintln!(
+                "warning: failed to list the images of {}: {}",
+                node.name_any(),
+                explain(&error)
+            ),
+        }
     }
+    Ok(Inventory {
+        images,
+        nodes: nodes.len(),
+        agents,
+    })
+}
+
+/// Removes images from all nodes, and returns their names. `choose` picks them from the names that the cluster has.
+/// A node that is down loses those that were loaded when it returns.
+pub async fn remove(
+    access: &Access,
+    choose: impl FnOnce(&BTreeSet<&str>) -> anyhow::Result<BTreeSet<String>>,
+) -> anyhow::Result<BTreeSet<String>> {
+    let (inventory, catalog) = (list(access).await?, Catalog::read(&access.client).await?);
+    let mut known = catalog.names();
+    known.extend(inventory.images.keys().map(|(name, _)| name.as_str()));
+    let names = choose(&known)?;
+    let catalog = Catalog::change(&access.client, |catalog| {
+        names.iter().for_each(|name| catalog.remove(name))
+    })
+    .await?;
+    let mut failures = Vec::new();
+    for agent in &inventory.agents {
+        let removing = async {
+            for name in &names {
+                agent.remove(name).await?;
+            }
+            agent.prune(&catalog).await
+        };
+        failures.extend(removing.await.err().map(|error| explain(&error)));
+    }
+    if !failures.is_empty() {
+        bail!(
+            "failed to remove the images from some nodes: {}",
+            failures.join("; ")
+        );
+    }
+    Ok(names)
+}
+
+async fn nodes(access: &Access) -> anyhow::Result<Vec<Node>> {
+    let (nodes, real): (Api<Node>, _) = (Api::all(access.client.clone()), real_nodes());
+    Ok(api::patiently(|| nodes.list(&real)).await?.items)
 }
 
 /// Returns the directory in which a server keeps image archives.
@@ -90,11 +171,14 @@ pub fn kept(server_data: &Path) -> PathBuf {
     server_data.join("images")
 }
 
-fn keep(keys: &Path, archive: &[u8]) -> anyhow::Result<PathBuf> {
-    let server = server_of(&files::read(&config(keys, Part::Server))?)?;
-    let directory = kept(&server.data);
+fn file_name(archive: &[u8]) -> String {
+    format!("{}.tar", hex::encode(Sha256::digest(archive)))
+}
+
+fn keep(server_data: &Path, archive: &[u8]) -> anyhow::Result<PathBuf> {
+    let directory = kept(server_data);
     files::chosen_directory(&directory)?;
-    let file = directory.join(format!("{}.tar", hex::encode(Sha256::digest(archive))));
+    let file = directory.join(file_name(archive));
     files::write(&file, archive, files::SECRET)?;
     Ok(file)
 }

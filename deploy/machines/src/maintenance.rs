@@ -1,12 +1,11 @@
 //! Background tasks of a server. All servers run them at the same time without conflicts.
 
 mod certificates;
-mod images;
 mod store;
 mod taints;
 
 use crate::backup::schedule;
-use crate::{convergence, records, revocation, rotation};
+use crate::{convergence, images, records, revocation, rotation};
 use support::Env;
 use support::panics::supervise;
 use tokio_util::sync::CancellationToken;
@@ -36,13 +35,14 @@ pub async fn run(server: Server, cancel: CancellationToken) -> anyhow::Result<()
                 supervise(UNIT, || revocation::keep_valid(&env, &server)),
                 supervise(UNIT, || taints::apply(client)),
                 supervise(UNIT, || schedule::follow(client, &server)),
-                supervise(UNIT, || images::spread(&env, &server)),
+                supervise(UNIT, || images::spread::run(&env, &server)),
             );
         };
         tokio::join!(
             supervise(UNIT, || certificates::renew(&env, &server)),
             supervise(UNIT, || store::follow(&env, &server, client.as_ref())),
             supervise(UNIT, || records::keep(&env, &server)),
+            supervise(UNIT, || convergence::release::follow(&env, &server)),
             of_control_plane,
         );
         Ok(())

@@ -12,6 +12,8 @@ use trireme_config::store::Notes;
 const TAKEN: &str = "/registry/trireme/store";
 /// The prefix of the servers' reports on their settings. An address follows it.
 pub const REPORTS: &str = "/registry/trireme/reports/";
+/// The prefix of the machines' outcomes of the last order to upgrade.
+pub const UPGRADES: &str = "/registry/trireme/upgrades/";
 const RETRY: Duration = Duration::from_millis(500);
 /// Interval between checks of this machine's record. The record must be rewritten after the store migrates to dedicated
 /// machines, and after a restore deletes it.
@@ -86,6 +88,7 @@ pub async fn all(notes: &Notes) -> anyhow::Result<Vec<Machine>> {
 /// Removes the record of the machine at this address. If that machine is still running, it writes a new one.
 pub async fn remove(notes: &Notes, address: &str) -> anyhow::Result<()> {
     notes.remove(&format!("{REPORTS}{address}"), false).await?;
+    notes.remove(&format!("{UPGRADES}{address}"), false).await?;
     notes.remove(&format!("{MACHINES}{address}"), false).await
 }
 

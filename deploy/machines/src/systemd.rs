@@ -22,6 +22,16 @@ pub fn is_running() -> bool {
 /// Writes and enables the unit of the server or the agent. Returns whether the unit file has changed.
 pub fn install(directories: &Directories, part: Part) -> anyhow::Result<bool> {
     let program = std::env::current_exe().context("failed to find the path of the running executable")?;
+    if ["/tmp", "/run", "/dev/shm"]
+        .iter()
+        .any(|volatile| program.starts_with(volatile))
+    {
+        eprintln!(
+            "warning: {} runs {}, which a reboot may delete; copy it to /usr/local/bin, and repeat the command from there",
+            part.unit(),
+            program.display()
+        );
+    }
     let text = unit(part, &program, &directories.config(part));
     let is_new = std::fs::read_to_string(file(part)).ok().as_ref() != Some(&text);
     if is_new {

@@ -6,6 +6,7 @@
 //! - If the release doesn't start on a machine, that machine rolls back, and no further machine is changed.
 
 pub mod crashes;
+pub(crate) mod download;
 pub mod machine;
 pub mod release;
 mod restarts;

@@ -41,6 +41,7 @@ mod security_settings;
 mod several_nodes;
 mod topologies;
 mod traces;
+mod twin;
 mod undo;
 mod why;
 mod workloads;

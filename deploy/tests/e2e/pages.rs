@@ -60,6 +60,19 @@ const ELSEWHERE: &[(&str, &str, &str)] = &[
         "Regions",
         "chaos.rs starts such a cluster",
     ),
+    (
+        "docs/cluster-file.md",
+        "Booting all machines at once",
+        "tests/machines/declared.rs",
+    ),
+    (
+        "docs/cluster-file.md",
+        "Changing a running cluster",
+        "tests/machines/declared.rs",
+    ),
+    ("docs/cluster-file.md", "A local twin", "twin.rs"),
+    ("docs/history.md", "What changed", "undo.rs"),
+    ("docs/history.md", "Undo", "undo.rs"),
     ("docs/installation.md", "Packages", "packaging/fresh-debian.sh"),
     (
         "docs/installation.md",
@@ -171,6 +184,8 @@ fn manifests() -> Vec<(String, String)> {
         let blocks = text.split("```yaml\n").skip(1);
         let blocks = blocks.filter_map(|rest| rest.split("```").next());
         let manifests = blocks.filter(|block| block.starts_with("apiVersion:"));
+        // A cluster file is no API object. `manual/documentation.rs` checks those.
+        let manifests = manifests.filter(|block| !block.contains("\nkind: Cluster\n"));
         found.extend(manifests.map(|manifest| (page.clone(), manifest.to_owned())));
     }
     found

@@ -5,6 +5,7 @@
 
 mod bucket;
 mod changes;
+mod converging;
 mod damage;
 mod day_two;
 mod declared;

@@ -53,6 +53,26 @@ fn a_removed_worker_stays_out_and_a_revoked_administrator_gets_a_new_certificate
         assert!(refusal.contains(words), "{line}: {refusal}");
     }
 
+    // Agents let `system:masters` in without asking an API server.
+    server.run(
+        "sh",
+        &["-c", &issue.replace("/CN=ann", "/CN=bob/O=system:masters")],
+    );
+    let bob_gets = |code: &str| {
+        let certificate = "--cert /var/log/ann.crt --key /var/log/ann.key";
+        let line = format!(
+            "curl -sk -o /dev/null -w %{{http_code}} {certificate} https://{}:10250/pods",
+            worker.address
+        );
+        wait(code, || {
+            let said = server.run("sh", &["-c", &line]);
+            (said == code).then_some(()).ok_or(said)
+        });
+    };
+    bob_gets("200");
+    server.trireme("keys revoke --user bob");
+    bob_gets("401");
+
     server.run("cp", &["/etc/trireme/admin.conf", "/var/log/old.conf"]);
     server.trireme("keys revoke --certificate /var/log/old.conf");
     wait("a refused kubeconfig", || {

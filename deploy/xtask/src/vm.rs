@@ -5,6 +5,7 @@
 //! image boots as system containers on the host's kernel.
 
 mod container;
+mod declared;
 mod faults;
 mod image;
 mod inventory;
@@ -16,10 +17,12 @@ mod pages;
 mod report;
 mod scenarios;
 mod workload;
+mod writer;
 
 use crate::platform::Platform;
 use crate::{package, setup};
 use anyhow::{Context as _, bail};
+use image::Debian;
 use kind::Kind;
 use report::Report;
 use scenarios::{Inputs, SCENARIOS};
@@ -33,6 +36,7 @@ struct Options<'a> {
     /// The program of the release from which the scenario `upgrade` starts.
     previous: Option<PathBuf>,
     kind: Kind,
+    debian: Debian,
     scenarios: Vec<&'a str>,
 }
 
@@ -53,7 +57,7 @@ pub fn run(root: &Path, arguments: &[&str]) -> anyhow::Result<()> {
         package: package::pack(root, binary, platform)?,
         previous: options.previous,
         kind: options.kind,
-        image: image::Image::cached()?,
+        image: image::Image::cached(options.debian)?,
     };
     let mut report = Report::default();
     for (name, scenario) in SCENARIOS {
@@ -78,10 +82,11 @@ fn parse<'a>(arguments: &[&'a str]) -> anyhow::Result<Options<'a>> {
         match argument {
             "--binary" => options.binary = Some(file()?),
             "--previous" => options.previous = Some(file()?),
+            "--debian-13" => options.debian = Debian::Trixie,
             "--containers" => options.kind = Kind::Container,
             name if known.contains(&name) => options.scenarios.push(name),
             other => bail!(
-                "unknown option or scenario `{other}`; options: --binary FILE, --previous FILE, --containers; scenarios: {}",
+                "unknown option or scenario `{other}`; options: --binary FILE, --previous FILE, --containers, --debian-13; scenarios: {}",
                 known.join(" ")
             ),
         }

@@ -31,8 +31,8 @@ impl Default for ImageGcPolicy {
 pub struct StoredImage {
     pub id: String,
     pub size_bytes: i64,
-    /// Whether the image came from a registry and can be pulled again.
-    pub was_pulled: bool,
+    /// Whether the image can be pulled again, or a newer build has taken its names.
+    pub is_replaceable: bool,
 }
 
 /// Tracks when each image was first seen and last used.
@@ -83,7 +83,7 @@ impl ImageHistory {
         let mut excess = disk.excess(self.policy);
         let mut candidates: Vec<(Timestamp, &StoredImage)> = images
             .iter()
-            .filter(|image| image.was_pulled && !used.contains(&image.id))
+            .filter(|image| image.is_replaceable && !used.contains(&image.id))
             .filter_map(|image| {
                 let seen = self.seen.get(&image.id)?;
                 (now.duration_since(seen.first) >= self.policy.min_age).then_some((seen.used, image))
@@ -125,11 +125,11 @@ mod tests {
     use jiff::{SignedDuration, Timestamp};
     use std::collections::BTreeSet;
 
-    fn image(id: &str, was_pulled: bool) -> StoredImage {
+    fn image(id: &str, is_replaceable: bool) -> StoredImage {
         StoredImage {
             id: id.to_owned(),
             size_bytes: 4,
-            was_pulled,
+            is_replaceable,
         }
     }
 

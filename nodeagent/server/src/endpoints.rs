@@ -13,6 +13,7 @@ mod node_logs;
 mod port_forward;
 mod remote_command;
 mod response;
+pub(crate) mod revocations;
 mod router;
 mod simulated;
 mod statistics;

@@ -15,6 +15,7 @@ mod node;
 mod simulated;
 
 pub use agent::NodeAgent;
+pub use endpoints::revocations::{REVOCATIONS, RevokedCertificates};
 pub use linux_node::run_on_linux;
 pub use node::Purpose as CertificatePurpose;
 pub use nodeagent_core::{

@@ -1,10 +1,12 @@
 //! Draws the faults of each trial from a seed, and from what the operator did without faults.
 //!
 //! One fault often hides another: a restart repairs what a lost event has left wrong. So the first round gives each kind
-//! trials of its own, in which it hits every place that it can. Later trials mix kinds, places and lengths.
+//! trials of its own, in which it hits every place that it can. Its slow trials come last.
+//! Later trials mix kinds, places and lengths.
 
 use super::fault::LASTS;
 use super::{Aim, ApiFault, ApiKind, Trace, resource_of};
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use support::Random;
@@ -42,7 +44,8 @@ impl Trials {
             places.entry(fault.step).or_default().push(fault);
         }
         let mut first_round = Vec::from_iter(groups.into_values());
-        first_round.sort_by_cached_key(|_| random.u64());
+        // Trials are taken from the end.
+        first_round.sort_by_cached_key(|trial| (Reverse(backoffs(trial[0].kind)), random.u64()));
         Self {
             random,
             first_round,
@@ -79,6 +82,15 @@ impl Iterator for Trials {
             }
         }
         (!trial.is_empty()).then_some(trial)
+    }
+}
+
+/// Ranks a kind by how long a correct client backs off after it. A trial waits for that.
+fn backoffs(kind: ApiKind) -> u8 {
+    match kind {
+        ApiKind::ExpiredWatch => 2,
+        ApiKind::Throttle => 1,
+        _ => 0,
     }
 }
 
@@ -170,6 +182,15 @@ mod tests {
             "conflict 1, ended-watch 1, expired-watch 1, kill 3, late-watch 1, lost-response 3, stale-watch 1, throttle 3"
         );
         assert!(trials.has_covered_all());
+    }
+
+    #[test]
+    fn the_slow_trials_end_the_first_round() {
+        for seed in 1..20 {
+            let trials = Trials::new(seed, &ApiKind::all(), &reference());
+            let last = Vec::from_iter(trials.skip(6).take(2).map(|trial| trial[0].kind));
+            assert_eq!(last, [ApiKind::Throttle, ApiKind::ExpiredWatch]);
+        }
     }
 
     #[test]

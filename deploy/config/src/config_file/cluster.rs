@@ -1,4 +1,4 @@
-//! The cluster file: one YAML document that describes a cluster, for `init`, `join` and `apply`.
+//! The cluster file: one YAML document that describes a cluster, for `init`, `join`, `apply` and `up`.
 //!
 //! The keys of its sections are flags, and each value is checked by its flag's parser. So a new flag needs no code here.
 //! The file holds no token or key.
@@ -14,7 +14,7 @@ use crate::flags::{Agent, ClusterNetwork, Server, StoreTimers, names_file};
 use crate::machine::{Directories, check_name};
 use anyhow::{Context as _, bail, ensure};
 use clap::{Arg, ArgAction, Args as _, Command};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -36,6 +36,35 @@ pub struct ClusterFile {
     pub machines: Vec<ListedMachine>,
     /// The policy for backups, which the commands parse.
     pub backups: Option<Value>,
+    /// The add-ons, or `None` if the file leaves them alone.
+    pub addons: Option<Vec<String>>,
+    pub release: Option<WantedRelease>,
+}
+
+/// The program that all machines are to run.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct WantedRelease {
+    /// An HTTPS URL, or a path that each machine has.
+    pub from: String,
+    /// In lower-case hexadecimal digits.
+    pub sha256: String,
+}
+
+impl WantedRelease {
+    fn parse(node: &Node) -> anyhow::Result<Self> {
+        let (mut release, line): (Self, _) = (node.read("release")?, node.line);
+        ensure!(
+            release.from.starts_with('/') || release.from.starts_with("https://"),
+            "line {line}: release: `from` must be an HTTPS URL or an absolute path"
+        );
+        ensure!(
+            release.sha256.len() == 64 && release.sha256.bytes().all(|byte| byte.is_ascii_hexdigit()),
+            "line {line}: release: `sha256` must have 64 hexadecimal digits"
+        );
+        release.sha256.make_ascii_lowercase();
+        Ok(release)
+    }
 }
 
 /// An entry of `machines`.
@@ -144,13 +173,15 @@ impl ClusterFile {
         for &(key, node) in &entries {
             match key {
                 "apiVersion" | "kind" => {}
-                "servers" | "nodes" | "machines" | "backups" if node.is_null() => {}
+                "servers" | "nodes" | "machines" | "backups" | "addons" | "release" if node.is_null() => {}
                 "servers" => file.servers = Section::Servers.parse(&node.entries(key)?)?,
                 "nodes" => file.nodes = Section::Nodes.parse(&node.entries(key)?)?,
                 "machines" => file.machines = machines(node)?,
                 "backups" => file.backups = Some(node.to_json()?),
+                "addons" => file.addons = Some(node.read(key)?),
+                "release" => file.release = Some(WantedRelease::parse(node)?),
                 _ => bail!(
-                    "line {}: unknown key `{key}`; expected servers, nodes, machines or backups",
+                    "line {}: unknown key `{key}`; expected servers, nodes, machines, backups, addons or release",
                     node.line
                 ),
             }
@@ -178,6 +209,8 @@ impl ClusterFile {
             ),
             ("init", _) => flags.extend(self.servers.clone()),
             ("join", _) => {}
+            // These read the file themselves.
+            ("up" | "start", _) => return Ok(Flags::new()),
             (other, _) => bail!("`trireme {other}` takes no cluster file"),
         }
         if let Some(own) = own {

@@ -98,6 +98,12 @@ impl Installation {
         Ok(true)
     }
 
+    /// Whether one of the add-on's workloads exists.
+    pub async fn is_installed(&self) -> anyhow::Result<bool> {
+        let observed = self.observe().await?;
+        Ok(!observed.deployments.is_empty() || !observed.daemon_sets.is_empty())
+    }
+
     /// The state and the images for `trireme addons list`. A disabled add-on has its public images.
     pub async fn state(&self) -> anyhow::Result<(&'static str, Vec<String>)> {
         let observed = self.observe().await?;

@@ -4,8 +4,8 @@
 
 use super::Cluster;
 use crate::image;
-use crate::profile::{self, Machine, Profile};
-use anyhow::{Context as _, ensure};
+use crate::profile::{self, Machine};
+use anyhow::Context as _;
 use bytes::Bytes;
 use nodeagent_containerd::Archive;
 use sha2::{Digest as _, Sha256};
@@ -14,18 +14,9 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use trireme_host::{files, sudo};
 
-/// The images that an agent imports at every start.
-const BUILT_IN: [&str; 2] = ["localhost/trireme/pause:", "docker.io/trireme/hello:"];
-
 /// Opens the started cluster whose images are listed or removed. Unlike loading, that needs the runtimes' sockets.
 pub fn open_for_images(name: &str) -> anyhow::Result<Cluster> {
-    let profile = Profile::load(name)?.with_context(|| {
-        format!(
-            "no local cluster `{name}`: {}; other clusters have only `image load` and `image build`",
-            profile::how_to_create(name)
-        )
-    })?;
-    let cluster = Cluster::new(profile);
+    let cluster = Cluster::open(name)?;
     cluster.ensure_started()?;
     Ok(cluster)
 }
@@ -33,41 +24,22 @@ pub fn open_for_images(name: &str) -> anyhow::Result<Cluster> {
 /// Removes images from all nodes, and from the archives that agents import when they start.
 ///
 /// # Errors
-/// When an image is built in or on no node, or a node's runtime doesn't answer. Nothing is removed then.
-pub fn remove_images(profile: &str, given: &[String]) -> anyhow::Result<()> {
+/// When `choose` fails, which picks from the nodes' images, or a node's runtime doesn't answer. Nothing is removed then.
+pub fn remove_images(
+    profile: &str,
+    choose: impl FnOnce(&BTreeSet<&str>) -> anyhow::Result<BTreeSet<String>>,
+) -> anyhow::Result<BTreeSet<String>> {
     sudo::require_root()?;
     let _guard = profile::lock(profile)?;
     let cluster = open_for_images(profile)?;
     let runtimes = cluster.runtimes()?;
-    let is_listed = |name: &str| {
-        runtimes
-            .iter()
-            .flat_map(|(_, listed)| listed)
-            .any(|image| image.name == name)
-    };
-    let mut names = BTreeSet::new();
-    for given in given {
-        let name = if is_listed(given) {
-            given.clone()
-        } else {
-            image::full_name(given)
-        };
-        ensure!(
-            is_listed(&name),
-            "no node has the image {name}; `trireme image list` lists them"
-        );
-        ensure!(
-            !BUILT_IN.iter().any(|prefix| name.starts_with(prefix)),
-            "{name} is built in, and can't be removed"
-        );
-        names.insert(name);
-    }
+    let listed = runtimes.iter().flat_map(|(_, listed)| listed);
+    let names = choose(&listed.map(|image| image.name.as_str()).collect())?;
     cluster.forget_archives(&names, None, &runtimes)?;
     for (socket, listed) in &runtimes {
         image::remove(socket, listed, &names)?;
     }
-    names.iter().for_each(|name| println!("{name} is removed"));
-    Ok(())
+    Ok(names)
 }
 
 impl Cluster {

@@ -110,7 +110,12 @@ fn check(name: &str, values: &[String]) -> anyhow::Result<()> {
         .flat_map(clap::Command::get_arguments)
         .filter(|argument| !argument.is_hide_set())
         .filter_map(|argument| argument.get_long())
-        .filter(|flag| !matches!(*flag, "profile" | "restore" | "key-file" | "help" | "version"))
+        .filter(|flag| {
+            !matches!(
+                *flag,
+                "profile" | "config" | "restore" | "key-file" | "help" | "version"
+            )
+        })
         .collect();
     if !known.contains(&name) {
         bail!("`trireme up` has no flag `{name}`; flags: {}", known.join(", "));

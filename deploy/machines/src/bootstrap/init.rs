@@ -375,12 +375,15 @@ async fn share_settings(
     if let Some(revision) = record.share(server, &options.machine.given).await? {
         println!("\n    the other servers take these settings over in turn, as revision {revision}");
     }
-    if let Some(file) = options.machine.cluster_file()?
-        && !convergence::apply::found(&record, server, &file).await?
-    {
+    let Some(file) = options.machine.cluster_file()? else {
+        return Ok(());
+    };
+    if !convergence::apply::found(&record, server, &file).await? {
         println!(
             "\n    note: the cluster's settings differ from the file; `trireme apply -f FILE` changes them"
         );
+    } else if file.addons.is_some() || file.release.is_some() {
+        println!("\n    note: `trireme apply -f FILE` installs the file's add-ons and release");
     }
     Ok(())
 }

@@ -246,6 +246,9 @@ pub struct Upgrade {
     /// Refuse the program unless it has this SHA-256 digest
     #[arg(long, value_name = "HEX")]
     pub sha256: Option<String>,
+    /// The order of `trireme apply` that this machine carries out
+    #[arg(long, hide = true, value_name = "HEX", conflicts_with_all = ["binary", "sha256", "force"])]
+    pub order: Option<String>,
     /// Don't wait for the cluster, and install a program that has failed on another machine
     #[arg(long)]
     pub force: bool,

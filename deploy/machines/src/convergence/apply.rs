@@ -2,8 +2,6 @@
 
 use crate::access::Access;
 use crate::backup::policy::{self, Policy};
-use crate::cli::Target;
-use crate::cli::operations::Apply;
 use crate::desired::files::{self, Contents};
 use crate::desired::record::{Record, Stored};
 use crate::desired::rollout::{self, Part, Progress, Rollout, Standing};
@@ -22,7 +20,7 @@ use trireme_config::api;
 use trireme_config::config_file::cluster::{self, ClusterFile, Flags};
 use trireme_config::flags::Server;
 use trireme_config::simulated_nodes::real_nodes;
-use trireme_host::output::{explain, print_json, printable};
+use trireme_host::output::{explain, printable};
 use trireme_host::steps::{Steps, Waiting};
 
 /// What a cluster file asks for.
@@ -118,15 +116,6 @@ impl Wanted {
     }
 }
 
-/// Runs `trireme apply`.
-pub async fn run(options: &Apply, open: fn(&Target) -> anyhow::Result<Access>) -> anyhow::Result<()> {
-    let Some(path) = &options.file else {
-        return print_json(&cluster::schema());
-    };
-    let file = read(path)?;
-    apply(&open(&options.target)?, &file, options.dry_run).await
-}
-
 /// Reads a file that must be a cluster file.
 pub fn read(path: &Path) -> anyhow::Result<ClusterFile> {
     ClusterFile::read(path)?.with_context(|| {
@@ -137,10 +126,24 @@ pub fn read(path: &Path) -> anyhow::Result<ClusterFile> {
     })
 }
 
-/// Gives a cluster the settings of a file, and waits until its machines run with them.
+/// Gives a cluster the settings and then the release of a file, and waits until its machines run with them.
 pub async fn apply(access: &Access, file: &ClusterFile, is_dry_run: bool) -> anyhow::Result<()> {
     let (server, record) = rollout::open(access)?
         .context("run the command on a server, or on the host of a local cluster with a topology")?;
+    apply_settings(access, &server, &record, file, is_dry_run).await?;
+    match &file.release {
+        Some(release) => super::apply_release::apply(access, &record, release, is_dry_run).await,
+        None => Ok(()),
+    }
+}
+
+async fn apply_settings(
+    access: &Access,
+    server: &Server,
+    record: &Record,
+    file: &ClusterFile,
+    is_dry_run: bool,
+) -> anyhow::Result<()> {
     let stored = record.read().await?;
     let stored =
         stored.context("no server of the cluster follows a desired state yet; upgrade the servers first")?;
@@ -148,7 +151,7 @@ pub async fn apply(access: &Access, file: &ClusterFile, is_dry_run: bool) -> any
     let wanted = Wanted::new(file, state, &server.keys.pki)?;
     apply_backups(&access.client, file, is_dry_run).await?;
     let nodes = nodes(access).await?;
-    let before = Rollout::of(&record, state, &nodes).await?;
+    let before = Rollout::of(record, state, &nodes).await?;
     let mut lines = wanted.differences(state);
     let deviating = Vec::from_iter(before.machines.iter().filter(|machine| machine.deviates()));
     lines.extend(
@@ -171,16 +174,16 @@ pub async fn apply(access: &Access, file: &ClusterFile, is_dry_run: bool) -> any
     let absent = absent(access, &before, &nodes).await;
     if !changes {
         println!("nothing to change: the cluster has revision {}", state.revision);
-        return wait(access, &record, state, &absent).await;
+        return wait(access, record, state, &absent).await;
     }
     if changes_virtual_ip(&wanted, state) {
         trireme_roles::virtual_ip::check(settings::server_with(&file.servers)?.virtual_ip)?;
     }
     let renews_nodes = deviating.iter().any(|machine| machine.part == Part::Node);
-    let next = wanted.write(&record, &stored, renews_nodes).await?;
+    let next = wanted.write(record, &stored, renews_nodes).await?;
     let next = next.context("the cluster's settings have just changed; run the command again")?;
     let steps = Steps::begin(&format!("rolling out revision {}:", next.revision));
-    wait(access, &record, &next, &absent).await?;
+    wait(access, record, &next, &absent).await?;
     steps.finish(&format!("the cluster runs with revision {}", next.revision));
     Ok(())
 }
@@ -229,14 +232,14 @@ pub async fn found(record: &Record, server: &Server, file: &ClusterFile) -> anyh
         // The server has the file's settings already, and those of the command line.
         wanted.servers = stored.state.servers.clone();
         if let Some(next) = wanted.write(record, &stored, false).await? {
-            return super::node::publish(&record.admin, &next.nodes)
+            return super::node::publish(&record.admin, &next.nodes, None)
                 .await
                 .map(|()| true);
         }
     }
 }
 
-async fn nodes(access: &Access) -> anyhow::Result<Vec<Node>> {
+pub(super) async fn nodes(access: &Access) -> anyhow::Result<Vec<Node>> {
     let (nodes, real): (Api<Node>, _) = (Api::all(access.client.clone()), real_nodes());
     Ok(api::patiently(|| nodes.list(&real)).await?.items)
 }

@@ -3,6 +3,7 @@
 //! Nodes have no access to the store. Servers copy the nodes' settings to a ConfigMap, and each agent reports in an
 //! annotation of its Node. One node tries new settings, and then all others follow. Pods keep running.
 
+use super::release::{self, Order};
 use crate::desired::local::{Applied, Edit, Local, Memory};
 use crate::desired::settings::{self, Settings, Values};
 use crate::desired::state::{Failure, NodeSettings, REPORT, report_of, reporting_address};
@@ -17,7 +18,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ConfigMap, Node};
 use kube::ResourceExt as _;
 use kube::api::{Api, Patch, PatchParams, WatchParams};
-use serde_json::{Value, json};
+use serde_json::json;
 use std::time::Duration;
 use support::Env;
 use tokio::time::{sleep, timeout};
@@ -28,40 +29,31 @@ use trireme_config::machine::Part;
 use trireme_config::saved::agent_of;
 use trireme_host::files;
 use trireme_host::output::explain;
+use trireme_roles::server_label;
 
 /// The name of the ConfigMap, and of its Role and RoleBinding.
 const NAME: &str = "trireme-nodes";
 const KEY: &str = "settings";
+const ORDER: &str = "release";
 const RETRY: Duration = Duration::from_secs(2);
 /// The interval between checks while the cluster has no settings for nodes, so that there is nothing to watch.
 const QUIET: Duration = Duration::from_secs(30);
 const WATCH: Duration = Duration::from_secs(240);
 
-/// Copies the nodes' settings to their ConfigMap, once there are any.
-pub(super) async fn publish(admin: &kube::Client, settings: &NodeSettings) -> anyhow::Result<()> {
-    if settings.revision == 0 {
+/// Copies the nodes' settings and their order to upgrade to their ConfigMap, once there are any.
+pub(super) async fn publish(
+    admin: &kube::Client,
+    settings: &NodeSettings,
+    order: Option<&Order>,
+) -> anyhow::Result<()> {
+    if settings.revision == 0 && order.is_none() {
         return Ok(());
     }
-    let (maps, text) = (maps(admin), serde_json::to_string(settings)?);
-    match bounded(maps.get_opt(NAME)).await? {
-        Some(map) if map.data.as_ref().and_then(|data| data.get(KEY)) == Some(&text) => Ok(()),
-        Some(map) => {
-            let patch = json!({"metadata": {"resourceVersion": map.resource_version()}, "data": {KEY: text}});
-            bounded(maps.patch(NAME, &PatchParams::default(), &Patch::Merge(patch)))
-                .await
-                .map(drop)
-        }
-        None => {
-            let verbs = ["get", "list", "watch"];
-            let rules = json!([{"apiGroups": [""], "resources": ["configmaps"], "resourceNames": [NAME], "verbs": verbs}]);
-            let nodes =
-                json!([{"apiGroup": "rbac.authorization.k8s.io", "kind": "Group", "name": "system:nodes"}]);
-            permissions::let_read(admin, NAME, &Value::Null, &rules, &nodes).await?;
-            crate::upgrade::offer_to_nodes(admin).await?;
-            let map = json!({"metadata": {"name": NAME, "namespace": SYSTEM}, "data": {KEY: text}});
-            permissions::create(&maps, map).await
-        }
-    }
+    let data = [
+        (KEY, serde_json::to_string(settings)?),
+        (ORDER, serde_json::to_string(&order)?),
+    ];
+    permissions::show_to_nodes(admin, NAME, &data).await
 }
 
 fn maps(client: &kube::Client) -> Api<ConfigMap> {
@@ -162,7 +154,8 @@ async fn look(client: &kube::Client, agent: &Agent, local: &Local, told: &mut bo
     };
     let running: Values = serde_json::from_value(serde_json::to_value(agent)?)?;
     let mut waiting = None;
-    if let Some(text) = map.and_then(|map| map.data?.remove(KEY)) {
+    let mut data = map.and_then(|map| map.data).unwrap_or_default();
+    if let Some(text) = data.remove(KEY) {
         let all: NodeSettings = serde_json::from_str(&text).context("the nodes' settings are damaged")?;
         let wanted = Applied {
             revision: all.revision,
@@ -189,6 +182,15 @@ async fn look(client: &kube::Client, agent: &Agent, local: &Local, told: &mut bo
         .filter(|key| prescribed.contains_key(key))
         .collect();
     report.waiting = waiting;
+    let order = data
+        .get(ORDER)
+        .map(|text| serde_json::from_str::<Option<Order>>(text))
+        .transpose()?;
+    // A server upgrades its whole machine.
+    let order = order.flatten().filter(|_| !server_label::is_on_server(agent));
+    if let Some((order, pki)) = order.as_ref().zip(agent.ca.parent()) {
+        report.upgrade = release::pursue(pki, order)?;
+    }
     if report_of(&node).as_ref() != Some(&report) {
         // With the version, only one of two machines with this name gets the Node.
         let annotations = json!({REPORT: serde_json::to_string(&report)?});
@@ -196,11 +198,13 @@ async fn look(client: &kube::Client, agent: &Agent, local: &Local, told: &mut bo
             json!({"metadata": {"resourceVersion": node.resource_version(), "annotations": annotations}});
         bounded(nodes.patch(&agent.name, &PatchParams::default(), &Patch::Merge(patch))).await?;
     }
-    Ok(if report.waiting.is_some() {
-        Next::Retry
-    } else {
-        Next::Wait(version)
-    })
+    Ok(
+        if report.waiting.is_some() || order.is_some() && report.upgrade.is_none() {
+            Next::Retry
+        } else {
+            Next::Wait(version)
+        },
+    )
 }
 
 /// Takes a revision over, and returns whether the agent must restart. An error is a reason to wait.

@@ -1,6 +1,7 @@
 //! Keeps a server at the cluster's desired state.
 
 use super::node;
+use super::release::{self, Order};
 use crate::desired::files::{self, Contents, digest};
 use crate::desired::local::{Applied, Edit, Local, Memory};
 use crate::desired::record::{Record, Stored};
@@ -32,7 +33,9 @@ struct Follower<'a> {
     local: Local,
     /// The settings and the files with which this process has started.
     running: (Settings, Contents),
-    published: Option<(NodeSettings, Instant)>,
+    published: Option<((NodeSettings, Option<Order>), Instant)>,
+    /// It is dropped after an error, because the store's members or this server's certificates may have changed.
+    record: Option<Record>,
     /// Whether this server may still have the turn.
     has_turn: bool,
 }
@@ -50,6 +53,7 @@ pub async fn follow(env: &Env, server: &Server) -> Restart {
         local,
         running,
         published: None,
+        record: None,
         has_turn: true,
     };
     if let Some(restart) = follower.await_readiness().await {
@@ -97,7 +101,8 @@ impl Follower<'_> {
             );
             self.local.accept(&mut memory, trial.tried)?;
         }
-        let record = Record::new(env, server, api::of_server(env, server)?)?;
+        let connect = || Record::new(env, server, api::of_server(env, server)?);
+        let record = self.record.take().map_or_else(connect, Ok)?;
         let stored = record.read_or_create(server).await?;
         let state = &stored.state;
         let now = Timestamp::now().as_second();
@@ -136,12 +141,14 @@ impl Follower<'_> {
         {
             record.replace(&stored, &next, contents).await?;
         }
-        let is_published =
-            |(nodes, at): &(NodeSettings, Instant)| *nodes == state.nodes && at.elapsed() < REPUBLISH;
-        if !self.published.as_ref().is_some_and(is_published) {
-            node::publish(&record.admin, &state.nodes).await?;
-            self.published = Some((state.nodes.clone(), Instant::now()));
+        let for_nodes = (state.nodes.clone(), release::for_nodes(&record.notes).await?);
+        if !(self.published.as_ref())
+            .is_some_and(|(former, at)| *former == for_nodes && at.elapsed() < REPUBLISH)
+        {
+            node::publish(&record.admin, &for_nodes.0, for_nodes.1.as_ref()).await?;
+            self.published = Some((for_nodes, Instant::now()));
         }
+        self.record = Some(record);
         Ok(None)
     }
 

@@ -71,22 +71,21 @@ pub async fn extend_stop(grace: Duration, cancel: CancellationToken) {
 }
 
 /// Updates the server's or the agent's unit file to this release's version, if systemd started this process.
-pub fn refresh_unit(part: Part, file: &ConfigFile) {
+pub fn refresh_unit(part: Part, file: &ConfigFile) -> bool {
     let file = file
         .config
         .as_deref()
         .filter(|_| std::env::var_os(SOCKET).is_some());
     let Some(pki) = file.and_then(|file| file.parent().filter(|pki| config(pki, part) == file)) else {
-        return;
+        return false;
     };
-    match systemd::refresh(pki, part) {
-        Ok(true) => tracing::info!(
-            unit = part.unit(),
-            "replaced the systemd unit with this release's version"
-        ),
+    let refreshed = systemd::refresh(pki, part);
+    match &refreshed {
+        Ok(true) => tracing::info!(unit = part.unit(), "updated the systemd unit"),
         Ok(false) => {}
-        Err(error) => tracing::warn!(error = explain(&error), "failed to update the systemd unit"),
+        Err(error) => tracing::warn!(error = explain(error), "failed to update the systemd unit"),
     }
+    refreshed.unwrap_or(false)
 }
 
 pub fn notify() {

@@ -17,7 +17,7 @@ const STATE: &str = "/registry/trireme/desired";
 
 /// A server's access to the desired state.
 pub struct Record {
-    notes: Notes,
+    pub(crate) notes: Notes,
     pub(crate) admin: kube::Client,
 }
 

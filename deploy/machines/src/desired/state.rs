@@ -1,6 +1,7 @@
 //! The desired state, what machines report about it, and the rules by which it changes.
 
 use super::settings::{Settings, Values};
+use crate::convergence::release::Outcome;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt as _;
 use serde::{Deserialize, Serialize};
@@ -86,6 +87,9 @@ pub struct Report {
     pub waiting: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failure: Option<Failure>,
+    /// How a worker has carried out the last order to upgrade.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub upgrade: Option<Outcome>,
     /// What a server runs with.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub running: Option<Settings>,

@@ -41,7 +41,7 @@ fn patterns(place: Place) -> &'static [&'static str] {
     match place {
         Place::Keys => &[
             r"admin\.conf|store-members\.json|scheduled-backups\.(json|key)|backup\.yaml|renewal\.lock",
-            r"server-wireguard-peers\.json|(server|agent)-revision\.json|machine-id",
+            r"server-wireguard-peers\.json|(server|agent)-revision\.json|machine-id|upgrade\.json",
             r"join-token|detected-address|store-moves|restore-unfinished|\.trireme-restore",
         ],
         Place::Server => &[

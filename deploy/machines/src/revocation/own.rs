@@ -5,6 +5,7 @@ use crate::setup::write_kubeconfig;
 use anyhow::{Context as _, bail, ensure};
 use apiserver_server::{ClientCertificate, RevocationList, Revoked};
 use jiff::Timestamp;
+use nodeagent_server::{REVOCATIONS, RevokedCertificates};
 use std::time::Duration;
 use support::Env;
 use support::tls::{PeerIdentity, peer_identity};
@@ -89,7 +90,20 @@ pub(super) fn replace_revoked(server: &Server, list: &RevocationList) -> anyhow:
     Ok(has_admin)
 }
 
-/// Replaces this server's certificates when they are revoked, until dropped.
+/// Copies the list to the ConfigMap in which agents look it up.
+async fn show_to_nodes(env: &Env, server: &Server, list: &RevocationList) -> anyhow::Result<()> {
+    let mut copy = RevokedCertificates::default();
+    for (revoked, revocation) in list.iter() {
+        match revoked {
+            Revoked::Serial(serial) => copy.serials.extend([serial]),
+            Revoked::User(name) => copy.users.extend([(name, revocation.time)]),
+        }
+    }
+    let data = [(REVOCATIONS, serde_json::to_string(&copy)?)];
+    crate::permissions::show_to_nodes(&trireme_config::api::of_server(env, server)?, REVOCATIONS, &data).await
+}
+
+/// Replaces this server's certificates when they are revoked, and tells the nodes of revocations, until dropped.
 pub async fn keep_valid(env: &Env, server: &Server) {
     let mut client = None;
     loop {
@@ -99,11 +113,19 @@ pub async fn keep_valid(env: &Env, server: &Server) {
             && let Ok(note) = notes.read::<RevocationList>(RevocationList::KEY).await
         {
             client = Some(notes);
-            if let Some(Err(error)) = note.map(|note| replace_revoked(server, &note.content)) {
-                tracing::warn!(
-                    error = format!("{error:#}"),
-                    "failed to replace revoked certificates"
-                );
+            if let Some(note) = note {
+                if let Err(error) = replace_revoked(server, &note.content) {
+                    tracing::warn!(
+                        error = format!("{error:#}"),
+                        "failed to replace revoked certificates"
+                    );
+                }
+                if let Err(error) = show_to_nodes(env, server, &note.content).await {
+                    tracing::debug!(
+                        error = format!("{error:#}"),
+                        "failed to tell the nodes of revocations"
+                    );
+                }
             }
         }
         tokio::time::sleep(LOOK).await;

@@ -16,6 +16,8 @@ pub struct Release {
     pub path: PathBuf,
     /// The file's SHA-256 digest, by which machines recognise that they install the same release.
     pub digest: String,
+    /// What `--version` prints after the program's name.
+    pub version: String,
 }
 
 /// A release that has been installed.
@@ -38,12 +40,14 @@ impl Release {
         );
         let version = command::run(&path.to_string_lossy(), &["--version"])
             .with_context(|| format!("failed to run {}", path.display()))?;
-        ensure!(
-            version.starts_with("trireme "),
-            "{} is another program, not trireme",
-            path.display()
-        );
-        Ok(Self { path, digest })
+        let version = version.trim().strip_prefix("trireme ").map(str::to_owned);
+        let version =
+            version.with_context(|| format!("{} is another program, not trireme", path.display()))?;
+        Ok(Self {
+            path,
+            digest,
+            version,
+        })
     }
 
     /// Replaces the file at `path` by renaming, so that running processes keep the old binary. `working` is the binary
@@ -150,7 +154,7 @@ fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
     Ok(copy.sync_all()?)
 }
 
-fn digest(path: &Path) -> std::io::Result<String> {
+pub(crate) fn digest(path: &Path) -> std::io::Result<String> {
     let mut digest = Sha256::new();
     std::io::copy(&mut File::open(path)?, &mut digest)?;
     Ok(hex::encode(digest.finalize()))
@@ -165,7 +169,11 @@ mod tests {
 
     fn release(path: PathBuf) -> Release {
         let digest = digest(&path).expect("a file");
-        Release { path, digest }
+        Release {
+            path,
+            digest,
+            version: String::new(),
+        }
     }
 
     #[test]

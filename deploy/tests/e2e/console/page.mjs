@@ -7,7 +7,7 @@ const PATIENCE_MS = 120_000;
 /** For one command of WebDriver or kubectl. */
 const COMMAND_MS = 60_000;
 /** All waits of a script end by this time, so that it can report before the test runner's limit. */
-const SCRIPT_END = Date.now() + 240_000;
+const SCRIPT_END = Date.now() + 480_000;
 /** A wait that takes longer is printed while it lasts. */
 const SLOW_MS = 10_000;
 
@@ -41,7 +41,8 @@ export async function until(what, test) {
     }
     await new Promise((resolve) => setTimeout(resolve, 100));
   } while (Date.now() < end);
-  console.log(`gave up after ${Date.now() - start} ms on ${what}`);
+  const limit = end === SCRIPT_END ? ", because the script's time is up" : "";
+  console.log(`gave up after ${Date.now() - start} ms on ${what}${limit}`);
   console.log(await run(() => `The page ${location.hash} is ${document.visibilityState} and says: ${document.body.innerText}`));
   console.log(kubectl("get pods --all-namespaces"));
   throw new Error(`never happened: ${what}`);

@@ -43,9 +43,13 @@ while [ $# -gt 0 ]; do
     shift 2
 done
 
+# Since version 256, systemd runs on cgroup v1 only if its command line insists.
+legacy=
+[ -e /sys/fs/cgroup/cgroup.controllers ] || legacy=SYSTEMD_CGROUP_ENABLE_LEGACY_FORCE=1
+
 pivot_root . mnt
 umount --lazy /mnt
 # systemd does this on a real machine, but not in a container.
 mount --make-rshared /
 dropped=-sys_time,-wake_alarm,-sys_module,-sys_boot,-sys_rawio,-syslog,-mac_admin,-mac_override,-audit_control,-audit_read
-exec unshare --cgroup setpriv --bounding-set "$dropped" env -i container=other /lib/systemd/systemd
+exec unshare --cgroup setpriv --bounding-set "$dropped" env -i container=other /lib/systemd/systemd $legacy

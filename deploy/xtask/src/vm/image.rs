@@ -1,4 +1,4 @@
-//! The disk image of a stock Debian 12 machine. It is built once with mmdebstrap, and cached.
+//! The disk image of a stock Debian machine. It is built once with mmdebstrap, and cached.
 
 use crate::shell;
 use anyhow::Context as _;
@@ -37,6 +37,23 @@ rm -f /etc/hostname /var/lib/dbus/machine-id
 truncate --size=0 /etc/machine-id /etc/apt/sources.list
 "#;
 
+/// A release of Debian.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub enum Debian {
+    #[default]
+    Bookworm,
+    Trixie,
+}
+
+impl Debian {
+    fn suite(self) -> &'static str {
+        match self {
+            Self::Bookworm => "bookworm",
+            Self::Trixie => "trixie",
+        }
+    }
+}
+
 /// A directory with the disk, the kernel, its initrd and the user's SSH key.
 #[derive(Clone)]
 pub struct Image(PathBuf);
@@ -46,12 +63,12 @@ impl Image {
     ///
     /// # Errors
     /// When the build fails. It needs root and a Debian mirror.
-    pub fn cached() -> anyhow::Result<Self> {
+    pub fn cached(debian: Debian) -> anyhow::Result<Self> {
         let mut hasher = DefaultHasher::new();
-        (PACKAGES, CONFIGURATION).hash(&mut hasher);
+        (debian.suite(), PACKAGES, CONFIGURATION).hash(&mut hasher);
         let image = Self(shell::cache()?.join(format!("vm-{:016x}", hasher.finish())));
         if !image.disk().exists() {
-            shell::step("build the image", || image.build())?;
+            shell::step("build the image", || image.build(debian))?;
         }
         Ok(image)
     }
@@ -72,7 +89,7 @@ impl Image {
         self.0.join("key")
     }
 
-    fn build(&self) -> anyhow::Result<()> {
+    fn build(&self, debian: Debian) -> anyhow::Result<()> {
         remove(&self.0)?;
         fs::create_dir_all(&self.0)?;
         let (system, partial) = (self.0.join("system"), self.0.join("disk.partial"));
@@ -84,7 +101,7 @@ impl Image {
         let key = fs::read_to_string(self.key().with_extension("pub"))?;
         shell::run(
             Command::new("mmdebstrap")
-                .args(["--variant=minbase", "--include", PACKAGES, "bookworm"])
+                .args(["--variant=minbase", "--include", PACKAGES, debian.suite()])
                 .arg(&system),
         )?;
         shell::output(Command::new("chroot").arg(&system).args([

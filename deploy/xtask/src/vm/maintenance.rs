@@ -245,7 +245,7 @@ fn leave_by_force(page: &Page, machine: &Machine, before: &Inventory) -> anyhow:
 }
 
 /// Returns the ids of the workload's containers.
-fn containers(workload: &Workload) -> anyhow::Result<String> {
+pub fn containers(workload: &Workload) -> anyhow::Result<String> {
     let ids = workload.kubectl("get pods -l app -o jsonpath={..containerID}")?;
     ensure!(!ids.is_empty(), "no container runs");
     Ok(ids)

@@ -1,5 +1,6 @@
 //! The scenarios, each on machines of its own.
 
+use super::declared::declared;
 use super::faults;
 use super::image::Image;
 use super::inventory::Inventory;
@@ -10,6 +11,7 @@ use super::network::{self, BRIDGE, Daemon, Network};
 use super::pages::{self, Reader, Typed};
 use super::report::{Report, wait};
 use super::workload::{GREETING, Workload};
+use super::writer::while_writing;
 use crate::shell;
 use anyhow::{Context as _, ensure};
 use std::path::PathBuf;
@@ -20,6 +22,7 @@ pub const SCENARIOS: &[(&str, Scenario)] = &[
     ("readme", readme),
     ("operations", operations),
     ("maintenance", maintenance),
+    ("declared", declared),
     ("faults", faults),
     ("settings", settings),
     ("store", external_store),
@@ -351,11 +354,11 @@ fn start_etcd(network: &Network, server: &Machine) -> anyhow::Result<Daemon> {
     )
 }
 
-/// A cluster of an earlier release gets the package, with its pods running.
+/// Three servers and a worker of an earlier release get the package, while pods run and a client writes.
 fn upgrade(inputs: &Inputs, report: &mut Report) -> anyhow::Result<()> {
     let previous = inputs.previous.as_ref().context("there is no earlier release")?;
     let network = Network::create(&inputs.root, "upgrade")?;
-    let machines = inputs.boot(&network, &["m1", "w1"])?;
+    let machines = inputs.boot(&network, &["m1", "m2", "m3", "w1"])?;
     let before = inputs.install(&machines)?;
     for machine in &machines {
         machine.upload(previous, "previous")?;
@@ -366,20 +369,29 @@ fn upgrade(inputs: &Inputs, report: &mut Report) -> anyhow::Result<()> {
         reader.type_on(&machines[0], "sudo trireme init").map(drop)
     })?;
     // The certificates of release 6da0040 lack the server's name.
-    let join = format!("sudo trireme join {} --token TOKEN", machines[0].address);
-    report.prerequisite("join of the earlier release", || {
-        reader.type_on(&machines[1], &join).map(drop)
-    })?;
+    for (machine, role) in machines[1..].iter().zip([" --server", " --server", ""]) {
+        let join = format!("sudo trireme join {}{role} --token TOKEN", machines[0].address);
+        report.prerequisite("join of the earlier release", || {
+            reader.type_on(machine, &join).map(drop)
+        })?;
+    }
     let workload = Workload::create(&machines[0], &["m1", "w1"])?;
     report.step("pods on the earlier release", || workload.check());
     report.step("an upgrade", || {
         let containers = || workload.kubectl("get pods -o jsonpath={..containerID}");
         let running = containers()?;
         ensure!(!running.is_empty(), "no container runs");
+        let install = "sudo apt-get install --reinstall --yes ./trireme_*.deb";
+        machines.iter().try_for_each(|machine| machine.run(install).map(drop))?;
+        while_writing(&machines[0], &machines[3], || {
+            machines.iter().try_for_each(|machine| machine.run("sudo trireme upgrade").map(drop))
+        })?;
         for machine in &machines {
-            machine.run("sudo apt-get install --reinstall --yes ./trireme_*.deb && sudo trireme upgrade")?;
             machine.run("pids=$(pgrep --exact trireme); for pid in $pids; do sudo test /proc/$pid/exe -ef /usr/bin/trireme; done")?;
         }
+        wait("the cluster has a desired state", || {
+            machines[0].run("test $(sudo trireme status | grep -c 'up to date') = 7")
+        })?;
         workload.check()?;
         ensure!(containers()? == running, "containers were restarted");
         wait_for_health(&machines[0])

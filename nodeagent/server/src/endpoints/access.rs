@@ -6,6 +6,7 @@
 //! API server.
 
 use super::response::{self, Response};
+use super::revocations::Revocations;
 use http::{Method, Request, StatusCode, header};
 use k8s_openapi::api::authentication::v1::{TokenReview, TokenReviewSpec, UserInfo};
 use k8s_openapi::api::authorization::v1::{ResourceAttributes, SubjectAccessReview, SubjectAccessReviewSpec};
@@ -58,6 +59,7 @@ pub(super) struct Access {
     /// The result for each token, by the token's digest. `None` if the token is invalid.
     tokens: TtlCache<Vec<u8>, Option<UserInfo>>,
     decisions: TtlCache<AccessKey, bool>,
+    revocations: Revocations,
 }
 
 impl Access {
@@ -74,9 +76,15 @@ impl Access {
             return Ok(());
         }
         if let Some(identity) = identity {
-            let named = config.allowed_names.contains(&identity.common_name);
+            // The API servers' certificate can't be revoked.
+            if config.allowed_names.contains(&identity.common_name) {
+                return Ok(());
+            }
+            if self.revocations.revokes(&context.client, identity).await {
+                return Err(unauthorized());
+            }
             let mut groups = identity.organizations.iter();
-            if named || groups.any(|group| config.allowed_groups.contains(group)) {
+            if groups.any(|group| config.allowed_groups.contains(group)) {
                 return Ok(());
             }
         }

@@ -87,6 +87,14 @@ pub(super) async fn handle(
             images::import(&endpoints, request.into_body()).await
         }
         ["images", "archives"] => images::archives(&endpoints).await,
+        ["images", "archives", file] if request.method() == Method::DELETE => {
+            images::delete_archive(&endpoints, file).await
+        }
+        ["images", "archives", file] => images::download(&endpoints, file).await,
+        ["images", "names", name] if request.method() == Method::DELETE => {
+            images::remove(&endpoints, name).await
+        }
+        ["images", "names"] => images::list(&endpoints).await,
         ["volumes", name] if request.method() == Method::DELETE => remove_volume(&endpoints, name).await,
         ["stats", "summary"] => statistics::summary(&endpoints).await,
         ["metrics"] => statistics::metrics(&endpoints).await,

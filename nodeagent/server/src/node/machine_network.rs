@@ -110,6 +110,9 @@ async fn repair(
     {
         tracing::warn!(%error, "failed to extend the tracking of half-closed connections");
     }
+    if is_thorough && let Err(error) = sysctls::track_enough_connections() {
+        log_limit::warn!(%error, "failed to raise the limit of tracked connections");
+    }
     let is_lost = allowed_traffic.dns.iter().copied().any(addresses::is_lost);
     if (is_thorough || is_lost) && addresses::claim(&allowed_traffic.dns).await? {
         repaired.push("the address of cluster DNS");

@@ -26,6 +26,17 @@ pub fn schema() -> Value {
             "kind": {"const": KIND},
             "servers": of_section(Section::Servers, "The settings of all servers"),
             "nodes": of_section(Section::Nodes, "The settings of all nodes, including those on servers"),
+            "addons": {"type": ["array", "null"], "items": {"type": "string"}, "description": "The add-ons; others are disabled"},
+            "release": {
+                "type": ["object", "null"],
+                "description": "The program that all machines run",
+                "required": ["from", "sha256"],
+                "additionalProperties": false,
+                "properties": {
+                    "from": {"type": "string", "pattern": "^(/|https://)", "description": "A URL, or a path on each machine"},
+                    "sha256": {"type": "string", "pattern": "^[0-9a-fA-F]{64}$"},
+                },
+            },
             "machines": {"type": ["array", "null"], "items": machine},
             "backups": {"type": ["object", "null"], "description": "When backups are saved, and where"},
         },

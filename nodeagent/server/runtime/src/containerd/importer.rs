@@ -41,6 +41,16 @@ impl Importer {
         }
     }
 
+    /// Removes one of an image's names. The CRI can only remove an image with all its names.
+    pub async fn untag(&self, name: &str) -> io::Result<()> {
+        match self {
+            Self::Containerd(socket) => Ok(Client::new(socket).remove(name).await?),
+            Self::Podman => podman(Command::new("podman").args(["untag", "--", name, name]), &[])
+                .await
+                .map(drop),
+        }
+    }
+
     /// Imports the built-in images.
     pub(crate) async fn import_builtin(&self) -> io::Result<()> {
         match self {
@@ -62,19 +72,20 @@ impl Importer {
 
 /// Imports the archive in `file`, or else that in `input`. There is no timeout, because archives can be large.
 async fn podman_load(file: Option<&Path>, input: &[u8]) -> io::Result<Vec<String>> {
-    let mut podman = Command::new("podman");
-    podman.args(["load", "--quiet"]);
+    let mut load = Command::new("podman");
+    load.args(["load", "--quiet"]);
     if let Some(file) = file {
-        podman.arg("--input").arg(file);
+        load.arg("--input").arg(file);
     }
-    let outcome = command::run(&mut podman, input).await?;
+    Ok(names_from_podman(&podman(&mut load, input).await?))
+}
+
+async fn podman(command: &mut Command, input: &[u8]) -> io::Result<String> {
+    let outcome = command::run(command, input).await?;
     if !outcome.success {
-        return Err(io::Error::other(format!(
-            "podman load: {}",
-            outcome.errors.trim()
-        )));
+        return Err(io::Error::other(format!("podman: {}", outcome.errors.trim())));
     }
-    Ok(names_from_podman(&outcome.output))
+    Ok(outcome.output)
 }
 
 /// Each line ends in the names of images, whatever words a version of podman puts before them.

@@ -129,7 +129,11 @@ async fn the_pod_that_holds_a_scarce_resource_is_evicted_although_it_has_crashed
     ] {
         let mut world = World::new().await;
         world.config.eviction_interval = Duration::from_millis(300);
-        world.config.eviction_pressure_transition = Duration::ZERO;
+        // The eviction ends each shortage. A disk's condition must end with it, and the others must outlast it.
+        let is_of_disk = group == GroupUsage::default();
+        if is_of_disk {
+            world.config.eviction_pressure_transition = Duration::ZERO;
+        }
         world.config.reserved.memory_bytes = 2 << 30;
         let agent = world.start();
         let modest = world.tenant("modest", "busybox:1").await;
@@ -156,12 +160,7 @@ async fn the_pod_that_holds_a_scarce_resource_is_evicted_although_it_has_crashed
             message.contains(&format!("low on resource: {resource}.")),
             "{resource}: {message}"
         );
-        // The fake machine doesn't free memory and processes by itself.
-        let expected = if group == GroupUsage::default() {
-            "False"
-        } else {
-            "True"
-        };
+        let expected = if is_of_disk { "False" } else { "True" };
         world.node_condition(condition, expected).await;
         world.cancel.cancel();
         agent.await.expect("a task").expect("a clean end");

@@ -11,6 +11,11 @@ const CLOSE_WAIT: &str = "/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_close
 /// kube-proxy's default for `--conntrack-tcp-timeout-close-wait`.
 const CLOSE_WAIT_SECONDS: u32 = 3600;
 
+const MOST_CONNECTIONS: &str = "/proc/sys/net/netfilter/nf_conntrack_max";
+/// kube-proxy's defaults for `--conntrack-max-per-core` and `--conntrack-min`.
+const CONNECTIONS_PER_CORE: usize = 32_768;
+const LEAST_CONNECTIONS: usize = 131_072;
+
 /// Enables IP forwarding, and passes bridged packets through netfilter. Without the latter, a Service's reply between
 /// two pods on one bridge would skip the reverse NAT. Returns the settings that had to be changed.
 pub fn enable_forwarding(families: &[Family]) -> io::Result<Vec<&'static str>> {
@@ -42,6 +47,20 @@ pub fn track_half_closed_connections() -> io::Result<()> {
     let seconds = fs::read_to_string(CLOSE_WAIT).ok();
     match seconds.and_then(|seconds| seconds.trim().parse::<u32>().ok()) {
         Some(seconds) if seconds < CLOSE_WAIT_SECONDS => set(CLOSE_WAIT, &CLOSE_WAIT_SECONDS.to_string()),
+        _ => Ok(()),
+    }
+}
+
+/// Raises the limit of tracked connections to kube-proxy's, because the kernel drops new connections at the limit. It
+/// belongs to the whole machine, so a node in a network namespace can't write it.
+pub fn track_enough_connections() -> io::Result<()> {
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let wanted = (cores * CONNECTIONS_PER_CORE).max(LEAST_CONNECTIONS);
+    let is_writable = fs::metadata(MOST_CONNECTIONS).is_ok_and(|file| !file.permissions().readonly());
+    let limit = fs::read_to_string(MOST_CONNECTIONS).ok().filter(|_| is_writable);
+    // A limit of 0 means none.
+    match limit.and_then(|limit| limit.trim().parse::<usize>().ok()) {
+        Some(limit @ 1..) if limit < wanted => set(MOST_CONNECTIONS, &wanted.to_string()),
         _ => Ok(()),
     }
 }

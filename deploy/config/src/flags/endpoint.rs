@@ -1,0 +1,42 @@
+//! The values of `--endpoint`.
+
+use crate::configuration::API_PORT;
+use std::convert::Infallible;
+use std::net::IpAddr;
+
+/// Returns the name or the address in `HOST`, or in kubeadm's form `HOST:6443`.
+pub fn endpoint_host(text: &str) -> Result<String, String> {
+    if text.parse::<IpAddr>().is_ok() {
+        return Ok(text.to_owned());
+    }
+    let host = text.strip_suffix(&format!(":{API_PORT}")).unwrap_or(text);
+    let host = host.trim_start_matches('[').trim_end_matches(']');
+    if host.parse::<IpAddr>().is_err() && host.contains([':', '/']) {
+        return Err(format!(
+            "expected a name or an IP address; the port is always {API_PORT}"
+        ));
+    }
+    Ok(host.to_owned())
+}
+
+/// A server must start with any value that an earlier release has saved.
+pub(super) fn saved_endpoint(text: &str) -> Result<String, Infallible> {
+    endpoint_host(text).or_else(|_| Ok(text.to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::endpoint_host;
+
+    #[test]
+    fn the_port_of_the_api_may_be_given_and_no_other() {
+        for (text, host) in [
+            ("a.example:6443", "a.example"),
+            ("[fd00::1]:6443", "fd00::1"),
+            ("fd00::6443", "fd00::6443"),
+        ] {
+            assert_eq!(endpoint_host(text).as_deref(), Ok(host));
+        }
+        assert!(endpoint_host("a.example:443").is_err() && endpoint_host("https://a.example").is_err());
+    }
+}

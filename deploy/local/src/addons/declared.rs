@@ -1,0 +1,56 @@
+//! The section `addons` of a cluster file.
+
+use super::catalog::{ADDONS, Wanted};
+use super::images::Images;
+use super::installation::Installation;
+use super::{WAIT_SECONDS, wait_for_all};
+use anyhow::{Context as _, bail};
+use std::time::Duration;
+use trireme_machines::cli::Cluster as Which;
+
+/// # Errors
+/// When a name is unknown, or is that of a built-in feature.
+pub fn parse(names: &[String]) -> anyhow::Result<Wanted> {
+    let wanted = Wanted::by_names(names).context("addons")?;
+    if let Some(feature) = wanted.built_in.first() {
+        bail!(
+            "addons: `{}` is no add-on; `disable` in `servers` turns built-in parts off",
+            feature.name
+        );
+    }
+    Ok(wanted)
+}
+
+/// Installs the wanted add-ons, and disables the others. Their data is kept, and installed add-ons keep their images.
+pub async fn apply(
+    client: &kube::Client,
+    wanted: &Wanted,
+    which: &Which,
+    is_dry_run: bool,
+) -> anyhow::Result<()> {
+    let mut added = Vec::new();
+    for addon in ADDONS {
+        let (installation, name) = (Installation::new(client, addon)?, addon.name);
+        if wanted.addons.iter().any(|wanted| wanted.name == name) {
+            if !installation.is_complete().await? {
+                println!("addons: {name} is to be enabled");
+                added.push(installation);
+            }
+        } else if installation.is_installed().await? {
+            println!("addons: {name} is to be disabled");
+            if !is_dry_run {
+                let notes = installation
+                    .remove(false, Duration::from_secs(WAIT_SECONDS))
+                    .await?;
+                notes.iter().for_each(|note| println!("  {note}"));
+            }
+        }
+    }
+    if is_dry_run {
+        return Ok(());
+    }
+    for installation in &added {
+        installation.apply(&Images::default()).await?;
+    }
+    wait_for_all(&added, WAIT_SECONDS, which).await
+}

@@ -1,0 +1,174 @@
+//! `trireme up --config FILE`: a local cluster with the shape and the settings of a cluster file.
+//!
+//! A twin must not touch what belongs to the real cluster. So it has its own addresses and store, saves no backups, and
+//! sends no audit events or traces.
+
+use crate::cli::Up;
+use crate::cli::minikube::Driver;
+use crate::cluster::Cluster;
+use crate::profile::{self, Profile, Topology, regions};
+use anyhow::{Context as _, ensure};
+use std::collections::BTreeSet;
+use trireme_config::config_file::cluster::{ClusterFile, Flags, ListedMachine, Role, values};
+
+/// The keys that a twin leaves out. One that ends in `-` stands for all that begin with it.
+const OF_THE_ORIGINAL: &str = "endpoint virtual-ip virtual-ip- pod-cidr service-cidr cni cluster-domain store store- \
+                               cloud-provider audit-webhook- tracing-config-file container-runtime-endpoint cgroup-driver";
+const AUDIT_LOG: &str = "--audit-log-path=/var/lib/trireme-server/audit.log";
+
+/// Fills in the flags of `up` that the file implies and the command line lacks.
+pub fn shape(options: &mut Up, file: &ClusterFile) -> anyhow::Result<()> {
+    ensure!(
+        options.driver != Some(Driver::Simulated),
+        "a cluster file needs machines, which --driver simulated lacks"
+    );
+    let count = |role| file.with_role(role).count();
+    let is_external = count(Role::Store) > 0 || file.servers.contains_key("store");
+    let topology = match (count(Role::Server), is_external) {
+        (0 | 1, false) if count(Role::Node) == 0 => Topology::AllInOne,
+        (0 | 1, false) => Topology::Single,
+        (0 | 1, true) => Topology::SingleExternal,
+        (_, false) => Topology::HaStacked,
+        (_, true) => Topology::HaExternal,
+    };
+    if options.topology.get_or_insert(topology).is_highly_available() {
+        options
+            .servers
+            .get_or_insert(if count(Role::Server) > 3 { 5 } else { 3 });
+    }
+    let nodes = u8::try_from(count(Role::Node))
+        .unwrap_or(u8::MAX)
+        .min(profile::MAX_NODES);
+    options.nodes = options.nodes.or((nodes > 0).then_some(nodes));
+    let regions = BTreeSet::from_iter(
+        file.machines
+            .iter()
+            .flat_map(|machine| values(&machine.flags, "region")),
+    );
+    if options.regions.is_none() && regions.len() > 1 {
+        let names = regions::Names::parse(&Vec::from_iter(regions).join(","));
+        options.regions = Some(
+            names
+                .map_err(anyhow::Error::msg)
+                .context("the machines' regions")?,
+        );
+    }
+    options.dual_stack |= values(&file.servers, "pod-cidr").any(|ranges| ranges.contains(':'));
+    options.addons.extend(file.addons.iter().flatten().cloned());
+    for part in values(&file.servers, "disable")
+        .flat_map(|parts| parts.split(','))
+        .filter(|part| !part.is_empty())
+    {
+        options.disable.push(
+            part.parse()
+                .map_err(|error| anyhow::anyhow!("disable: {error}"))?,
+        );
+    }
+    Ok(())
+}
+
+/// Gives a running twin the file's settings.
+pub async fn configure(name: &str, file: &ClusterFile) -> anyhow::Result<()> {
+    let cluster = Cluster::open(name)?;
+    trireme_machines::commands::follow(&cluster.access()?, &adapt(file, &cluster.profile), false).await
+}
+
+/// Returns the file for a local cluster, and says what it leaves out.
+pub fn adapt(file: &ClusterFile, profile: &Profile) -> ClusterFile {
+    let (twin, left_out) = translate(file, profile);
+    if !left_out.is_empty() {
+        println!(
+            "a local cluster leaves out: {}",
+            Vec::from_iter(left_out).join(", ")
+        );
+    }
+    twin
+}
+
+/// Returns the adapted file, and the keys that it lacks. Machines of one role correspond in their order.
+fn translate(file: &ClusterFile, profile: &Profile) -> (ClusterFile, BTreeSet<String>) {
+    let mut left_out = BTreeSet::new();
+    let mut own = |flags: &Flags| {
+        let is_foreign = |key: &str| {
+            let mut foreign = OF_THE_ORIGINAL.split(' ');
+            foreign.any(|foreign| foreign == key || foreign.ends_with('-') && key.starts_with(foreign))
+        };
+        let (foreign, own): (Flags, Flags) = flags.clone().into_iter().partition(|(key, _)| is_foreign(key));
+        left_out.extend(foreign.into_keys());
+        own
+    };
+    let mut twin = ClusterFile {
+        servers: own(&file.servers),
+        nodes: own(&file.nodes),
+        ..ClusterFile::default()
+    };
+    for (role, machines) in [(Role::Server, &profile.servers), (Role::Node, &profile.nodes)] {
+        for (listed, machine) in file.with_role(role).zip(machines) {
+            twin.machines.push(ListedMachine {
+                name: machine.name.clone(),
+                role,
+                flags: own(&listed.flags),
+            });
+        }
+    }
+    // All machines would share the host's file.
+    if let Some(words) = twin.servers.get_mut("audit-log-path") {
+        *words = vec![AUDIT_LOG.to_owned()];
+    }
+    if profile.api_faults {
+        twin.servers
+            .insert("api-faults".to_owned(), vec!["--api-faults".to_owned()]);
+    }
+    left_out.extend(file.backups.as_ref().map(|_| "backups".to_owned()));
+    left_out.extend(file.release.as_ref().map(|_| "release".to_owned()));
+    (twin, left_out)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{ClusterFile, Profile, Topology, shape, translate};
+    use crate::cli::{Cli, Command};
+    use clap::Parser as _;
+
+    const FILE: &str = "{apiVersion: trireme.io/v1, kind: Cluster, addons: [ingress], \
+        servers: {virtual-ip: 10.0.0.9, anonymous-auth: false, audit-webhook-config-file: /hook, disable: [metrics]}, \
+        machines: [{name: a, role: server, region: eu}, {name: b, role: server, region: us}, {name: c, role: server}, \
+        {name: w, max-pods: 7}, {name: x}]}";
+
+    #[test]
+    fn a_twin_has_the_shape_of_the_file_unless_a_flag_says_otherwise() {
+        let file = ClusterFile::parse(FILE).expect("valid").expect("a cluster file");
+        let Command::Up(mut up) = Cli::parse_from(["trireme", "up", "--nodes", "1"]).command else {
+            panic!("another command");
+        };
+        shape(&mut up, &file).expect("a shape");
+        assert_eq!(
+            (up.topology, up.servers, up.nodes),
+            (Some(Topology::HaStacked), Some(3), Some(1))
+        );
+        assert_eq!(
+            (
+                up.regions.map(|names| names.count()),
+                up.addons.len(),
+                up.disable.len()
+            ),
+            (Some(2), 1, 1)
+        );
+    }
+
+    #[test]
+    fn a_twin_touches_nothing_of_the_original() {
+        let file = ClusterFile::parse(FILE).expect("valid").expect("a cluster file");
+        let profile = Profile::parse(r#"{"name":"b","slot":7,"nodes":[{"name":"b-1","number":1}]}"#)
+            .expect("a profile");
+        let (twin, left_out) = translate(&file, &profile);
+        assert_eq!(
+            Vec::from_iter(left_out),
+            ["audit-webhook-config-file", "virtual-ip"]
+        );
+        assert_eq!(Vec::from_iter(twin.servers.keys()), ["anonymous-auth", "disable"]);
+        assert!(
+            matches!(&twin.machines[..], [only] if only.name == "b-1" && only.flags.contains_key("max-pods"))
+        );
+    }
+}

@@ -1,0 +1,293 @@
+//! Brings the machines to the release that the cluster file names.
+//!
+//! `trireme apply` writes an [`Order`]. Each machine then runs `trireme upgrade` by itself, which waits for its turn and
+//! goes back after a failure. Store machines begin, servers follow, and nodes hear of the order last.
+//!
+//! A machine carries out each order once. So it neither repeats a failure, nor undoes a later upgrade by hand.
+
+use crate::cli::LOCAL_CLUSTER;
+use crate::records::{self, UPGRADES};
+use crate::upgrade::download;
+use crate::upgrade::release::{Release, digest};
+use crate::{foreground, systemd};
+use anyhow::{Context as _, ensure};
+use serde::{Deserialize, Serialize};
+use std::fs::{File, TryLockError};
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::sync::OnceLock;
+use std::time::Duration;
+use support::Env;
+use tokio::time::sleep;
+use trireme_config::config_file::cluster::WantedRelease;
+use trireme_config::flags::Server;
+use trireme_config::machine::{Part, config};
+use trireme_config::store::Notes;
+use trireme_host::output::explain;
+use trireme_host::{command, files};
+
+pub(super) const ORDER: &str = "/registry/trireme/release";
+/// The file beside the keys that has this machine's last [`Outcome`]. A running upgrade locks it.
+const OUTCOME: &str = "upgrade.json";
+/// The transient systemd unit of an upgrade.
+const UNIT: &str = "trireme-upgrade";
+const LOOK: Duration = Duration::from_secs(5);
+
+/// The request that all machines run a release.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Order {
+    /// It grows with each order, also after a restore: it is the time in milliseconds, or more.
+    pub number: i64,
+    pub release: WantedRelease,
+}
+
+/// How a machine has carried out an order.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Outcome {
+    pub order: i64,
+    pub failure: Option<String>,
+}
+
+/// A machine, and its outcome of the present order.
+#[derive(Debug)]
+pub(super) struct Standing {
+    pub name: String,
+    pub is_store: bool,
+    pub outcome: Option<Outcome>,
+}
+
+impl Standing {
+    pub fn is_upgraded(&self) -> bool {
+        self.outcome
+            .as_ref()
+            .is_some_and(|outcome| outcome.failure.is_none())
+    }
+}
+
+impl Order {
+    /// Returns the outcome if it is one of this order. A machine that knows a later order has done more than this one asks.
+    pub(super) fn answered_by(&self, outcome: Option<Outcome>) -> Option<Outcome> {
+        outcome.filter(|outcome| outcome.order >= self.number)
+    }
+
+    pub(super) async fn control_plane(&self, notes: &Notes) -> anyhow::Result<Vec<Standing>> {
+        let outcomes = notes.below::<Outcome>(UPGRADES).await?;
+        let machines = records::all(notes).await?.into_iter().map(|machine| {
+            let own = outcomes.iter().find(|note| note.key == machine.address);
+            Standing {
+                name: machine.name,
+                is_store: machine.api.is_none(),
+                outcome: self.answered_by(own.map(|note| note.content.clone())),
+            }
+        });
+        Ok(machines.collect())
+    }
+}
+
+/// Returns the order that nodes may carry out: one with which the whole control plane runs.
+pub(super) async fn for_nodes(notes: &Notes) -> anyhow::Result<Option<Order>> {
+    let Some(order) = notes.read::<Order>(ORDER).await?.map(|note| note.content) else {
+        return Ok(None);
+    };
+    let machines = order.control_plane(notes).await?;
+    Ok((!machines.is_empty() && machines.iter().all(Standing::is_upgraded)).then_some(order))
+}
+
+/// Carries out the orders on a server or a store machine, until dropped.
+pub async fn follow(env: &Env, server: &Server) {
+    let pki = &server.keys.pki;
+    // The machines of a local cluster share one program.
+    if server.file.config != Some(config(pki, Part::Server)) || std::env::var_os(LOCAL_CLUSTER).is_some() {
+        return;
+    }
+    let mut client = None;
+    loop {
+        sleep(env.random.jitter(LOOK, 0.2)).await;
+        // After an error, the next client knows the store's new members.
+        let Some(notes) = client.take().or_else(|| Notes::new(env, server).ok()) else {
+            continue;
+        };
+        match look(&notes, server).await {
+            Ok(()) => client = Some(notes),
+            Err(error) => tracing::debug!(error = explain(&error), "failed to follow the cluster's release"),
+        }
+    }
+}
+
+async fn look(notes: &Notes, server: &Server) -> anyhow::Result<()> {
+    let Some(order) = notes.read::<Order>(ORDER).await?.map(|note| note.content) else {
+        return Ok(());
+    };
+    let machines = order.control_plane(notes).await?;
+    if !server.store_only
+        && machines
+            .iter()
+            .any(|machine| machine.is_store && !machine.is_upgraded())
+    {
+        return Ok(());
+    }
+    let (key, outcome) = (
+        format!("{UPGRADES}{}", server.address),
+        pursue(&server.keys.pki, &order)?,
+    );
+    match outcome {
+        Some(outcome) if notes.read(&key).await?.is_none_or(|note| outcome != note.content) => {
+            notes.write(&key, &outcome).await
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Returns this machine's outcome of an order. If it has none yet, starts the upgrade unless that is running.
+pub(super) fn pursue(pki: &Path, order: &Order) -> anyhow::Result<Option<Outcome>> {
+    let Some(lock) = lock(pki)? else {
+        return Ok(None);
+    };
+    if let Some(outcome) = order.answered_by(last_outcome(pki)?) {
+        return Ok(Some(outcome));
+    }
+    if own_digest()? == order.release.sha256 {
+        return conclude(pki, order, None).map(Some);
+    }
+    drop(lock);
+    tracing::info!(sha256 = order.release.sha256, "upgrading this machine");
+    start(pki, order)
+        .map(|()| None)
+        .or_else(|error| conclude(pki, order, Some(explain(&error))).map(Some))
+}
+
+/// Starts `trireme upgrade` in such a way that it outlives this process, which it will restart.
+fn start(pki: &Path, order: &Order) -> anyhow::Result<()> {
+    let (pki, order) = (pki.to_string_lossy(), serde_json::to_string(order)?);
+    let arguments = ["upgrade", "--pki", &pki, "--order", &hex::encode(order)];
+    // A package manager may have replaced the file at the program's path.
+    let program = format!("/proc/{}/exe", std::process::id());
+    if !systemd::is_running() {
+        let mut upgrade = tokio::process::Command::new(program);
+        upgrade
+            .args(arguments)
+            .env_remove(foreground::PARENT)
+            .stdin(Stdio::null());
+        return Ok(upgrade.process_group(0).spawn().map(drop)?);
+    }
+    if command::run("systemctl", &["is-active", "--quiet", UNIT]).is_ok() {
+        return Ok(());
+    }
+    let proxies = ["HTTPS_PROXY", "https_proxy", "NO_PROXY", "no_proxy"].into_iter();
+    let proxies = proxies.filter(|name| std::env::var_os(name).is_some());
+    let proxies = Vec::from_iter(proxies.map(|name| format!("--setenv={name}")));
+    let mut words = vec!["--unit", UNIT, "--collect", "--quiet", "--service-type=exec"];
+    words.extend(
+        proxies
+            .iter()
+            .map(String::as_str)
+            .chain([program.as_str()])
+            .chain(arguments),
+    );
+    command::run("systemd-run", &words).map(drop)
+}
+
+/// Runs `trireme upgrade --order HEX`, and records the outcome.
+pub async fn carry_out(pki: &Path, order: &str) -> anyhow::Result<()> {
+    let order: Order = serde_json::from_slice(&hex::decode(order)?)?;
+    let Some(_lock) = lock(pki)? else {
+        return Ok(());
+    };
+    if order.answered_by(last_outcome(pki)?).is_some() {
+        return Ok(());
+    }
+    let upgrading = async {
+        let (path, _directory) = download::provide(&order.release.from).await?;
+        let release = Release::at(path, Some(&order.release.sha256))?;
+        let own = trireme_host::version::get();
+        ensure!(
+            !is_older(&release.version, own),
+            "it runs {own}, which is newer; `trireme upgrade --binary FILE` on the machine goes back"
+        );
+        crate::upgrade::machine::upgrade(pki, &release, false).await
+    };
+    let upgraded = upgrading.await;
+    conclude(pki, &order, upgraded.as_ref().err().map(explain))?;
+    upgraded
+}
+
+/// Compares the numbers with which two versions begin.
+fn is_older(version: &str, other: &str) -> bool {
+    let numbers = |text: &str| -> Vec<u64> {
+        text.split(['.', ' ', '-'])
+            .take(3)
+            .map_while(|part| part.parse().ok())
+            .collect()
+    };
+    numbers(version) < numbers(other)
+}
+
+fn own_digest() -> anyhow::Result<&'static str> {
+    static DIGEST: OnceLock<String> = OnceLock::new();
+    if let Some(known) = DIGEST.get() {
+        return Ok(known);
+    }
+    let found = digest(Path::new("/proc/self/exe")).context("failed to read the running program")?;
+    Ok(DIGEST.get_or_init(|| found))
+}
+
+fn file(pki: &Path) -> PathBuf {
+    pki.join(OUTCOME)
+}
+
+/// Returns `None` while an upgrade runs.
+fn lock(pki: &Path) -> anyhow::Result<Option<File>> {
+    let lock = File::options().append(true).create(true).open(file(pki))?;
+    match lock.try_lock() {
+        Ok(()) => Ok(Some(lock)),
+        Err(TryLockError::WouldBlock) => Ok(None),
+        Err(TryLockError::Error(error)) => Err(error.into()),
+    }
+}
+
+fn last_outcome(pki: &Path) -> anyhow::Result<Option<Outcome>> {
+    let text = files::read(&file(pki))?;
+    let outcome = (!text.is_empty())
+        .then(|| serde_json::from_str(&text))
+        .transpose();
+    outcome.with_context(|| format!("{} is damaged", file(pki).display()))
+}
+
+fn conclude(pki: &Path, order: &Order, failure: Option<String>) -> anyhow::Result<Outcome> {
+    let outcome = Outcome {
+        order: order.number,
+        failure,
+    };
+    files::write(&file(pki), &serde_json::to_vec(&outcome)?, files::PUBLIC)?;
+    Ok(outcome)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Order, WantedRelease, conclude, is_older, lock, pursue};
+
+    #[test]
+    fn an_order_is_carried_out_once_and_not_beside_a_running_upgrade() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let (pki, from, sha256) = (directory.path(), "/new".to_owned(), "0".repeat(64));
+        let mut order = Order {
+            number: 5,
+            release: WantedRelease { from, sha256 },
+        };
+        let running = lock(pki).expect("opened").expect("locked");
+        assert_eq!(pursue(pki, &order).expect("no error"), None);
+        let failed = conclude(pki, &order, Some("no space".to_owned())).expect("written");
+        drop(running);
+        // The second is the order of a restored backup.
+        for number in [5, 4] {
+            order.number = number;
+            assert_eq!(pursue(pki, &order).expect("no error").as_ref(), Some(&failed));
+        }
+    }
+
+    #[test]
+    fn versions_are_compared_by_their_numbers() {
+        assert!(is_older("0.2.9 (ffff)", "0.10.0 (0000)"));
+        assert!(!is_older("0.3.0 (1111)", "0.3.0 (2222)") && !is_older("1.0.0", "0.3.0"));
+    }
+}

@@ -1,0 +1,86 @@
+//! A client for the images of one node.
+
+use super::catalog::Catalog;
+use crate::access::Access;
+use anyhow::{Context as _, bail, ensure};
+use http::{Method, Request};
+use http_body_util::BodyExt as _;
+use k8s_openapi::api::core::v1::Node;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::time::timeout;
+use trireme_config::api::{self, get};
+
+/// Timeout for one request. It allows for several gigabytes over a slow network.
+const PATIENCE: Duration = Duration::from_secs(1800);
+
+pub struct Agent(kube::Client);
+
+impl Agent {
+    pub fn of(access: &Access, node: &Node) -> anyhow::Result<Self> {
+        let address = api::internal_address(node).context("the node has no internal IP address")?;
+        access.client_of(&format!("{address}:10250")).map(Self)
+    }
+
+    /// Uploads an archive for the agent to import. Returns the image names.
+    pub async fn send(&self, archive: &[u8]) -> anyhow::Result<Vec<String>> {
+        Ok(serde_json::from_str(
+            &self.request(Method::POST, "/images/import", archive).await?,
+        )?)
+    }
+
+    pub async fn archives(&self) -> anyhow::Result<Vec<String>> {
+        Ok(serde_json::from_str(&get(&self.0, "/images/archives").await?)?)
+    }
+
+    /// Returns the ID of each name's image.
+    pub async fn names(&self) -> anyhow::Result<BTreeMap<String, String>> {
+        Ok(serde_json::from_str(&get(&self.0, "/images/names").await?)?)
+    }
+
+    pub async fn download(&self, archive: &str) -> anyhow::Result<Vec<u8>> {
+        let request = Request::get(format!("/images/archives/{archive}")).body(Vec::new().into())?;
+        let reading = async { self.0.send(request).await?.into_body().collect().await };
+        let content = Vec::from(timeout(PATIENCE, reading).await??.to_bytes());
+        ensure!(
+            super::file_name(&content) == archive,
+            "the node has no intact copy of {archive}"
+        );
+        Ok(content)
+    }
+
+    pub async fn remove(&self, name: &str) -> anyhow::Result<()> {
+        let path = format!("/images/names/{}", utf8_percent_encode(name, NON_ALPHANUMERIC));
+        self.request(Method::DELETE, &path, &[]).await.map(drop)
+    }
+
+    /// Removes the names and the archives that the cluster no longer wants.
+    pub async fn prune(&self, catalog: &Catalog) -> anyhow::Result<()> {
+        let surplus = catalog.surplus(&self.archives().await?);
+        for name in &surplus.names {
+            self.remove(name).await?;
+        }
+        for archive in &surplus.archives {
+            self.request(Method::DELETE, &format!("/images/archives/{archive}"), &[])
+                .await?;
+        }
+        Ok(())
+    }
+
+    async fn request(&self, method: Method, path: &str, body: &[u8]) -> anyhow::Result<String> {
+        let request = Request::builder().method(method).uri(path).body(body.to_vec())?;
+        match timeout(PATIENCE, self.0.request_text(request)).await {
+            Ok(response) => Ok(response?),
+            Err(_) => bail!(
+                "the request takes longer than {} minutes",
+                PATIENCE.as_secs() / 60
+            ),
+        }
+    }
+}
+
+/// Whether the agent has responded with this error. Any other error means that it wasn't reached.
+pub fn is_rejection(error: &anyhow::Error) -> bool {
+    matches!(error.downcast_ref(), Some(kube::Error::Api(_)))
+}

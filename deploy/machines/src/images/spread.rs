@@ -1,0 +1,190 @@
+//! Brings the nodes to the cluster's record of loaded images.
+//!
+//! A server asks each new or changed node which archives it has. It sends the missing ones, from its own machine or from
+//! another node, and has the outdated ones deleted. Several servers may do this at the same time.
+
+use super::agent::{Agent, is_rejection};
+use super::catalog::Catalog;
+use super::{keep, kept, nodes};
+use crate::access::Access;
+use crate::cli::LOCAL_CLUSTER;
+use anyhow::{Context as _, bail};
+use k8s_openapi::api::core::v1::Node;
+use kube::ResourceExt as _;
+use kube::api::Api;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, UNIX_EPOCH};
+use support::Env;
+use tokio::time::sleep;
+use trireme_config::api::bounded;
+use trireme_config::flags::Server;
+use trireme_config::machine::{Part, admin_conf, config};
+use trireme_config::saved::agent_of;
+use trireme_config::simulated_nodes::real_nodes;
+use trireme_host::files;
+use trireme_host::output::explain;
+
+const LOOK: Duration = Duration::from_secs(10);
+/// Jitter staggers the servers' checks, so that usually only one server sends an archive.
+const JITTER: f64 = 0.5;
+
+/// A record, and the nodes that agree with it.
+#[derive(Default)]
+struct Settled {
+    catalog: Catalog,
+    /// The version of each Node when it was asked. Its UID wouldn't do, because a machine that leaves and joins again
+    /// keeps its Node and loses its images.
+    nodes: BTreeMap<String, Option<String>>,
+}
+
+/// Checks the nodes periodically, until dropped.
+pub async fn run(env: &Env, server: &Server) {
+    let mut settled = Settled::default();
+    loop {
+        sleep(env.random.jitter(LOOK, JITTER)).await;
+        if let Err(error) = look(server, &mut settled).await {
+            tracing::debug!(error = explain(&error), "failed to send images to new nodes");
+        }
+    }
+}
+
+async fn look(server: &Server, settled: &mut Settled) -> anyhow::Result<()> {
+    let kubeconfig = admin_conf(&server.keys.pki);
+    if !kubeconfig.exists() {
+        return Ok(());
+    }
+    let access = Access::by_kubeconfig(&kubeconfig)?;
+    let mut catalog = adopt(&access, server).await?;
+    if catalog != settled.catalog {
+        *settled = Settled {
+            catalog: catalog.clone(),
+            ..Settled::default()
+        };
+    }
+    if catalog.is_empty() {
+        return Ok(());
+    }
+    let own = archives_in(&kept(&server.data));
+    for file in catalog.outdated().filter_map(|archive| own.get(archive)) {
+        files::remove(file)?;
+    }
+    let nodes: Api<Node> = Api::all(access.client.clone());
+    // List only metadata: Node objects are large, and most nodes already have all archives.
+    for node in bounded(nodes.list_metadata(&real_nodes())).await?.items {
+        let name = node.name_any();
+        if settled.nodes.get(&name) == Some(&node.metadata.resource_version) {
+            continue;
+        }
+        match settle(&access, server, &bounded(nodes.get(&name)).await?, &mut catalog).await {
+            Ok(()) => drop(settled.nodes.insert(name, node.metadata.resource_version)),
+            Err(error) => tracing::debug!(
+                node = name,
+                error = explain(&error),
+                "failed to send images to this node"
+            ),
+        }
+    }
+    Ok(())
+}
+
+/// Returns the record, with the archives that an earlier release has loaded on this machine.
+async fn adopt(access: &Access, server: &Server) -> anyhow::Result<Catalog> {
+    // The files are listed first, so that the record has every load that has written one.
+    let mut found = archives(server)?;
+    let catalog = Catalog::read(&access.client).await?;
+    found.retain(|archive, _| !catalog.knows(archive));
+    // The host of a local cluster puts archives into its nodes, and takes them out.
+    if found.is_empty() || std::env::var_os(LOCAL_CLUSTER).is_some() {
+        return Ok(catalog);
+    }
+    let mut times = Vec::new();
+    for (archive, file) in found {
+        let age = file.metadata()?.modified()?.duration_since(UNIX_EPOCH)?;
+        times.push((age, archive));
+    }
+    times.sort();
+    let adopting = |catalog: &mut Catalog| {
+        for (at, archive) in &times {
+            catalog.adopt(archive, at.as_secs().cast_signed());
+        }
+    };
+    Catalog::change(&access.client, adopting).await
+}
+
+/// An archive that the node rejects, such as one for another architecture, holds up no other. Nothing is dropped then,
+/// because an outdated image may be the only one that this node can run.
+async fn settle(access: &Access, server: &Server, node: &Node, catalog: &mut Catalog) -> anyhow::Result<()> {
+    let (agent, mut failure) = (Agent::of(access, node)?, None);
+    let planned = catalog.clone();
+    for archive in planned.to_send(&agent.archives().await?) {
+        let sent = match content(access, server, archive).await {
+            Ok(content) => agent.send(&content).await,
+            Err(error) => {
+                failure = Some(error);
+                continue;
+            }
+        };
+        match sent {
+            Ok(names) => {
+                tracing::info!(node = node.name_any(), ?names, "sent loaded images to the node");
+                if catalog.lacks_names(archive) {
+                    *catalog =
+                        Catalog::change(&access.client, |catalog| catalog.name(archive, &names)).await?;
+                }
+            }
+            Err(error) if is_rejection(&error) => failure = Some(error),
+            Err(error) => return Err(error),
+        }
+    }
+    failure.map_or(Ok(()), Err)?;
+    // A load during the uploads may have made an outdated archive the newest.
+    if Catalog::read(&access.client).await? != planned {
+        bail!("the loaded images have changed meanwhile");
+    }
+    agent.prune(&planned).await
+}
+
+/// Returns an archive from this machine, or else from a node. The server then keeps it for the next one.
+async fn content(access: &Access, server: &Server, archive: &str) -> anyhow::Result<Vec<u8>> {
+    if let Some(file) = archives(server)?.get(archive) {
+        return std::fs::read(file).with_context(|| format!("failed to read {}", file.display()));
+    }
+    for node in nodes(access).await? {
+        let fetching = async {
+            let agent = Agent::of(access, &node)?;
+            // This request has a short timeout, unlike the download.
+            anyhow::ensure!(agent.archives().await?.iter().any(|held| held == archive));
+            agent.download(archive).await
+        };
+        if let Ok(content) = fetching.await {
+            return keep(&server.data, &content).map(|_| content);
+        }
+    }
+    bail!("no machine has the archive {archive}")
+}
+
+/// Lists the loaded archives of this server and of its node.
+fn archives(server: &Server) -> anyhow::Result<BTreeMap<String, PathBuf>> {
+    let (mut found, agent) = (
+        archives_in(&kept(&server.data)),
+        config(&server.keys.pki, Part::Agent),
+    );
+    if agent.exists() {
+        found.extend(archives_in(
+            &agent_of(&files::read(&agent)?)?.directories.data.join("images"),
+        ));
+    }
+    Ok(found)
+}
+
+/// Skips archives that aren't named by their digest: they were placed there for one node only.
+fn archives_in(directory: &Path) -> BTreeMap<String, PathBuf> {
+    let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
+    let named = entries.map(|entry| (entry.file_name().to_string_lossy().into_owned(), entry.path()));
+    let is_loaded = |name: &str| {
+        name.strip_suffix(".tar")
+            .is_some_and(|digest| digest.len() == 64 && digest.bytes().all(|byte| byte.is_ascii_hexdigit()))
+    };
+    named.filter(|(name, _)| is_loaded(name)).collect()
+}
