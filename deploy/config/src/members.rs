@@ -156,6 +156,14 @@ impl Members {
             Ok(response.await?.members)
         })
         .await
+        .map_err(|error| {
+            if format!("{error:#}").contains("unhealthy cluster") {
+                return error.context(
+                    "a member is down; start it, or run `trireme server remove NAME` on a server first",
+                );
+            }
+            error
+        })
         .context("failed to add a member to the store")
     }
 

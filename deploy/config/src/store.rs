@@ -151,18 +151,22 @@ impl Notes {
     /// Removes a record, and with `and_below` also all records below its key.
     pub fn remove<'a>(&'a self, key: &'a str, and_below: bool) -> BoxFuture<'a, anyhow::Result<()>> {
         Box::pin(async move {
-            let end = if and_below {
-                after(&format!("{key}/"))
-            } else {
-                Vec::new()
-            };
-            self.ask(|mut client| {
-                let request = DeleteRangeRequest {
+            let delete = |key: &str, end: Vec<u8>| RequestOp {
+                request: Some(Request::RequestDeleteRange(DeleteRangeRequest {
                     key: key.to_owned().into(),
-                    range_end: end.clone().into(),
+                    range_end: end.into(),
                     ..DeleteRangeRequest::default()
+                })),
+            };
+            // One range for both would include siblings such as `KEY-x`.
+            let (mut success, below) = (vec![delete(key, Vec::new())], format!("{key}/"));
+            success.extend(and_below.then(|| delete(&below, after(&below))));
+            self.ask(|mut client| {
+                let request = TxnRequest {
+                    success: success.clone(),
+                    ..TxnRequest::default()
                 };
-                async move { client.delete_range(request).await }
+                async move { client.txn(request).await }
             })
             .await
             .map(drop)

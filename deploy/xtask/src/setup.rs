@@ -107,11 +107,11 @@ pub fn run(with_tests: bool) -> anyhow::Result<()> {
 ///
 /// # Errors
 /// As for [`run`].
-pub fn virtual_machines() -> anyhow::Result<()> {
+pub fn virtual_machines(with_qemu: bool) -> anyhow::Result<()> {
     run(false)?;
     let missing = || {
         let mut missing = FOR_VIRTUAL_MACHINES.to_vec();
-        missing.retain(|(package, _)| !is_installed(package));
+        missing.retain(|(package, _)| (with_qemu || !package.starts_with("qemu-")) && !is_installed(package));
         missing
     };
     install_missing(&missing())?;

@@ -46,7 +46,7 @@ struct Options<'a> {
 /// On an invalid option, when a machine can't be created, or when a step fails.
 pub fn run(root: &Path, arguments: &[&str]) -> anyhow::Result<()> {
     let options = parse(arguments)?;
-    setup::virtual_machines()?;
+    setup::virtual_machines(options.kind == Kind::Virtual)?;
     let platform = Platform::native()?;
     let binary = match options.binary {
         Some(binary) => binary,

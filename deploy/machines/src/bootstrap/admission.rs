@@ -65,7 +65,10 @@ pub async fn offer(
                 .to_owned(),
         );
     }
-    if options.no_tokens {
+    // Scripts for earlier releases take the tokens from a repeated `init` too. They have no cluster file.
+    if options.no_tokens
+        || options.machine.cluster_file()?.is_some() && !tokens::list(client).await?.is_empty()
+    {
         return Ok(LATER.to_owned());
     }
     let hash = authority_hash(&pki.ca()?)?;

@@ -107,7 +107,31 @@ pub fn declared(inputs: &Inputs, report: &mut Report) -> anyhow::Result<()> {
             .iter()
             .try_for_each(|server| server.run(is_confined).map(drop))
     });
+    report.step("servers and their nodes return after 13 months", || {
+        return_late(all)
+    });
     Ok(())
+}
+
+/// A container has the host's clock, so a library shifts that of Trireme's processes.
+fn return_late(all: &[Machine]) -> anyhow::Result<()> {
+    let later = "LD_PRELOAD=$(echo /usr/lib/*/faketime/libfaketimeMT.so.1) FAKETIME=+400d FAKETIME_DONT_FAKE_MONOTONIC=1 NO_FAKE_STAT=1";
+    for machine in all.iter().rev() {
+        machine.run("sudo systemctl stop 'trireme-*'")?;
+    }
+    for server in &all[..3] {
+        let drop_in = "/etc/systemd/system/trireme-.service.d";
+        server.run(&format!(
+            "sudo mkdir {drop_in}; printf '[Service]\\nEnvironment=%s\\n' \"{later}\" | sudo tee {drop_in}/later.conf; \
+             sudo systemctl daemon-reload; sudo systemctl start --no-block trireme-server trireme-agent"
+        ))?;
+    }
+    // The workers are still off.
+    wait("the servers' nodes are ready", || {
+        let status = all[0].query(&format!("sudo {later} trireme status || true"))?;
+        ensure!(status.contains("nodes: 3 of 5 ready"), "{status}");
+        Ok(())
+    })
 }
 
 fn describe(machine: &Machine, settings: &str) -> anyhow::Result<()> {

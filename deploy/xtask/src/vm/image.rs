@@ -12,7 +12,7 @@ pub const USER: &str = "user";
 /// A small server, the packages that `docs/operations.md` lists, and those that the scenarios use.
 const PACKAGES: &str = "linux-image-cloud-amd64,systemd-sysv,systemd-resolved,libpam-systemd,udev,dbus,apparmor,kmod,\
     e2fsprogs,openssh-server,sudo,curl,ca-certificates,containerd,runc,nftables,iptables,conntrack,iproute2,procps,\
-    containernetworking-plugins,kubernetes-client,ufw,wireguard-tools,crun";
+    containernetworking-plugins,kubernetes-client,ufw,wireguard-tools,crun,libfaketime";
 /// Runs inside the new system, with the user's name and public key as arguments. DHCP provides the host name.
 const CONFIGURATION: &str = r#"
 useradd --create-home --shell /bin/bash "$1"
