@@ -1,7 +1,7 @@
 //! `trireme up --config FILE`: a local cluster with the shape and the settings of a cluster file.
 //!
 //! A twin must not touch what belongs to the real cluster. So it has its own addresses and store, saves no backups, and
-//! sends no audit events or traces.
+//! sends no traces.
 
 use crate::cli::Up;
 use crate::cli::minikube::Driver;
@@ -11,9 +11,10 @@ use anyhow::{Context as _, ensure};
 use std::collections::BTreeSet;
 use trireme_config::config_file::cluster::{ClusterFile, Flags, ListedMachine, Role, values};
 
-/// The keys that a twin leaves out. One that ends in `-` stands for all that begin with it.
-const OF_THE_ORIGINAL: &str = "endpoint virtual-ip virtual-ip- pod-cidr service-cidr cni cluster-domain store store- \
-                               cloud-provider audit-webhook- tracing-config-file container-runtime-endpoint cgroup-driver";
+/// The keys that a twin leaves out.
+const OF_THE_ORIGINAL: &str = "endpoint virtual-ip pod-cidr service-cidr cni cluster-domain cluster-dns store store-ca \
+                               store-cert store-key history-directory tracing-config-file cloud-provider pod-manifest-path \
+                               container-runtime-endpoint cgroup-driver";
 const AUDIT_LOG: &str = "--audit-log-path=/var/lib/trireme-server/audit.log";
 
 /// Fills in the flags of `up` that the file implies and the command line lacks.
@@ -89,10 +90,7 @@ pub fn adapt(file: &ClusterFile, profile: &Profile) -> ClusterFile {
 fn translate(file: &ClusterFile, profile: &Profile) -> (ClusterFile, BTreeSet<String>) {
     let mut left_out = BTreeSet::new();
     let mut own = |flags: &Flags| {
-        let is_foreign = |key: &str| {
-            let mut foreign = OF_THE_ORIGINAL.split(' ');
-            foreign.any(|foreign| foreign == key || foreign.ends_with('-') && key.starts_with(foreign))
-        };
+        let is_foreign = |key: &str| OF_THE_ORIGINAL.split(' ').any(|foreign| foreign == key);
         let (foreign, own): (Flags, Flags) = flags.clone().into_iter().partition(|(key, _)| is_foreign(key));
         left_out.extend(foreign.into_keys());
         own
@@ -131,7 +129,7 @@ mod tests {
     use clap::Parser as _;
 
     const FILE: &str = "{apiVersion: trireme.io/v1, kind: Cluster, addons: [ingress], \
-        servers: {virtual-ip: 10.0.0.9, anonymous-auth: false, audit-webhook-config-file: /hook, disable: [metrics]}, \
+        servers: {virtual-ip: 10.0.0.9, anonymous-auth: false, tracing-config-file: /hook, disable: [metrics]}, \
         machines: [{name: a, role: server, region: eu}, {name: b, role: server, region: us}, {name: c, role: server}, \
         {name: w, max-pods: 7}, {name: x}]}";
 
@@ -162,10 +160,7 @@ mod tests {
         let profile = Profile::parse(r#"{"name":"b","slot":7,"nodes":[{"name":"b-1","number":1}]}"#)
             .expect("a profile");
         let (twin, left_out) = translate(&file, &profile);
-        assert_eq!(
-            Vec::from_iter(left_out),
-            ["audit-webhook-config-file", "virtual-ip"]
-        );
+        assert_eq!(Vec::from_iter(left_out), ["tracing-config-file", "virtual-ip"]);
         assert_eq!(Vec::from_iter(twin.servers.keys()), ["anonymous-auth", "disable"]);
         assert!(
             matches!(&twin.machines[..], [only] if only.name == "b-1" && only.flags.contains_key("max-pods"))

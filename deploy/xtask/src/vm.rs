@@ -47,6 +47,7 @@ struct Options<'a> {
 pub fn run(root: &Path, arguments: &[&str]) -> anyhow::Result<()> {
     let options = parse(arguments)?;
     setup::virtual_machines(options.kind == Kind::Virtual)?;
+    let image = image::Image::cached(options.debian)?;
     let platform = Platform::native()?;
     let binary = match options.binary {
         Some(binary) => binary,
@@ -57,7 +58,7 @@ pub fn run(root: &Path, arguments: &[&str]) -> anyhow::Result<()> {
         package: package::pack(root, binary, platform)?,
         previous: options.previous,
         kind: options.kind,
-        image: image::Image::cached(options.debian)?,
+        image,
     };
     let mut report = Report::default();
     for (name, scenario) in SCENARIOS {
@@ -132,7 +133,14 @@ mod tests {
         let options = parse(&["--containers", "--previous", "/"]).expect("valid");
         assert_eq!(
             options.scenarios,
-            ["readme", "operations", "maintenance", "store", "upgrade"]
+            [
+                "readme",
+                "operations",
+                "maintenance",
+                "declared",
+                "store",
+                "upgrade"
+            ]
         );
     }
 }
