@@ -32,7 +32,7 @@ pub fn while_writing<T>(
     ))?;
     wait("the balancer knows all servers", || {
         client.query(
-            "test $(sudo journalctl _SYSTEMD_INVOCATION_ID=$(systemctl show --value -p InvocationID balancer) | grep -c health=Ready) -ge 3",
+            "sudo journalctl _SYSTEMD_INVOCATION_ID=$(systemctl show --value -p InvocationID balancer) | grep -E 'servers=.*,.*,'",
         )
     })?;
     client.run(&format!("{start} writer sh write.sh"))?;
