@@ -35,7 +35,9 @@ pub fn run(mut command: Command) -> anyhow::Result<()> {
         Command::Backup(Backup::Key(options)) => single_threaded()?.block_on(commands::backup_key(&options)),
         Command::Restore(options) => runtime::multi_threaded()?.block_on(commands::restore(&options)),
         Command::Import(options) => runtime::multi_threaded()?.block_on(commands::import(&options)),
-        Command::Export(options) => single_threaded()?.block_on(commands::export(&options, access::open)),
+        Command::Export(options) => {
+            runtime::multi_threaded()?.block_on(commands::export(&options, access::open))
+        }
         Command::Upgrade(options) => single_threaded()?.block_on(upgrade::upgrade(&options)),
     }
 }

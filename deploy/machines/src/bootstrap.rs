@@ -4,7 +4,7 @@
 mod admission;
 mod call_back;
 pub mod init;
-mod join;
+pub(crate) mod join;
 mod reconfigure;
 mod start;
 

@@ -1,12 +1,20 @@
 //! `trireme import` and `trireme export`: move a cluster from kubeadm's control plane to ours, and back.
 //!
-//! Both translate one snapshot in etcd's format into another. Neither changes its source.
+//! Both translate one snapshot in etcd's format into another. Without a file, they also stop the old control plane
+//! and start the new one.
 
+mod etcd;
 pub mod export;
 mod flags;
+mod handover;
 pub mod import;
 mod kubeadm;
+mod others;
+mod progress;
 mod settings;
 mod snapshot;
+mod static_pods;
+mod takeover;
 #[cfg(test)]
 mod tests;
+mod way_back;

@@ -20,7 +20,7 @@ use trireme_host::process::{self, Identity};
 pub const STOP: Duration = Duration::from_secs(40);
 const LAST_BYTES: u64 = 16 << 10;
 /// The commands that may run a machine's server and agent as child processes.
-const SUPERVISING: [&str; 3] = ["init", "join", "restore"];
+const SUPERVISING: [&str; 4] = ["import", "init", "join", "restore"];
 
 /// A process of this program.
 #[derive(Debug, Clone)]

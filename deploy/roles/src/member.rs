@@ -60,6 +60,14 @@ pub fn bootstrap_store(server: &Server, nodes: Nodes) -> LocalBoxFuture<'_, anyh
     })
 }
 
+/// Runs `work` while only the store member of a stopped server runs, so that no API server writes.
+pub fn with_store<'a>(
+    server: &'a Server,
+    work: LocalBoxFuture<'a, anyhow::Result<()>>,
+) -> LocalBoxFuture<'a, anyhow::Result<()>> {
+    Box::pin(async move { run_once(configuration::member(server)?, work).await })
+}
+
 /// Turns the server's store member into the only member of a new cluster with the same data.
 ///
 /// # Errors

@@ -206,9 +206,18 @@ pub struct Restore {
 
 #[derive(Debug, Args)]
 pub struct Import {
-    /// File from `etcdctl snapshot save`, or member/snap/db of a stopped etcd; it isn't changed
-    pub snapshot: PathBuf,
-    /// Directory with kubeadm's manifests and keys; it isn't changed
+    /// File from `etcdctl snapshot save`, or member/snap/db of a stopped etcd [default: stop the control plane, and take its data]
+    pub snapshot: Option<PathBuf>,
+    /// Stop this control plane and remove its etcd member, before another one imports the cluster
+    #[arg(long, conflicts_with_all = ["snapshot", "dry_run", "join"])]
+    pub step_down: bool,
+    /// Make this control plane a further server of the cluster that was imported at this address
+    #[arg(long, value_name = "ADDRESS", conflicts_with_all = ["snapshot", "dry_run"])]
+    pub join: Option<String>,
+    /// Token for servers, for --join
+    #[arg(long, requires = "join", value_parser = crate::token::TokenParser)]
+    pub token: Option<crate::token::Token>,
+    /// Directory with kubeadm's manifests and keys
     #[arg(long, value_name = "DIRECTORY", default_value = "/etc/kubernetes")]
     pub from: PathBuf,
     /// Only report what can't be carried over
@@ -233,7 +242,22 @@ pub struct Import {
 #[derive(Debug, Args)]
 pub struct Export {
     /// File to write; an existing one is replaced once the snapshot is complete
-    pub file: PathBuf,
+    #[arg(required_unless_present = "to_kubeadm")]
+    pub file: Option<PathBuf>,
+    /// Stop this server, the last one, and start kubeadm's control plane on its data
+    #[arg(long, conflicts_with_all = ["file", "profile", "kubeconfig"])]
+    pub to_kubeadm: bool,
+    /// With --to-kubeadm: make this machine a further control plane of the one at this address
+    #[arg(
+        long,
+        value_name = "ADDRESS",
+        requires = "to_kubeadm",
+        conflicts_with = "file"
+    )]
+    pub join: Option<String>,
+    /// Directory with kubeadm's manifests and keys
+    #[arg(long, value_name = "DIRECTORY", default_value = "/etc/kubernetes")]
+    pub kubeadm_directory: PathBuf,
     #[command(flatten)]
     pub target: Target,
 }

@@ -8,7 +8,7 @@ use crate::cli::Target;
 use crate::cli::operations::Export;
 use anyhow::{Context as _, ensure};
 use apiserver_server::Migration;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use trireme_config::flags::Server;
 use trireme_config::machine::{Part, config};
 use trireme_config::{encryption, saved};
@@ -21,9 +21,38 @@ use trireme_host::steps::Steps;
 /// Fails if the store has no quorum, a stored value is unreadable, or the file can't be written. An existing file is
 /// then left unchanged.
 pub async fn export(options: &Export, open: fn(&Target) -> anyhow::Result<Access>) -> anyhow::Result<()> {
+    let Some(file) = &options.file else {
+        return super::way_back::run(options, open).await;
+    };
     // The magic number of bbolt follows the header of the first page.
-    files::ensure_replaceable(&options.file, "a snapshot", 16, &0xED0C_DAED_u32.to_le_bytes())?;
+    files::ensure_replaceable(file, "a snapshot", 16, &0xED0C_DAED_u32.to_le_bytes())?;
     let access = open(&options.target)?;
+    let (keys, server, providers) = keys_of(&access)?;
+    let steps = Steps::begin("exporting the cluster:");
+    let tally = steps
+        .step(
+            "translating its store for kube-apiserver",
+            write(&access, file, "/registry"),
+        )
+        .await?;
+    println!("  {}", tally.summary());
+    steps.finish(&format!("the snapshot is in {}", file.display()));
+    println!(
+        "kube-apiserver needs ca.crt, sa.key and sa.pub from {}",
+        keys.display()
+    );
+    if let Some(server) = &server {
+        println!("and --service-cluster-ip-range={}", server.network.service_cidr);
+    }
+    match providers {
+        Some(file) => println!("and --{ENCRYPTION_FLAG} with the contents of {}", file.display()),
+        None => println!("WARNING: the Secrets in the snapshot aren't encrypted"),
+    }
+    Ok(())
+}
+
+/// Returns the directory with the servers' keys, the server's settings, and its encryption configuration.
+fn keys_of(access: &Access) -> anyhow::Result<(&Path, Option<Server>, Option<PathBuf>)> {
     let keys = access.keys.as_deref();
     let keys = keys.context(
         "an export needs the keys of the servers: run this on a server, or name their directory with --pki",
@@ -37,22 +66,23 @@ pub async fn export(options: &Export, open: fn(&Target) -> anyhow::Result<Access
         let file = server.protection.encryption_provider_config.as_deref()?;
         Some(archive::seen_from_here(file, keys, &server.keys.pki))
     });
+    Ok((keys, server, providers))
+}
+
+/// Writes a snapshot for a kube-apiserver with this `--etcd-prefix`.
+pub(super) async fn write(access: &Access, file: &Path, prefix: &str) -> anyhow::Result<snapshot::Tally> {
+    let (keys, _, providers) = keys_of(access)?;
     let migration = Migration::new(
         encryption::codec(keys, providers.as_deref(), &access.env.random)?,
-        "/registry",
+        prefix,
     );
-
-    let steps = Steps::begin("exporting the cluster:");
-    let part = files::with_suffix(&options.file, "store.part");
+    let part = files::with_suffix(file, "store.part");
     let source = files::nameless(&part)?;
-    let fetching = async {
-        let endpoint = backup::current(&access, keys).await?;
-        let endpoint = endpoint.context("no member of the store can reach a quorum")?;
-        backup::fetch(&access, keys, &endpoint, (&source, &part)).await
-    };
-    steps.step("taking a snapshot of its store", fetching).await?;
-    let fresh = files::with_suffix(&options.file, "new.part");
-    let translating = async {
+    let endpoint = backup::current(access, keys).await?;
+    let endpoint = endpoint.context("no member of the store can reach a quorum")?;
+    backup::fetch(access, keys, &endpoint, (&source, &part)).await?;
+    let fresh = files::with_suffix(file, "new.part");
+    let translate = || {
         // A link with this name must not be followed.
         files::remove(&fresh)?;
         let out = files::create_secret(&fresh)?;
@@ -64,28 +94,15 @@ pub async fn export(options: &Export, open: fn(&Target) -> anyhow::Result<Access
             losses.join("; ")
         );
         out.sync_all()?;
-        disk::rename(&fresh, &options.file)?;
+        disk::rename(&fresh, file)?;
         Ok(tally)
     };
-    let tally = steps.step("translating it for kube-apiserver", translating).await;
+    let tally = translate();
     if tally.is_err() {
         // Ignore a cleanup failure, so that the original error is reported.
         let _left = files::remove(&fresh);
     }
-    println!("  {}", tally?.summary());
-    steps.finish(&format!("the snapshot is in {}", options.file.display()));
-    println!(
-        "kube-apiserver needs ca.crt, sa.key and sa.pub from {}",
-        keys.display()
-    );
-    if let Some(server) = &server {
-        println!("and --service-cluster-ip-range={}", server.network.service_cidr);
-    }
-    match providers {
-        Some(file) => println!("and --{ENCRYPTION_FLAG} with the contents of {}", file.display()),
-        None => println!("WARNING: the Secrets in the snapshot aren't encrypted"),
-    }
-    Ok(())
+    tally
 }
 
 /// Reads the configuration that `init`, `join` or `import` has saved. A server that runs from flags has none.

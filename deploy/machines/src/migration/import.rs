@@ -1,12 +1,13 @@
 //! `trireme import`: makes this machine the first server of a cluster that kubeadm has set up.
 //!
-//! - The snapshot and kubeadm's files are only read.
+//! - With a snapshot, kubeadm's files are only read. Without one, `takeover` stops the control plane.
 //! - Everything is translated and reported before the machine changes. From then on, an import is a restore.
 //! - The cluster keeps its kubelets, service proxy, DNS and network plugin. So this machine gets no agent.
 
-use super::flags;
+use super::progress::Progress;
 use super::settings::{Carried, ENCRYPTION_FLAG};
 use super::snapshot::{self, Tally};
+use super::{flags, handover, others, takeover};
 use crate::backup::archive::Contents;
 use crate::bootstrap::init;
 use crate::cli::operations::Import;
@@ -16,13 +17,19 @@ use crate::unfinished;
 use anyhow::{Context as _, bail, ensure};
 use apiserver_server::{Codec, EncryptionProviders, Migration, Translation};
 use clap::Parser as _;
+use futures::future::Either;
 use k8s_openapi::api::core::v1::ConfigMap;
+use kubeclient::Credentials;
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::fs::{File, TryLockError};
 use std::path::Path;
+use std::time::Duration;
 use support::Env;
 use support::tls::CertificateAuthority;
-use trireme_config::flags::{Cli, Command, Server, ServerRole};
+use trireme_config::api;
+use trireme_config::flags::{Cli, Command, ServerRole};
+use trireme_config::machine::Directories;
 use trireme_config::pki::{self, ENCRYPTION_KEY};
 use trireme_host::steps::Steps;
 use trireme_host::{files, sudo};
@@ -34,6 +41,8 @@ use trireme_roles::member::Nodes;
 const ENCRYPTION_FILE: &str = "encryption-config.yaml";
 /// The ConfigMap in which the cluster has published its CA.
 const PUBLISHED_CA: &str = "/registry/configmaps/kube-system/kube-root-ca.crt";
+/// How long another API server may take to accept a connection.
+const CONNECTING: Duration = Duration::from_secs(5);
 
 /// A cluster that has been translated, but not installed.
 pub(super) struct Translated {
@@ -41,6 +50,8 @@ pub(super) struct Translated {
     pub contents: Contents,
     pub snapshot: File,
     pub tally: Tally,
+    /// The addresses of the API servers that ran when the snapshot was taken.
+    pub api_servers: Vec<String>,
     /// One line for everything that can't be carried over.
     pub losses: Vec<String>,
     /// The flags that Trireme doesn't need, by the reason.
@@ -57,27 +68,73 @@ pub async fn import(options: &Import) -> anyhow::Result<()> {
     if !options.dry_run {
         sudo::require_root()?;
         unfinished::reject_if_leaving(&directories.pki)?;
-        let is_repeated = unfinished::reject_if_restoring(&directories.pki).is_err();
-        ensure!(
-            is_repeated || (directories.parts().is_empty() && !restore::has_store(&directories.server_data)),
-            "this machine has a Trireme cluster already; `trireme init` starts it, and `trireme leave` removes it"
-        );
+    }
+    let file = match (&options.snapshot, &options.join) {
+        (Some(file), _) => file,
+        (None, Some(first)) => return others::join(&env, options, first).await,
+        (None, None) if options.step_down => return others::step_down(&env, options).await,
+        (None, None) => return takeover::take_over(&env, options).await,
+    };
+    if !options.dry_run {
+        require_unused(directories)?;
     }
     let steps = Steps::begin("importing a cluster:");
-    let translating = async { translate(&env, options) };
+    let translating = async { translate(&env, options, open(file)?) };
     let translated = steps
         .step("reading its data, keys and settings", translating)
         .await?;
-    report(&translated);
-    ensure!(
-        translated.losses.is_empty() || options.allow_partial,
-        "not everything can be carried over, so nothing was changed; --allow-partial imports the rest"
-    );
-    check_machine(&translated.settings.server, options.dry_run).await?;
+    accept(&translated, options).await?;
     if options.dry_run {
         steps.finish("the cluster can be imported; nothing was changed");
         return Ok(());
     }
+    let server = &translated.settings.server;
+    doctor::require_ports(&Subject::planned(Some(server), None)).context(
+        "nothing was changed; stop kube-apiserver and etcd, or give no snapshot, so that the import does",
+    )?;
+    let own = server.api_address();
+    let port = own.rsplit(':').next().unwrap_or_default();
+    for other in translated.api_servers.iter().map(|host| format!("{host}:{port}")) {
+        let connected = tokio::time::timeout(CONNECTING, env.net.connect(&other)).await;
+        ensure!(
+            !matches!(connected, Ok(Ok(_))),
+            "the API server at {other} could still write, so nothing was changed"
+        );
+    }
+    install(&env, &steps, translated).await?;
+    start(&env, &steps, options, &Cell::new(false)).await
+}
+
+pub(super) fn require_unused(directories: &Directories) -> anyhow::Result<()> {
+    let is_repeated = unfinished::reject_if_restoring(&directories.pki).is_err();
+    ensure!(
+        is_repeated || (directories.parts().is_empty() && !restore::has_store(&directories.server_data)),
+        "this machine has a Trireme cluster already; `trireme init` starts it, and `trireme leave` removes it"
+    );
+    Ok(())
+}
+
+/// Prints the report, and checks the losses and this machine. The old control plane may still have its ports.
+pub(super) async fn accept(translated: &Translated, options: &Import) -> anyhow::Result<()> {
+    report(translated);
+    ensure!(
+        translated.losses.is_empty() || options.allow_partial,
+        "not everything can be carried over, so nothing was changed; --allow-partial imports the rest"
+    );
+    let server = &translated.settings.server;
+    let pods = ipnet::IpNet::V4(server.network.pod_cidr.v4);
+    ensure!(
+        !pods.contains(&server.address),
+        "this machine's address {} is in the range of pods, {pods}, so nothing was changed; narrow --cluster-cidr of \
+         kube-controller-manager to the addresses that pods have",
+        server.address
+    );
+    doctor::require_except_ports(&Subject::planned(Some(server), None))
+        .await
+        .context("nothing was changed")
+}
+
+pub(super) async fn install(env: &Env, steps: &Steps, translated: Translated) -> anyhow::Result<()> {
     let Translated {
         settings,
         contents,
@@ -85,8 +142,8 @@ pub async fn import(options: &Import) -> anyhow::Result<()> {
         ..
     } = translated;
     let ownership = restore::survey(&settings)?;
-    let exchange = Exchange::begin(directories)?;
-    let staging = async { restore::stage(&env, &exchange, &settings.server, &contents, snapshot) };
+    let exchange = Exchange::begin(&settings.init.machine.directories)?;
+    let staging = async { restore::stage(env, &exchange, &settings.server, &contents, snapshot) };
     steps.step("creating the store", staging).await?;
     let installing = restore::install(exchange, ownership, &settings, &contents, Nodes::Current);
     for remark in steps
@@ -95,27 +152,51 @@ pub async fn import(options: &Import) -> anyhow::Result<()> {
     {
         println!("  {remark}");
     }
-    init::start(&steps, &settings.init, support::shutdown_signal()?).await
+    Ok(())
 }
 
-/// Checks whether the server can run on this machine. During a dry run, the old control plane may still have its ports.
-async fn check_machine(server: &Server, is_dry_run: bool) -> anyhow::Result<()> {
-    let pods = ipnet::IpNet::V4(server.network.pod_cidr.v4);
-    ensure!(
-        !pods.contains(&server.address),
-        "this machine's address {} is in the range of pods, {pods}, so nothing was changed; narrow --cluster-cidr of \
-         kube-controller-manager to the addresses that pods have",
-        server.address
-    );
-    let subject = Subject::planned(Some(server), None);
-    doctor::require_except_ports(&subject)
-        .await
-        .context("nothing was changed")?;
-    if is_dry_run {
-        return Ok(());
+/// Starts the installed server, and checks that kubelets reach it. Sets `has_served` once it may have taken writes.
+pub(super) async fn start(
+    env: &Env,
+    steps: &Steps,
+    options: &Import,
+    has_served: &Cell<bool>,
+) -> anyhow::Result<()> {
+    let (server, mut init) = (options.directories.server()?, restore::default_init()?);
+    init.machine.no_node = true;
+    init.machine.foreground = options.foreground;
+    init.machine.directories.clone_from(&options.directories);
+    let keys = pki::Pki::new(&server.keys.pki);
+    let checking = async {
+        handover::wait_until_ready(&api::of_server(env, &server)?, Duration::MAX).await?;
+        has_served.set(true);
+        let admin = Credentials::Certificate(keys.identity(pki::Holder::Admin)?);
+        let checked = handover::wait_for_endpoints(env, &options.from, &keys.ca()?, &admin).await;
+        match &checked {
+            Ok(()) if options.snapshot.is_some() => {}
+            Ok(()) => {
+                Progress::clear(&options.from)?;
+                println!(
+                    "\nthe kubelets' endpoint answers. The other control planes join with the token for servers by\n  \
+                     trireme import --join {} --token TOKEN",
+                    server.api_address()
+                );
+            }
+            Err(error) => eprintln!("\nWARNING: {error:#}"),
+        }
+        checked
+    };
+    // In the foreground, the start returns only when the server has stopped.
+    let cancel = support::shutdown_signal()?;
+    let starting = std::pin::pin!(init::start(steps, &init, cancel.clone()));
+    match futures::future::select(starting, std::pin::pin!(checking)).await {
+        Either::Left((started, checking)) => {
+            started?;
+            has_served.set(true);
+            cancel.run_until_cancelled(checking).await.unwrap_or(Ok(()))
+        }
+        Either::Right((checked, starting)) => starting.await.and(checked),
     }
-    doctor::require_ports(&subject)
-        .context("nothing was changed; kube-apiserver and etcd must be stopped before an import")
 }
 
 fn report(translated: &Translated) {
@@ -136,7 +217,7 @@ fn report(translated: &Translated) {
 }
 
 /// Reads and translates everything. Writes only to a temporary file.
-pub(super) fn translate(env: &Env, options: &Import) -> anyhow::Result<Translated> {
+pub(super) fn translate(env: &Env, options: &Import, source: File) -> anyhow::Result<Translated> {
     let carried = Carried::read(&options.from)?;
     let providers = carried
         .encryption
@@ -171,7 +252,19 @@ pub(super) fn translate(env: &Env, options: &Import) -> anyhow::Result<Translate
     let snapshot = tempfile::tempfile().context("failed to create a temporary file")?;
     let migration = Migration::new(codec.clone(), &carried.etcd_prefix);
     let mut published = None;
-    let tally = snapshot::translate(open(&options.snapshot)?, &snapshot, |key, value| {
+    let (leases, mut api_servers) = (
+        format!("{}/masterleases/", carried.etcd_prefix.trim_end_matches('/')),
+        Vec::new(),
+    );
+    let name = options
+        .snapshot
+        .as_ref()
+        .map_or("etcd's database".to_owned(), |file| file.display().to_string());
+    let tally = snapshot::translate(source, &snapshot, |key, value| {
+        api_servers.extend(
+            key.strip_prefix(leases.as_bytes())
+                .map(|host| String::from_utf8_lossy(host).into_owned()),
+        );
         let translation = migration.import(key, value)?;
         if let Translation::Object { key, value, .. } = &translation
             && key == PUBLISHED_CA
@@ -180,7 +273,7 @@ pub(super) fn translate(env: &Env, options: &Import) -> anyhow::Result<Translate
         }
         Ok(translation)
     });
-    let tally = tally.with_context(|| format!("failed to read {}", options.snapshot.display()))?;
+    let tally = tally.with_context(|| format!("failed to read {name}"))?;
     let losses: Vec<String> = carried
         .losses
         .into_iter()
@@ -189,8 +282,7 @@ pub(super) fn translate(env: &Env, options: &Import) -> anyhow::Result<Translate
         .collect();
     ensure!(
         tally.objects.contains_key("namespaces"),
-        "{} has no readable namespaces below {}{}",
-        options.snapshot.display(),
+        "{name} has no readable namespaces below {}{}",
         carried.etcd_prefix,
         tally.losses().map(|loss| format!("; {loss}")).collect::<String>()
     );
@@ -205,13 +297,14 @@ pub(super) fn translate(env: &Env, options: &Import) -> anyhow::Result<Translate
         contents,
         snapshot,
         tally,
+        api_servers,
         losses,
         without_effect: carried.without_effect,
     })
 }
 
 /// Opens a snapshot, or the database of an etcd that isn't running.
-fn open(path: &Path) -> anyhow::Result<File> {
+pub(super) fn open(path: &Path) -> anyhow::Result<File> {
     let file = File::open(path).with_context(|| format!("failed to open {}", path.display()))?;
     // etcd holds an exclusive lock on its database.
     if let Err(TryLockError::WouldBlock) = file.try_lock_shared() {

@@ -9,6 +9,7 @@ use trireme_host::files;
 pub const DIRECTORY: &str = "/etc/kubernetes";
 pub const API_SERVER: &str = "kube-apiserver";
 pub const CONTROLLERS: &str = "kube-controller-manager";
+pub const ETCD: &str = "etcd";
 pub const SCHEDULER: &str = "kube-scheduler";
 
 /// One component of the control plane, as its manifest describes it.
@@ -108,6 +109,11 @@ impl Component {
             None => path.to_owned(),
         };
         moved(&on_host, Path::new(DIRECTORY), &self.directory)
+    }
+
+    /// Returns where this machine has the data of etcd.
+    pub fn data_directory(&self) -> anyhow::Result<PathBuf> {
+        Ok(self.host_path(self.value("data-dir").context("etcd has no --data-dir")?))
     }
 
     /// Returns the minor version of Kubernetes, if the image's tag shows it.

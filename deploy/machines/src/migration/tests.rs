@@ -1,6 +1,6 @@
 //! Imports a cluster that kubeadm and kube-apiserver have written. `deploy/tests/machines/kubeadm/README.md` describes it.
 
-use super::import::{Translated, translate};
+use super::import::{Translated, open, translate};
 use crate::cli::operations::Command;
 use crate::cli::{AnyCommand, Cli};
 use clap::Parser as _;
@@ -47,7 +47,9 @@ fn import(sample: &TempDir) -> Result<Translated, String> {
     let AnyCommand::Operations(Command::Import(options)) = Cli::parse_from(words).command else {
         panic!("another command");
     };
-    translate(&Env::production(), &options).map_err(|error| format!("{error:#}"))
+    open(&sample.path().join("db"))
+        .and_then(|source| translate(&Env::production(), &options, source))
+        .map_err(|error| format!("{error:#}"))
 }
 
 fn settings(translated: &Translated) -> Value {

@@ -1,0 +1,79 @@
+//! What both directions need when one control plane takes over from the other.
+
+use super::etcd::host_and_port;
+use crate::ownership::Ownership;
+use crate::restore::Exchange;
+use crate::{processes, systemd};
+use anyhow::Context as _;
+use kubeclient::Credentials;
+use serde_json::Value;
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::time::Duration;
+use support::Env;
+use trireme_config::api;
+use trireme_config::machine::{Directories, Part};
+use trireme_host::files;
+use trireme_host::output::explain;
+
+/// Allows for a load balancer's health checks, and for an election of the holder of a virtual IP.
+const ENDPOINT_PATIENCE: Duration = Duration::from_secs(120);
+
+/// Waits until the endpoints in kubeadm's kubeconfigs answer. That of `admin.conf` is the one that workers use.
+pub async fn wait_for_endpoints(
+    env: &Env,
+    directory: &Path,
+    ca_pem: &str,
+    credentials: &Credentials,
+) -> anyhow::Result<()> {
+    let mut endpoints = BTreeSet::new();
+    for file in ["kubelet.conf", "admin.conf"]
+        .map(|name| directory.join(name))
+        .iter()
+        .filter(|file| file.exists())
+    {
+        let config: Value = yaml::from_slice(files::read(file)?.as_bytes())?;
+        endpoints.extend(
+            config["clusters"][0]["cluster"]["server"]
+                .as_str()
+                .map(|url| host_and_port(url).to_owned()),
+        );
+    }
+    for endpoint in endpoints {
+        let has_port = endpoint
+            .rsplit_once(':')
+            .is_some_and(|(_, port)| port.parse::<u16>().is_ok());
+        let address = if has_port {
+            endpoint
+        } else {
+            format!("{endpoint}:443")
+        };
+        let client = api::client(env, std::slice::from_ref(&address), ca_pem, credentials.clone())?;
+        wait_until_ready(&client, ENDPOINT_PATIENCE).await.with_context(|| {
+            format!("the API server runs, but the kubelets' endpoint {address} doesn't answer; check its load balancer or virtual IP")
+        })?;
+    }
+    Ok(())
+}
+
+pub async fn wait_until_ready(client: &kube::Client, patience: Duration) -> anyhow::Result<()> {
+    api::wait_for(patience, || async {
+        Ok(api::ready(client).await.map_err(|error| explain(&error)))
+    })
+    .await
+}
+
+/// Stops this machine's server for good, and sets its keys and store aside.
+pub async fn retire_server(directories: &Directories) -> anyhow::Result<()> {
+    if systemd::is_installed(&directories.pki, Part::Server) {
+        systemd::remove(Part::Server)?;
+    }
+    processes::stop(&directories.pki).await?;
+    // An exchange for nothing leaves the directories empty.
+    let exchange = Exchange::begin(directories)?;
+    for remark in exchange.swap(&mut Ownership::load(directories)?)? {
+        println!("  {remark}");
+    }
+    files::remove(&directories.config(Part::Server))?;
+    exchange.finish()
+}

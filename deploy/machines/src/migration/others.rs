@@ -1,0 +1,112 @@
+//! What `trireme import` does on the control planes other than the first: they step down before it, and join after it.
+
+use super::etcd::{self, Change, Etcd};
+use super::kubeadm::{API_SERVER, Component, ETCD};
+use super::progress::Progress;
+use super::static_pods::{PATIENCE, StaticPods, WRITERS};
+use crate::cli::operations::Import;
+use crate::cli::{AnyCommand, Cli, Command};
+use crate::{bootstrap, discovery, permissions};
+use anyhow::{Context as _, bail, ensure};
+use clap::Parser as _;
+use kubeclient::Credentials;
+use support::Env;
+use trireme_config::api;
+use trireme_config::machine::Part;
+use trireme_host::steps::{self, Steps};
+
+/// Stops this control plane, and removes its member from etcd. The last member then has every write, and the former
+/// ones can never form a quorum.
+pub async fn step_down(env: &Env, options: &Import) -> anyhow::Result<()> {
+    let (directory, pods) = (&options.from, StaticPods(&options.from));
+    pods.check()?;
+    Component::read(directory, API_SERVER)?;
+    let (steps, manifest) = (Steps::begin("stepping down:"), pods.etcd()?);
+    let urls = match (Progress::read(directory)?, &manifest) {
+        (Some(Progress::SteppedDown(urls)), _) => urls,
+        (Some(_), _) => bail!("an import or export was interrupted on this machine; run it again"),
+        (None, None) => Vec::new(),
+        (None, Some(manifest)) => {
+            let (own, members) = (
+                etcd::peer_url(manifest)?,
+                Etcd::of(env, directory)?.members().await?,
+            );
+            let others = members
+                .into_iter()
+                .filter(|member| !etcd::has_url(member, own) && !member.is_learner);
+            let urls = Vec::from_iter(others.flat_map(|member| member.client_ur_ls));
+            ensure!(
+                !urls.is_empty(),
+                "this is the last control plane: run `trireme import` here"
+            );
+            urls
+        }
+    };
+    Progress::SteppedDown(urls.clone()).save(directory)?;
+    if let Some(manifest) = manifest.filter(|_| pods.is_active(ETCD)) {
+        let (own, local) = (etcd::peer_url(&manifest)?, Etcd::of(env, directory)?);
+        // The member goes first, so that the control plane keeps running if etcd refuses that.
+        let remove = async || {
+            let mut last = anyhow::anyhow!("etcd has no other member");
+            for other in urls.iter().map(|url| local.at(url)) {
+                match other.members().await {
+                    Ok(members) => match members.iter().find(|member| etcd::has_url(member, own)) {
+                        Some(member) => return other.change(Change::Remove(member.id)).await,
+                        None => return Ok(()),
+                    },
+                    Err(error) => last = error,
+                }
+            }
+            Err(last)
+        };
+        steps
+            .step("removing this member from etcd", steps::until(PATIENCE, remove))
+            .await?;
+    }
+    let all = [&WRITERS[..], &[ETCD]].concat();
+    steps.step("stopping the control plane", pods.stop(&all)).await?;
+    steps.finish("this control plane has stepped down; the others go on serving");
+    Ok(())
+}
+
+/// Makes this control plane a further server of the imported cluster.
+pub async fn join(env: &Env, options: &Import, first: &str) -> anyhow::Result<()> {
+    let words = ["trireme", "join", "--server", "--no-node", "--", first];
+    let AnyCommand::Bootstrap(Command::Join(mut join)) = Cli::try_parse_from(words)?.command else {
+        bail!("internal error: the flags aren't those of `join`");
+    };
+    let api = Component::read(&options.from, API_SERVER)?;
+    let advertised = api.value("advertise-address").map(str::parse).transpose()?;
+    join.token = options.token.clone().or(join.token);
+    join.machine.name.clone_from(&options.name);
+    join.machine.address = options.address.or(advertised);
+    join.machine.foreground = options.foreground;
+    join.machine.directories.clone_from(&options.directories);
+    if !options.directories.config(Part::Server).exists() {
+        let steps = Steps::begin("replacing this control plane:");
+        let token = join
+            .token
+            .as_ref()
+            .context("--token is missing; `trireme import` has printed one for servers")?;
+        let credentials = Credentials::Token(token.bootstrap());
+        let client = api::client(
+            env,
+            &[discovery::with_port(first)],
+            &api.file("client-ca-file")?,
+            credentials,
+        )?;
+        steps
+            .step(
+                "checking that Trireme serves this cluster there",
+                permissions::settings(&client),
+            )
+            .await?;
+        if Progress::read(&options.from)?.is_none() {
+            Progress::SteppedDown(Vec::new()).save(&options.from)?;
+        }
+        steps
+            .step("stopping the control plane", StaticPods(&options.from).stop_all())
+            .await?;
+    }
+    bootstrap::join::join(&join, support::shutdown_signal()?).await
+}
