@@ -12,6 +12,9 @@ pub const ALL: [&str; 4] = [ETCD, CONTROLLERS, SCHEDULER, API_SERVER];
 /// How long a kubelet may take to start or stop a pod. kubeadm waits as long.
 pub const PATIENCE: Duration = Duration::from_secs(240);
 
+/// Flags by which a component differs from another process of the same program.
+const IDENTIFYING: [&str; 3] = ["data-dir", "etcd-servers", "kubeconfig"];
+
 /// The control plane in kubeadm's directory.
 pub struct StaticPods<'a>(pub &'a Path);
 
@@ -85,14 +88,18 @@ pub fn rename(from: &Path, to: &Path) -> anyhow::Result<()> {
     disk::rename(from, to).with_context(|| format!("failed to move {} to {}", from.display(), to.display()))
 }
 
-/// Whether a process in this machine's network is the component. Another etcd has another data directory.
+/// Whether a process in this machine's network is the component.
 fn runs(component: &Component) -> bool {
     let network = |process: &str| std::fs::read_link(format!("/proc/{process}/ns/net")).ok();
     process::pids().any(|pid| {
         let line = std::fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default();
         let program = line.split('\0').next().and_then(|path| path.rsplit('/').next());
         program == Some(component.name)
-            && component.value("data-dir").is_none_or(|data| line.contains(data))
+            && component
+                .flags
+                .iter()
+                .filter(|(name, _)| IDENTIFYING.contains(&name.as_str()))
+                .all(|(_, value)| line.contains(value))
             && network(&pid.to_string()) == network("self")
     })
 }

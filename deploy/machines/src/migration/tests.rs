@@ -255,3 +255,30 @@ async fn a_signing_key_that_no_public_key_matches_is_refused() {
         "{refusal}"
     );
 }
+
+#[tokio::test]
+async fn only_the_four_manifests_of_the_control_plane_are_moved_and_none_is_overwritten() {
+    let sample = sample();
+    let directory = sample.path().join("kubernetes");
+    // No process of another test has this data directory.
+    edit(
+        &directory.join("manifests/etcd.yaml"),
+        "=/var/lib/etcd",
+        "=/none/of/these",
+    );
+    std::fs::write(directory.join("manifests/kube-vip.yaml"), "theirs").expect("written");
+    let active = || trireme_host::files::entries(&directory.join("manifests")).expect("listed");
+    let (pods, before) = (super::static_pods::StaticPods(&directory), active());
+
+    std::fs::write(directory.join("etcd.yaml"), "a copy").expect("written");
+    pods.stop_all().await.expect_err("a file is in the way");
+    assert_eq!(active(), before);
+    std::fs::remove_file(directory.join("etcd.yaml")).expect("removed");
+
+    for _repeated in 0..2 {
+        pods.stop_all().await.expect("stopped");
+        assert_eq!(active(), [directory.join("manifests/kube-vip.yaml")]);
+    }
+    pods.start(&super::static_pods::ALL).expect("started");
+    assert_eq!(active(), before);
+}
