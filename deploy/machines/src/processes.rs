@@ -1,4 +1,4 @@
-//! Finds and stops the processes that `init`, `join`, `restore` or `server rejoin` have started on this machine.
+//! Finds and stops the processes that `init`, `join`, `import`, `restore` or `server rejoin` have started on this machine.
 //!
 //! In a local cluster, machines are namespaces, so other machines' processes are visible too. Only processes in our own
 //! network and mount namespaces count.
@@ -135,6 +135,7 @@ impl Running {
             AnyCommand::Bootstrap(Bootstrap::Init(init)) => init.machine,
             AnyCommand::Bootstrap(Bootstrap::Join(join)) => join.machine,
             AnyCommand::Operations(Operation::Restore(restore)) => restore.machine,
+            AnyCommand::Operations(Operation::Import(import)) => return Some(import.directories.pki),
             _ => return None,
         };
         Some(machine.directories.pki)

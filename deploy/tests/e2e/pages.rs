@@ -108,9 +108,21 @@ const ELSEWHERE: &[(&str, &str, &str)] = &[
         "Control planes without `init`",
         "released.rs starts such servers",
     ),
-    ("docs/migration.md", "Checking", "tests/machines/migration.rs"),
-    ("docs/migration.md", "Moving in", "tests/machines/migration.rs"),
-    ("docs/migration.md", "Moving back", "tests/machines/migration.rs"),
+    (
+        "docs/migration.md",
+        "Checking",
+        "tests/machines/migration_steps.rs",
+    ),
+    (
+        "docs/migration.md",
+        "Moving in",
+        "tests/machines/migration_steps.rs",
+    ),
+    (
+        "docs/migration.md",
+        "Moving back",
+        "tests/machines/migration_steps.rs",
+    ),
     ("docs/recovery.md", "Backups", "tests/machines/pages.rs"),
     (
         "docs/recovery.md",

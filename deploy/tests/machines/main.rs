@@ -14,6 +14,7 @@ mod keeping;
 mod keys;
 mod layouts;
 mod migration;
+mod migration_steps;
 mod network;
 mod no_anonymous;
 mod pages;

@@ -5,9 +5,9 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 use test_machines::{Machine, wait};
 
-const SAMPLE: &str = "/var/backups/sample";
+pub const SAMPLE: &str = "/var/backups/sample";
 
-fn unpack(machine: &Machine) {
+pub fn unpack(machine: &Machine) {
     let directory = std::env::var("CARGO_MANIFEST_DIR").expect("set by cargo");
     let archive = format!("{directory}/tests/machines/kubeadm/cluster.tar.gz");
     machine.run("mkdir", &[SAMPLE]);

@@ -104,23 +104,38 @@ pub async fn init(options: &Init, cancel: CancellationToken) -> anyhow::Result<(
         ));
         found(&env, &steps, options, &server).await?;
     }
-    restart(&steps, options, former.as_deref(), cancel).await
+    restart(&steps, options, former.as_deref(), async || {}, cancel).await
 }
 
 /// Starts the server and its agent, if it has one, and waits until they are ready.
 pub async fn start(steps: &Steps, options: &Init, cancel: CancellationToken) -> anyhow::Result<()> {
-    restart(steps, options, None, cancel).await
+    start_then(steps, options, async || {}, cancel).await
+}
+
+/// Like [`start`], and runs `then` once they are ready. In the foreground, this returns only when they have stopped.
+pub(crate) async fn start_then(
+    steps: &Steps,
+    options: &Init,
+    then: impl AsyncFnOnce(),
+    cancel: CancellationToken,
+) -> anyhow::Result<()> {
+    restart(steps, options, None, then, cancel).await
 }
 
 async fn restart(
     steps: &Steps,
     options: &Init,
     former: Option<&str>,
+    then: impl AsyncFnOnce(),
     cancel: CancellationToken,
 ) -> anyhow::Result<()> {
     let (env, machine) = (Env::production(), &options.machine);
     let server = machine.directories.server()?;
-    let ready = async |since| get_ready(&env, steps, options, &server, since).await;
+    let ready = async |since| {
+        get_ready(&env, steps, options, &server, since).await?;
+        then().await;
+        Ok(())
+    };
     super::start::run(steps, machine, "server", former, ready, cancel).await
 }
 

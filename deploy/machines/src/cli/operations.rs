@@ -23,7 +23,7 @@ pub enum Command {
     Restore(Box<Restore>),
     /// Take over a kubeadm cluster: make this machine its first server, from its etcd's data and its keys
     Import(Box<Import>),
-    /// Write the cluster's objects to an etcd snapshot on which kube-apiserver runs
+    /// Write the cluster's objects to an etcd snapshot on which kube-apiserver runs, or hand the cluster back to kubeadm
     Export(Export),
     /// Install another version on this machine, or in a whole local cluster
     Upgrade(Upgrade),

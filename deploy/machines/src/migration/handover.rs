@@ -1,7 +1,7 @@
 //! What both directions need when one control plane takes over from the other.
 
 use super::etcd::host_and_port;
-use crate::ownership::Ownership;
+use crate::ownership::{CLAIMS, Ownership};
 use crate::restore::Exchange;
 use crate::{processes, systemd};
 use anyhow::Context as _;
@@ -75,5 +75,6 @@ pub async fn retire_server(directories: &Directories) -> anyhow::Result<()> {
         println!("  {remark}");
     }
     files::remove(&directories.config(Part::Server))?;
-    exchange.finish()
+    exchange.finish()?;
+    files::remove(&directories.pki.join(CLAIMS))
 }

@@ -13,11 +13,10 @@ use crate::bootstrap::init;
 use crate::cli::operations::Import;
 use crate::doctor::{self, Subject};
 use crate::restore::{self, Exchange, Settings};
-use crate::unfinished;
+use crate::{systemd, unfinished};
 use anyhow::{Context as _, bail, ensure};
 use apiserver_server::{Codec, EncryptionProviders, Migration, Translation};
 use clap::Parser as _;
-use futures::future::Either;
 use k8s_openapi::api::core::v1::ConfigMap;
 use kubeclient::Credentials;
 use std::cell::Cell;
@@ -77,6 +76,13 @@ pub async fn import(options: &Import) -> anyhow::Result<()> {
     };
     if !options.dry_run {
         require_unused(directories)?;
+        ensure!(
+            !matches!(
+                Progress::read(&options.from)?,
+                Some(Progress::Exporting | Progress::Exported)
+            ),
+            "`trireme export` was interrupted on this machine; run it again"
+        );
     }
     let steps = Steps::begin("importing a cluster:");
     let translating = async { translate(&env, options, open(file)?) };
@@ -166,37 +172,42 @@ pub(super) async fn start(
     init.machine.no_node = true;
     init.machine.foreground = options.foreground;
     init.machine.directories.clone_from(&options.directories);
-    let keys = pki::Pki::new(&server.keys.pki);
-    let checking = async {
-        handover::wait_until_ready(&api::of_server(env, &server)?, Duration::MAX).await?;
+    let (keys, client) = (pki::Pki::new(&server.keys.pki), api::of_server(env, &server)?);
+    let (ca, admin) = (
+        keys.ca()?,
+        Credentials::Certificate(keys.identity(pki::Holder::Admin)?),
+    );
+    let mut checked = Ok(());
+    let check = async || {
         has_served.set(true);
-        let admin = Credentials::Certificate(keys.identity(pki::Holder::Admin)?);
-        let checked = handover::wait_for_endpoints(env, &options.from, &keys.ca()?, &admin).await;
+        println!();
+        let waiting = handover::wait_for_endpoints(env, &options.from, &ca, &admin);
+        checked = steps.step("checking the kubelets' endpoint", waiting).await;
+        if checked.is_ok() && options.snapshot.is_none() {
+            checked = Progress::clear(&options.from);
+        }
         match &checked {
-            Ok(()) if options.snapshot.is_some() => {}
-            Ok(()) => {
-                Progress::clear(&options.from)?;
-                println!(
-                    "\nthe kubelets' endpoint answers. The other control planes join with the token for servers by\n  \
-                     trireme import --join {} --token TOKEN",
-                    server.api_address()
-                );
-            }
-            Err(error) => eprintln!("\nWARNING: {error:#}"),
+            Ok(()) => println!(
+                "kubeadm's other control planes join with the token for servers by\n  \
+                 trireme import --join {} --token TOKEN",
+                server.api_address()
+            ),
+            // In the foreground, the server keeps running, and the error is returned only after it has stopped.
+            Err(error) if options.foreground || !systemd::is_running() => eprintln!("WARNING: {error:#}"),
+            Err(_) => {}
         }
-        checked
     };
-    // In the foreground, the start returns only when the server has stopped.
-    let cancel = support::shutdown_signal()?;
-    let starting = std::pin::pin!(init::start(steps, &init, cancel.clone()));
-    match futures::future::select(starting, std::pin::pin!(checking)).await {
-        Either::Left((started, checking)) => {
-            started?;
-            has_served.set(true);
-            cancel.run_until_cancelled(checking).await.unwrap_or(Ok(()))
-        }
-        Either::Right((checked, starting)) => starting.await.and(checked),
+    let watching = async {
+        let is_ready = handover::wait_until_ready(&client, Duration::MAX).await.is_ok();
+        has_served.set(has_served.get() || is_ready);
+        std::future::pending().await
+    };
+    tokio::select! {
+        biased;
+        started = init::start_then(steps, &init, check, support::shutdown_signal()?) => started?,
+        () = watching => {}
     }
+    checked
 }
 
 fn report(translated: &Translated) {

@@ -3,7 +3,7 @@
 use super::etcd::{self, Change, Etcd};
 use super::kubeadm::{API_SERVER, Component, ETCD};
 use super::progress::Progress;
-use super::static_pods::{PATIENCE, StaticPods, WRITERS};
+use super::static_pods::{ALL, PATIENCE, StaticPods};
 use crate::cli::operations::Import;
 use crate::cli::{AnyCommand, Cli, Command};
 use crate::{bootstrap, discovery, permissions};
@@ -63,8 +63,7 @@ pub async fn step_down(env: &Env, options: &Import) -> anyhow::Result<()> {
             .step("removing this member from etcd", steps::until(PATIENCE, remove))
             .await?;
     }
-    let all = [&WRITERS[..], &[ETCD]].concat();
-    steps.step("stopping the control plane", pods.stop(&all)).await?;
+    steps.step("stopping the control plane", pods.stop(&ALL)).await?;
     steps.finish("this control plane has stepped down; the others go on serving");
     Ok(())
 }
@@ -101,12 +100,15 @@ pub async fn join(env: &Env, options: &Import, first: &str) -> anyhow::Result<()
                 permissions::settings(&client),
             )
             .await?;
+        let pods = StaticPods(&options.from);
+        ensure!(
+            !pods.is_active(ETCD) || Etcd::of(env, &options.from)?.members().await.is_err(),
+            "etcd on this machine still serves, so nothing was changed; stop that cluster first"
+        );
         if Progress::read(&options.from)?.is_none() {
             Progress::SteppedDown(Vec::new()).save(&options.from)?;
         }
-        steps
-            .step("stopping the control plane", StaticPods(&options.from).stop_all())
-            .await?;
+        steps.step("stopping the control plane", pods.stop_all()).await?;
     }
     bootstrap::join::join(&join, support::shutdown_signal()?).await
 }

@@ -11,6 +11,7 @@ use crate::doctor::{self, Subject};
 use crate::unfinished;
 use anyhow::{Context as _, bail, ensure};
 use std::cell::Cell;
+use std::path::PathBuf;
 use support::Env;
 use trireme_config::flags::Server;
 use trireme_host::steps::{self, Steps};
@@ -19,6 +20,9 @@ pub async fn take_over(env: &Env, options: &Import) -> anyhow::Result<()> {
     let (directory, directories, pods) = (&options.from, &options.directories, StaticPods(&options.from));
     let is_repeated = match Progress::read(directory)? {
         None => false,
+        Some(Progress::Importing) if options.dry_run => {
+            bail!("`trireme import` was interrupted on this machine; run it again without --dry-run")
+        }
         Some(Progress::Importing) => true,
         Some(Progress::SteppedDown(_)) => {
             bail!("this control plane has stepped down; import on the last one, then use --join here")
@@ -26,82 +30,52 @@ pub async fn take_over(env: &Env, options: &Import) -> anyhow::Result<()> {
         Some(_) => bail!("`trireme export` was interrupted on this machine; run it again"),
     };
     let steps = Steps::begin("importing a cluster:");
-    if !options.dry_run {
-        let is_installed =
-            !directories.parts().is_empty() && unfinished::reject_if_restoring(&directories.pki).is_ok();
-        if is_repeated && is_installed {
-            // The server may have taken writes, so there is no going back.
-            return import::start(env, &steps, options, &Cell::new(false)).await;
-        }
-        import::require_unused(directories)?;
+    let is_installing = || unfinished::reject_if_restoring(&directories.pki).is_err();
+    if is_repeated && !directories.parts().is_empty() && !is_installing() {
+        // The server may have taken writes, so there is no going back.
+        return import::start(env, &steps, options, &Cell::new(false)).await;
     }
+    if !is_repeated {
+        unfinished::reject_if_restoring(&directories.pki)?;
+    }
+    import::require_unused(directories)?;
     pods.check()?;
     let (manifest, etcd) = (pods.etcd()?, Etcd::of(env, directory)?);
-    if is_repeated && !options.dry_run {
-        pods.start(&[ETCD])?;
-        steps
-            .step(
-                "waiting for etcd",
-                steps::until(PATIENCE, async || etcd.members().await),
-            )
-            .await?;
-    }
-    let reading = async { import::translate(env, options, etcd.snapshot().await?) };
-    let rehearsed = steps.step("reading its data, keys and settings", reading).await?;
-    import::accept(&rehearsed, options).await?;
-    check_ports(&rehearsed.settings.server, manifest.is_some())?;
-    let others = others(&etcd, manifest.as_ref(), &rehearsed, options).await?;
-    if options.dry_run {
-        if !others.is_empty() {
-            println!("  first run `trireme import --step-down` on: {others}");
+    let source = Source {
+        env,
+        steps: &steps,
+        options,
+        manifest,
+        etcd,
+    };
+    if !is_repeated {
+        source.rehearse().await?;
+        if options.dry_run {
+            steps.finish("the cluster can be imported; nothing was changed");
+            return Ok(());
         }
-        steps.finish("the cluster can be imported; nothing was changed");
-        return Ok(());
+        Progress::Importing.save(directory)?;
     }
-    ensure!(
-        others.is_empty(),
-        "other control planes could still write, so nothing was changed. Run `trireme import --step-down` on: {others}. \
-         `etcdctl member remove` removes the member of a lost one"
-    );
 
-    Progress::Importing.save(directory)?;
-    let (was_installing, has_served) = (Cell::new(false), Cell::new(false));
+    let (is_installed, has_served) = (Cell::new(false), Cell::new(false));
     let moving = async {
-        steps
-            .step(
-                "stopping the API server, the scheduler and the controllers",
-                pods.stop(&WRITERS),
-            )
-            .await?;
-        let source = match &manifest {
-            Some(manifest) => {
-                steps.step("stopping etcd", pods.stop(&[ETCD])).await?;
-                import::open(&manifest.data_directory()?.join("member/snap/db"))?
-            }
-            None => etcd.snapshot().await?,
-        };
-        let translated = steps
-            .step("reading the last writes", async {
-                import::translate(env, options, source)
-            })
-            .await?;
-        let losses = &translated.losses;
-        ensure!(
-            losses.is_empty() || options.allow_partial,
-            "not carried over: {}",
-            losses.join("; ")
-        );
-        doctor::require_ports(&Subject::planned(Some(&translated.settings.server), None))?;
-        was_installing.set(true);
+        if is_repeated {
+            pods.start(&[ETCD])?;
+            let answering = steps::until(PATIENCE, async || source.etcd.members().await);
+            steps.step("waiting for etcd", answering).await?;
+            source.rehearse().await?;
+        }
+        let translated = source.stop().await?;
         import::install(env, &steps, translated).await?;
+        is_installed.set(true);
         import::start(env, &steps, options, &has_served).await
     };
-    let error = match moving.await {
+    let error = match Box::pin(moving).await {
         Err(error) if !has_served.get() => error,
         result => return result,
     };
     let undoing = async {
-        if was_installing.get() || unfinished::reject_if_restoring(&directories.pki).is_err() {
+        if is_installed.get() || is_installing() {
             handover::retire_server(directories).await?;
         }
         pods.start(&ALL)?;
@@ -113,6 +87,80 @@ pub async fn take_over(env: &Env, options: &Import) -> anyhow::Result<()> {
             "the import failed, and couldn't be undone ({second:#}); run it again"
         )),
     })
+}
+
+/// The control plane that is taken over.
+struct Source<'a> {
+    env: &'a Env,
+    steps: &'a Steps,
+    options: &'a Import,
+    /// etcd's manifest, or `None` if etcd is external.
+    manifest: Option<Component>,
+    etcd: Etcd,
+}
+
+impl Source<'_> {
+    /// Makes every check that is possible while the control plane runs. This is all of a dry run.
+    async fn rehearse(&self) -> anyhow::Result<()> {
+        let reading = async { import::translate(self.env, self.options, self.etcd.snapshot().await?) };
+        let rehearsed = self
+            .steps
+            .step("reading its data, keys and settings", reading)
+            .await?;
+        import::accept(&rehearsed, self.options).await?;
+        check_ports(&rehearsed.settings.server, self.manifest.is_some())?;
+        if let Some(manifest) = &self.manifest {
+            let file = database(manifest)?;
+            ensure!(
+                file.is_file(),
+                "etcd's database isn't {}, so nothing was changed",
+                file.display()
+            );
+        }
+        let others = others(&self.etcd, self.manifest.as_ref(), &rehearsed, self.options).await?;
+        if others.is_empty() {
+            return Ok(());
+        }
+        ensure!(
+            self.options.dry_run,
+            "other control planes could still write, so nothing was changed. Run `trireme import --step-down` on: {others}. \
+             `etcdctl member remove` removes the member of a lost one"
+        );
+        println!("  first run `trireme import --step-down` on: {others}");
+        Ok(())
+    }
+
+    /// Stops the control plane, and translates its data with the last writes.
+    async fn stop(&self) -> anyhow::Result<Translated> {
+        let (steps, pods) = (self.steps, StaticPods(&self.options.from));
+        let stopping = pods.stop(&WRITERS);
+        steps
+            .step(
+                "stopping the API server, the scheduler and the controllers",
+                stopping,
+            )
+            .await?;
+        let source = match &self.manifest {
+            Some(manifest) => {
+                steps.step("stopping etcd", pods.stop(&[ETCD])).await?;
+                import::open(&database(manifest)?)?
+            }
+            None => self.etcd.snapshot().await?,
+        };
+        let reading = async { import::translate(self.env, self.options, source) };
+        let translated = steps.step("reading the last writes", reading).await?;
+        ensure!(
+            translated.losses.is_empty() || self.options.allow_partial,
+            "not carried over: {}",
+            translated.losses.join("; ")
+        );
+        doctor::require_ports(&Subject::planned(Some(&translated.settings.server), None))?;
+        Ok(translated)
+    }
+}
+
+fn database(etcd: &Component) -> anyhow::Result<PathBuf> {
+    Ok(etcd.data_directory()?.join("member/snap/db"))
 }
 
 /// Checks the ports that stay in use when the static pods have stopped.

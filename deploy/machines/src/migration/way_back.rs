@@ -5,6 +5,7 @@
 use super::etcd::{self, Change, Etcd};
 use super::kubeadm::{API_SERVER, Component, ETCD};
 use super::progress::Progress;
+use super::settings::ENCRYPTION_FLAG;
 use super::static_pods::{ALL, PATIENCE, StaticPods, WRITERS, rename};
 use super::{export, handover};
 use crate::access::Access;
@@ -39,6 +40,11 @@ pub async fn run(options: &Export, open: fn(&Target) -> anyhow::Result<Access>) 
             directory.display()
         )
     })?;
+    ensure!(
+        manifest.value("wal-dir").is_none(),
+        "etcd has --wal-dir, whose old log would be kept; remove that flag from {}",
+        pods.aside(ETCD).display()
+    );
     let steps = Steps::begin("moving back to kubeadm:");
     let back = WayBack {
         env: &env,
@@ -62,7 +68,9 @@ pub async fn run(options: &Export, open: fn(&Target) -> anyhow::Result<Access>) 
     steps.step("checking the kubelets' endpoint", waiting).await?;
     steps.finish("kubeadm's control plane runs");
     if options.join.is_none() {
-        println!("the others return by\n  trireme export --to-kubeadm --join ADDRESS-OF-THIS-MACHINE");
+        let api = Component::read(directory, API_SERVER)?;
+        let address = api.value("advertise-address").unwrap_or("ADDRESS");
+        println!("the other control planes return by\n  trireme export --to-kubeadm --join {address}");
     }
     Ok(())
 }
@@ -85,7 +93,9 @@ impl WayBack<'_> {
         if directories.config(Part::Server).exists() {
             directories = directories.as_saved(Some(&directories.server()?), None)?;
         }
-        if progress == Some(Progress::Exported) {
+        let marker = directories.pki.join(RESTORE_MARKER);
+        // A server that may run, such as a restored one, has newer data than etcd.
+        if progress == Some(Progress::Exported) && (marker.exists() || directories.parts().is_empty()) {
             // etcd may have taken writes, so there is no going back.
             self.start().await?;
             return handover::retire_server(&directories).await;
@@ -98,19 +108,8 @@ impl WayBack<'_> {
             !ALL.iter().any(|name| self.pods.is_active(name)),
             "kubeadm's control plane isn't stopped here"
         );
-        let (access, api) = (open()?, Component::read(directory, API_SERVER)?);
-        for (flag, name) in [
-            ("client-ca-file", "ca.crt"),
-            ("service-account-signing-key-file", "sa.key"),
-        ] {
-            let ours = directories.pki.join(name);
-            ensure!(
-                api.file(flag)?.trim() == files::read(&ours)?.trim(),
-                "--{flag} of kube-apiserver isn't the same as {}",
-                ours.display()
-            );
-        }
-        let marker = directories.pki.join(RESTORE_MARKER);
+        let access = open()?;
+        self.compare_keys(&directories)?;
         if !marker.exists() {
             let members = access
                 .members()?
@@ -122,7 +121,11 @@ impl WayBack<'_> {
                 members.len() == 1,
                 "the store has the members {names}, so nothing was changed; run `trireme leave` on the others first"
             );
-            self.steps.step("trying the export", self.stage(&access)).await?;
+            let trying = async {
+                self.stage(&access).await?;
+                files::remove_tree(&self.manifest.data_directory()?.join(STAGE))
+            };
+            self.steps.step("trying the export", trying).await?;
             self.renew_certificates().await?;
         } else {
             ensure!(
@@ -165,6 +168,36 @@ impl WayBack<'_> {
                 "the move failed, and couldn't be undone ({second:#}); run it again"
             )),
         })
+    }
+
+    /// Fails if kube-apiserver would reject the cluster's certificates or tokens, or couldn't decrypt its objects.
+    fn compare_keys(&self, directories: &Directories) -> anyhow::Result<()> {
+        let api = Component::read(self.pods.0, API_SERVER)?;
+        for (flag, ours) in [
+            ("client-ca-file", Some(directories.pki.join("ca.crt"))),
+            (
+                "service-account-signing-key-file",
+                Some(directories.pki.join("sa.key")),
+            ),
+            (
+                ENCRYPTION_FLAG,
+                directories.server()?.protection.encryption_provider_config,
+            ),
+        ] {
+            let theirs = api.value(flag).map(|_| api.file(flag)).transpose()?;
+            match ours {
+                Some(ours) => ensure!(
+                    theirs.as_deref().map(str::trim) == Some(files::read(&ours)?.trim()),
+                    "--{flag} of kube-apiserver needs the contents of {}, so nothing was changed",
+                    ours.display()
+                ),
+                None => ensure!(
+                    theirs.is_none(),
+                    "kube-apiserver has --{flag} and this server doesn't, so nothing was changed"
+                ),
+            }
+        }
+        Ok(())
     }
 
     /// Restores the store's data as those of a new etcd cluster, beside etcd's old data.
