@@ -167,6 +167,25 @@ fn move_in(first: &mut ControlPlane, second: &mut ControlPlane) {
         "the last control plane",
     );
 
+    // Only once kube-apiserver has stopped does it show that another program has its port.
+    let mut other = first.machine.command(
+        "openssl",
+        &["s_server", "-quiet", "-nocert", "-www", "-accept", "6443"],
+    );
+    let mut other = other.spawn().expect("started");
+    wait("the port is taken", || {
+        let sockets = first.shell("ss -lnt");
+        sockets.contains(":6443").then_some(()).ok_or(sockets)
+    });
+    assert_says(
+        &first.machine.refuses(&import),
+        "the manifests of kubeadm's control plane are back",
+    );
+    assert_eq!(first.manifests(), ALL);
+    other.kill().expect("it runs");
+    other.wait().expect("collected");
+    first.wait_for_etcd();
+
     first.shell("touch paused");
     first.interrupt(&import, "stopping etcd", "kube-vip.yaml");
     first.shell("etcdctl put /last written");

@@ -1,12 +1,11 @@
 //! What both directions need when one control plane takes over from the other.
 
-use super::etcd::host_and_port;
+use super::kubeadm::endpoint_in;
 use crate::ownership::{CLAIMS, Ownership};
 use crate::restore::Exchange;
 use crate::{processes, systemd};
 use anyhow::Context as _;
 use kubeclient::Credentials;
-use serde_json::Value;
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
@@ -27,27 +26,10 @@ pub async fn wait_for_endpoints(
     credentials: &Credentials,
 ) -> anyhow::Result<()> {
     let mut endpoints = BTreeSet::new();
-    for file in ["kubelet.conf", "admin.conf"]
-        .map(|name| directory.join(name))
-        .iter()
-        .filter(|file| file.exists())
-    {
-        let config: Value = yaml::from_slice(files::read(file)?.as_bytes())?;
-        endpoints.extend(
-            config["clusters"][0]["cluster"]["server"]
-                .as_str()
-                .map(|url| host_and_port(url).to_owned()),
-        );
+    for name in ["kubelet.conf", "admin.conf"] {
+        endpoints.extend(endpoint_in(&directory.join(name))?);
     }
-    for endpoint in endpoints {
-        let has_port = endpoint
-            .rsplit_once(':')
-            .is_some_and(|(_, port)| port.parse::<u16>().is_ok());
-        let address = if has_port {
-            endpoint
-        } else {
-            format!("{endpoint}:443")
-        };
+    for address in endpoints {
         let client = api::client(env, std::slice::from_ref(&address), ca_pem, credentials.clone())?;
         wait_until_ready(&client, ENDPOINT_PATIENCE).await.with_context(|| {
             format!("the API server runs, but the kubelets' endpoint {address} doesn't answer; check its load balancer or virtual IP")

@@ -123,6 +123,22 @@ impl Component {
     }
 }
 
+/// Returns `host:port` of the server in one of kubeadm's kubeconfigs, or `None` if there is no such file.
+pub fn endpoint_in(file: &Path) -> anyhow::Result<Option<String>> {
+    if !file.exists() {
+        return Ok(None);
+    }
+    let config = yaml::from_slice::<serde_json::Value>(files::read(file)?.as_bytes());
+    let config = config.with_context(|| format!("failed to parse {}", file.display()))?;
+    let url = config["clusters"][0]["cluster"]["server"].as_str();
+    Ok(url
+        .map(super::etcd::host_and_port)
+        .map(|endpoint| match endpoint.rsplit_once(':') {
+            Some((_, port)) if port.parse::<u16>().is_ok() => endpoint.to_owned(),
+            _ => format!("{endpoint}:443"),
+        }))
+}
+
 /// Replaces the prefix `from` of a path with `to`. A path without that prefix stays as it is.
 fn moved(path: &Path, from: &Path, to: &Path) -> PathBuf {
     match path.strip_prefix(from) {

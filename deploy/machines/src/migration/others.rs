@@ -1,13 +1,14 @@
 //! What `trireme import` does on the control planes other than the first: they step down before it, and join after it.
 
 use super::etcd::{self, Change, Etcd};
-use super::kubeadm::{API_SERVER, Component, ETCD};
+use super::kubeadm::{API_SERVER, Component, ETCD, endpoint_in};
 use super::progress::Progress;
 use super::static_pods::{ALL, PATIENCE, StaticPods};
 use crate::cli::operations::Import;
 use crate::cli::{AnyCommand, Cli, Command};
 use crate::{bootstrap, discovery, permissions};
 use anyhow::{Context as _, bail, ensure};
+use apiserver_server::store_health::host;
 use clap::Parser as _;
 use kubeclient::Credentials;
 use support::Env;
@@ -20,7 +21,8 @@ use trireme_host::steps::{self, Steps};
 pub async fn step_down(env: &Env, options: &Import) -> anyhow::Result<()> {
     let (directory, pods) = (&options.from, StaticPods(&options.from));
     pods.check()?;
-    Component::read(directory, API_SERVER)?;
+    let api = Component::read(directory, API_SERVER)?;
+    let of_kubelet = endpoint_in(&directory.join("kubelet.conf"))?;
     let (steps, manifest) = (Steps::begin("stepping down:"), pods.etcd()?);
     let urls = match (Progress::read(directory)?, &manifest) {
         (Some(Progress::SteppedDown(urls)), _) => urls,
@@ -65,6 +67,12 @@ pub async fn step_down(env: &Env, options: &Import) -> anyhow::Result<()> {
     }
     steps.step("stopping the control plane", pods.stop(&ALL)).await?;
     steps.finish("this control plane has stepped down; the others go on serving");
+    if of_kubelet.is_some_and(|endpoint| Some(host(&endpoint)) == api.value("advertise-address")) {
+        println!(
+            "WARNING: this machine's kubelet uses only the API server that has stopped. Its node isn't ready until \
+             `trireme import --join`, and its pods are evicted after five minutes"
+        );
+    }
     Ok(())
 }
 

@@ -1,8 +1,9 @@
 //! Derives the keys and flags of `trireme server` from kubeadm's control plane.
 
 use super::flags::{Setting, Sorted};
-use super::kubeadm::{API_SERVER, CONTROLLERS, Component, SCHEDULER};
+use super::kubeadm::{API_SERVER, CONTROLLERS, Component, SCHEDULER, endpoint_in};
 use anyhow::{Context as _, ensure};
+use apiserver_server::store_health::host;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
@@ -47,7 +48,9 @@ impl Carried {
             ));
         }
         let mut flags = vec![format!("--listen={}", listen(&api)?)];
-        flags.extend(endpoints(&api)?);
+        // A copy of kubeadm's directory may lack this file. It only orders the names.
+        let shared = endpoint_in(&directory.join("admin.conf")).unwrap_or_default();
+        flags.extend(endpoints(&api, shared.as_deref().map(host))?);
         match api.value("kubelet-certificate-authority") {
             None => flags.push("--kubelet-insecure-tls".to_owned()),
             Some(_) if api.file("kubelet-certificate-authority")?.trim() == keys["ca.crt"].trim() => {}
@@ -121,12 +124,13 @@ fn listen(api: &Component) -> anyhow::Result<SocketAddr> {
     ))
 }
 
-/// Returns the flags that keep the names of the API server's certificate, by which clients know it.
-fn endpoints(api: &Component) -> anyhow::Result<Vec<String>> {
+/// Returns the flags that keep the names of the API server's certificate, by which clients know it. `shared` is
+/// the host of kubeadm's `controlPlaneEndpoint`.
+fn endpoints(api: &Component, shared: Option<&str>) -> anyhow::Result<Vec<String>> {
     let mut names =
         pki::names_in(&api.file("tls-cert-file")?).context("failed to read kube-apiserver's certificate")?;
     // The first endpoint is the one that `trireme join` is told to use.
-    names.sort_by_key(|name| name.starts_with('*'));
+    names.sort_by_key(|name| (Some(name.as_str()) != shared, name.starts_with('*')));
     let service_range = api
         .value("service-cluster-ip-range")
         .and_then(|ranges| ranges.split(',').next());

@@ -61,7 +61,10 @@ impl StaticPods<'_> {
         for name in names.iter().filter(|name| self.aside(name).exists()) {
             let component = Component::read(self.0, name)?;
             let ended = async || {
-                ensure!(!runs(&component), "{name} still runs; is the kubelet running?");
+                ensure!(
+                    !runs(&component),
+                    "{name} still runs; a kubelet usually ends it within 30 s"
+                );
                 Ok(())
             };
             steps::until(PATIENCE, ended).await?;

@@ -282,3 +282,14 @@ async fn only_the_four_manifests_of_the_control_plane_are_moved_and_none_is_over
     pods.start(&super::static_pods::ALL).expect("started");
     assert_eq!(active(), before);
 }
+
+#[tokio::test]
+async fn machines_join_at_the_endpoint_of_kubeadms_kubeconfig() {
+    let sample = sample();
+    let config = "clusters:\n- cluster:\n    server: https://10.77.0.1:6443\n";
+    std::fs::write(sample.path().join("kubernetes/admin.conf"), config).expect("written");
+    assert_eq!(
+        settings(&import(&sample).expect("imported"))["endpoint"],
+        json!(["10.77.0.1", "api.example.com", "old-1"])
+    );
+}

@@ -26,6 +26,8 @@ use trireme_host::{command, files, sudo};
 const STAGE: &str = "trireme-restore";
 /// Certificates that end within this time are renewed.
 const MARGIN: SignedDuration = SignedDuration::from_hours(30 * 24);
+/// What a renewed certificate must have left. kubeadm's `certificateValidityPeriod` may be shorter than [`MARGIN`].
+const LEAST: SignedDuration = SignedDuration::from_mins(10);
 
 pub async fn run(options: &Export, open: fn(&Target) -> anyhow::Result<Access>) -> anyhow::Result<()> {
     sudo::require_root()?;
@@ -350,7 +352,7 @@ impl WayBack<'_> {
     /// Nothing renews kubeadm's certificates while Trireme runs. kubeadm issues and renews them together.
     async fn renew_certificates(&self) -> anyhow::Result<()> {
         let (directory, api) = (self.pods.0, Component::read(self.pods.0, API_SERVER)?);
-        let due = || {
+        let due = |margin: SignedDuration| {
             let of_api = [
                 "tls-cert-file",
                 "etcd-certfile",
@@ -362,17 +364,17 @@ impl WayBack<'_> {
                 all.chain(["cert-file", "peer-cert-file"].map(|flag| (&self.manifest, flag)))
             {
                 if component.value(flag).is_some()
-                    && end_of(&component.file(flag)?)? < self.env.clock.now() + MARGIN
+                    && end_of(&component.file(flag)?)? < self.env.clock.now() + margin
                 {
                     return Ok(Some(format!(
-                        "--{flag} of {} has expired, or will within 30 days",
+                        "--{flag} of {} has expired, or will soon",
                         component.name
                     )));
                 }
             }
             anyhow::Ok(None)
         };
-        if let Some(reason) = due()? {
+        if let Some(reason) = due(MARGIN)? {
             // kubeadm would renew the kubeconfigs of its own directory, whichever is named.
             ensure!(
                 directory == Path::new(super::kubeadm::DIRECTORY),
@@ -383,7 +385,7 @@ impl WayBack<'_> {
                 .step("renewing kubeadm's certificates", renewing)
                 .await?;
         }
-        if let Some(reason) = due()? {
+        if let Some(reason) = due(LEAST)? {
             bail!("{reason}, and kubeadm hasn't renewed it");
         }
         kubeconfig::read(&directory.join("admin.conf")).map(drop)

@@ -11,7 +11,7 @@ keep() {
         "$2" &
         while [ -e "manifests/$1.yaml" ] || [ -e paused ]; do sleep 0.1; done
         kill $!
-        wait
+        wait $!
     done
 }
 
