@@ -20,10 +20,28 @@ run_etcd() {
     exec etcd $(sed -n 's/^ *- --/--/p' manifests/etcd.yaml)
 }
 
+# Answers every HTTP/2 request with status 200 (RFC 9113, section 4.1; entry 8 of HPACK's static table).
+API='
+import socketserver, ssl
+tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+tls.load_cert_chain("pki/apiserver.crt", "pki/apiserver.key")
+tls.set_alpn_protocols(["h2"])
+HEADERS, SETTINGS = 1, 4
+def serve(connection, *_):
+    with tls.wrap_socket(connection, server_side=True) as peer, peer.makefile("rb") as frames:
+        frames.read(24)
+        peer.sendall(bytes([0, 0, 0, SETTINGS, 0, 0, 0, 0, 0]))
+        while head := frames.read(9):
+            frames.read(int.from_bytes(head[:3], "big"))
+            if head[3] == HEADERS:
+                peer.sendall(bytes([0, 0, 1, HEADERS, 5]) + head[5:] + bytes([0x88]))
+socketserver.ThreadingTCPServer.allow_reuse_address = True
+socketserver.ThreadingTCPServer(("", 6443), serve).serve_forever()
+'
+
 run_api() {
     until [ -e with-api ]; do sleep 0.1; done
-    printf 'HTTP/1.0 200 OK\r\nContent-Length: 2\r\n\r\nok' > 'readyz?exclude=stored-objects'
-    exec openssl s_server -quiet -HTTP -accept 6443 -cert pki/apiserver.crt -key pki/apiserver.key
+    exec python3 -c "$API"
 }
 
 keep etcd run_etcd &
