@@ -41,6 +41,8 @@ socketserver.ThreadingTCPServer(("", 6443), serve).serve_forever()
 
 run_api() {
     until [ -e with-api ]; do sleep 0.1; done
+    # Nothing serves the sample's shared endpoint, so the first control plane takes its place.
+    sed -i s/api.example.com/10.77.0.1/ admin.conf
     exec python3 -c "$API"
 }
 
