@@ -1,6 +1,6 @@
 //! Imports a cluster that kubeadm and kube-apiserver have written. `deploy/tests/machines/kubeadm/README.md` describes it.
 
-use super::import::{Translated, translate};
+use super::import::{Translated, open, translate};
 use crate::cli::operations::Command;
 use crate::cli::{AnyCommand, Cli};
 use clap::Parser as _;
@@ -47,7 +47,9 @@ fn import(sample: &TempDir) -> Result<Translated, String> {
     let AnyCommand::Operations(Command::Import(options)) = Cli::parse_from(words).command else {
         panic!("another command");
     };
-    translate(&Env::production(), &options).map_err(|error| format!("{error:#}"))
+    open(&sample.path().join("db"))
+        .and_then(|source| translate(&Env::production(), &options, source))
+        .map_err(|error| format!("{error:#}"))
 }
 
 fn settings(translated: &Translated) -> Value {
@@ -251,5 +253,43 @@ async fn a_signing_key_that_no_public_key_matches_is_refused() {
     assert!(
         refusal.contains("matches no key in --service-account-key-file"),
         "{refusal}"
+    );
+}
+
+#[tokio::test]
+async fn only_the_four_manifests_of_the_control_plane_are_moved_and_none_is_overwritten() {
+    let sample = sample();
+    let directory = sample.path().join("kubernetes");
+    // No process of another test has this data directory.
+    edit(
+        &directory.join("manifests/etcd.yaml"),
+        "=/var/lib/etcd",
+        "=/none/of/these",
+    );
+    std::fs::write(directory.join("manifests/kube-vip.yaml"), "theirs").expect("written");
+    let active = || trireme_host::files::entries(&directory.join("manifests")).expect("listed");
+    let (pods, before) = (super::static_pods::StaticPods(&directory), active());
+
+    std::fs::write(directory.join("etcd.yaml"), "a copy").expect("written");
+    pods.stop_all().await.expect_err("a file is in the way");
+    assert_eq!(active(), before);
+    std::fs::remove_file(directory.join("etcd.yaml")).expect("removed");
+
+    for _repeated in 0..2 {
+        pods.stop_all().await.expect("stopped");
+        assert_eq!(active(), [directory.join("manifests/kube-vip.yaml")]);
+    }
+    pods.start(&super::static_pods::ALL).expect("started");
+    assert_eq!(active(), before);
+}
+
+#[tokio::test]
+async fn machines_join_at_the_endpoint_of_kubeadms_kubeconfig() {
+    let sample = sample();
+    let config = "clusters:\n- cluster:\n    server: https://10.77.0.1:6443\n";
+    std::fs::write(sample.path().join("kubernetes/admin.conf"), config).expect("written");
+    assert_eq!(
+        settings(&import(&sample).expect("imported"))["endpoint"],
+        json!(["10.77.0.1", "api.example.com", "old-1"])
     );
 }
