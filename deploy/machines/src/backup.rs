@@ -9,16 +9,18 @@
 pub mod archive;
 mod bucket;
 pub mod commands;
+pub(crate) mod declared;
 mod folder;
 mod layout;
-pub mod policy;
 pub(crate) mod progress;
 pub mod released;
 pub(crate) mod replay;
+mod request;
 pub mod schedule;
 mod sealed;
 mod settings;
 mod shipping;
+mod stored;
 
 use crate::access::Access;
 use crate::cli::Target;

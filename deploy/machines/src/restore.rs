@@ -10,7 +10,6 @@ mod exchange;
 mod settings;
 
 use crate::backup::archive::Contents;
-use crate::backup::policy::S3;
 use crate::backup::replay::{self, Wanted};
 use crate::bootstrap::init;
 use crate::cli::operations::Restore;
@@ -61,14 +60,7 @@ pub async fn restore(options: &Restore) -> anyhow::Result<()> {
             cluster: options.cluster_id,
         };
         if let Some(url) = options.file.to_str().filter(|file| file.starts_with("s3://")) {
-            return replay::fetch(
-                &S3::of(url, &options.bucket),
-                wanted,
-                &passphrase,
-                &snapshot,
-                &spool,
-            )
-            .await;
+            return replay::fetch(&options.bucket.at(url)?, wanted, &passphrase, &snapshot, &spool).await;
         }
         ensure!(
             wanted.at.is_none() && wanted.cluster.is_none() && !options.bucket.is_given(),

@@ -1,16 +1,54 @@
-//! Backups in the bucket of a real S3 server. `cargo xtask bucket` installs one and runs this test; CI doesn't.
+//! Backups in the bucket of a real S3 server. `cargo xtask bucket` installs one and runs these tests; CI doesn't.
+
+mod load;
 
 use crate::founding::{init, lan, status_says, tell};
 use jiff::Timestamp;
+use load::{Load, measure};
+use std::collections::BTreeSet;
 use std::process::{Child, Stdio};
 use std::time::Instant;
-use test_machines::{Machine, run, wait};
+use test_machines::{Lan, Machine, run, wait};
 
 const FLAGS: &str = "--s3-endpoint http://10.77.0.9:9000 --s3-credentials-file /var/log/credentials";
 const CREDENTIALS: &str = "[default]\naws_access_key_id = tester\naws_secret_access_key = a-test-secret\n";
 const LATE: &str = "Changes don't reach the bucket";
 
-/// Starts `s3s-fs`, or MinIO if `TRIREME_S3_SERVER` names it.
+/// A machine with `s3s-fs`, or MinIO if `TRIREME_S3_SERVER` names it.
+struct Storage {
+    machine: Machine,
+    server: Child,
+}
+
+impl Storage {
+    fn new(lan: &Lan) -> Self {
+        let machine = lan.machine(9);
+        shell(
+            &machine,
+            "mount -t tmpfs -o size=2g none /var/backups; mkdir /var/backups/bucket",
+        );
+        let server = serve(&machine);
+        Self { machine, server }
+    }
+
+    fn kill(&mut self) {
+        self.server.kill().expect("killed");
+        self.server.wait().expect("collected");
+    }
+
+    /// Lists the paths of the objects whose names end in `extension`. Both servers use an object's key as its path.
+    fn objects(&self, extension: &str) -> Vec<String> {
+        let find = format!("find /var/backups/bucket -name '*.{extension}' 2>/dev/null | sort");
+        shell(&self.machine, &find).lines().map(str::to_owned).collect()
+    }
+}
+
+impl Drop for Storage {
+    fn drop(&mut self) {
+        self.kill();
+    }
+}
+
 fn serve(machine: &Machine) -> Child {
     let program = std::env::var("TRIREME_S3_SERVER").expect("`cargo xtask bucket` sets TRIREME_S3_SERVER");
     let line = if program.ends_with("minio") {
@@ -24,31 +62,37 @@ fn serve(machine: &Machine) -> Child {
         ("MINIO_ROOT_PASSWORD", "a-test-secret"),
         ("MINIO_UPDATE", "off"),
     ]);
-    let child = command.stdout(Stdio::null()).spawn().expect("the S3 server");
+    let child = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn();
     wait("the S3 server", || {
-        let code = machine.output(
-            "curl",
-            &[
-                "-s",
-                "-o/dev/null",
-                "-w%{http_code}",
-                "http://127.0.0.1:9000/bucket",
-            ],
-        );
+        let flags = [
+            "-s",
+            "-o/dev/null",
+            "-w%{http_code}",
+            "http://127.0.0.1:9000/bucket",
+        ];
+        let code = machine.output("curl", &flags);
         (code.stdout == b"403")
             .then_some(())
             .ok_or_else(|| format!("{code:?}"))
     });
-    child
+    child.expect("the S3 server")
 }
 
-/// Makes writes that must succeed, and says how long they took.
-fn write(server: &Machine, name: &str) {
-    let began = Instant::now();
-    for number in 0..10 {
-        server.kubectl(&format!("create configmap {name}-{number}"));
-    }
-    tell(&format!("10 writes, {name}"), began);
+fn shell(machine: &Machine, script: &str) -> String {
+    machine.run("sh", &["-ec", script])
+}
+
+fn put(machine: &Machine, file: &str, text: &str) {
+    std::fs::write(machine.path(file), text).expect("written");
+}
+
+/// Creates ConfigMaps of 700 KB that can't be compressed.
+fn write_large(server: &Machine, prefix: &str, count: usize) {
+    let script = format!(
+        "for n in $(seq {count}); do head -c 700000 /dev/urandom > /var/log/large; \
+         kubectl --kubeconfig /etc/trireme/admin.conf create configmap {prefix}-$n --from-file /var/log/large; done"
+    );
+    shell(server, &script);
 }
 
 fn complains(server: &Machine) {
@@ -65,22 +109,44 @@ fn ships(server: &Machine) {
     });
 }
 
-fn put(machine: &Machine, file: &str, text: &str) {
-    std::fs::write(machine.path(file), text).expect("written");
+/// Waits until the bucket has all changes so far.
+fn has_shipped(server: &Machine) {
+    let now = Timestamp::now();
+    let shipped = r"get lease -n kube-system trireme-backup-progress -o jsonpath={.metadata.annotations.trireme\.io/changes}";
+    server.kubectl_until(shipped, |time| {
+        time.parse()
+            .is_ok_and(|time: Timestamp| time.as_second() > now.as_second() + 2)
+    });
+}
+
+/// Returns a whole second that is after all changes so far, and before all later ones.
+fn moment() -> Timestamp {
+    let moment = Timestamp::from_second(Timestamp::now().as_second() + 2).expect("a time");
+    wait("the moment", || {
+        (Timestamp::now() > moment).then_some(()).ok_or_else(String::new)
+    });
+    moment
+}
+
+/// Returns a new machine that has only the credentials and the passphrase, and the command that restores it.
+fn replacement(lan: &Lan, number: u8, key: &str) -> (Machine, String) {
+    let machine = lan.machine(number);
+    put(&machine, "/var/log/credentials", CREDENTIALS);
+    put(&machine, "/var/log/key", key);
+    let line = format!("restore s3://bucket/prod --no-node --key-file /var/log/key {FLAGS}");
+    (machine, line)
+}
+
+fn config_maps(server: &Machine) -> BTreeSet<String> {
+    let names = server.kubectl("get configmaps --no-headers");
+    let names = names.lines().filter_map(|line| line.split(' ').next());
+    names.map(str::to_owned).collect()
 }
 
 #[test]
 fn a_cluster_returns_from_the_bucket_and_the_passphrase() {
     let lan = lan();
-    let storage = lan.machine(9);
-    storage.run(
-        "sh",
-        &[
-            "-ec",
-            "mount -t tmpfs -o size=2g none /var/backups; mkdir /var/backups/bucket",
-        ],
-    );
-    let mut s3 = serve(&storage);
+    let mut storage = Storage::new(&lan);
     let mut servers = [1, 2, 3].map(|number| lan.machine(number));
     let token = init(&mut servers[0], "--no-node").server;
     for server in &mut servers[1..] {
@@ -88,9 +154,8 @@ fn a_cluster_returns_from_the_bucket_and_the_passphrase() {
     }
     let first = &servers[0];
     // These make the backup large enough for a multipart upload.
-    let large = "for n in $(seq 14); do head -c 700000 /dev/urandom > /var/log/large; \
-                 kubectl --kubeconfig /etc/trireme/admin.conf create configmap large-$n --from-file /var/log/large; done";
-    first.run("sh", &["-ec", large]);
+    write_large(first, "large", 14);
+    let mut early = measure(first, "unused");
     let schedule = format!("backup schedule --s3 s3://bucket/prod {FLAGS}");
     put(
         first,
@@ -103,36 +168,25 @@ fn a_cluster_returns_from_the_bucket_and_the_passphrase() {
     assert!(first.trireme(&schedule).contains("unchanged"));
     let key = first.trireme("backup key");
     ships(first);
-    write(first, "healthy");
-    let moment = Timestamp::from_second(Timestamp::now().as_second() + 2).expect("a time");
-    wait("the moment", || {
-        (Timestamp::now() > moment).then_some(()).ok_or_else(String::new)
-    });
-    first.kubectl("delete configmap healthy-0");
+    early.extend(measure(first, "healthy"));
+    first.kubectl("create configmap doomed");
+    let moment = moment();
+    first.kubectl("delete configmap doomed");
 
-    run("kill", &["-STOP", &s3.id().to_string()]);
-    write(first, "slow");
-    s3.kill().expect("killed");
-    s3.wait().expect("collected");
-    write(first, "away");
+    run("kill", &["-STOP", &storage.server.id().to_string()]);
+    let mut late = measure(first, "slow");
+    storage.kill();
+    late.extend(measure(first, "away"));
     complains(first);
-    let mut s3 = serve(&storage);
+    storage.server = serve(&storage.machine);
     ships(first);
-    storage.run(
-        "sh",
-        &[
-            "-c",
-            "mount -o remount,size=64m /var/backups; cat /dev/zero > /var/backups/filler; true",
-        ],
-    );
-    write(first, "full");
+    let fill = "mount -o remount,size=64m /var/backups; ! cat /dev/zero > /var/backups/filler";
+    shell(&storage.machine, fill);
+    late.extend(measure(first, "full"));
     complains(first);
-    storage.run(
-        "sh",
-        &[
-            "-ec",
-            "rm /var/backups/filler; mount -o remount,size=2g /var/backups",
-        ],
+    shell(
+        &storage.machine,
+        "rm /var/backups/filler; mount -o remount,size=2g /var/backups",
     );
     ships(first);
 
@@ -140,56 +194,137 @@ fn a_cluster_returns_from_the_bucket_and_the_passphrase() {
     let holder = "get lease -n kube-system trireme-backups -o jsonpath={.spec.holderIdentity}";
     let name = first.kubectl(holder);
     servers.sort_by_key(|server| server.name() == name);
+    assert_eq!(servers[2].name(), name);
     servers[2].kill();
+    let killed = Instant::now();
     servers[0].kubectl_until(holder, |holder| holder != name);
-    let mut acknowledged = Vec::new();
-    for number in 0..100 {
-        let name = format!("load-{number}");
-        servers[0].kubectl(&format!("create configmap {name}"));
-        acknowledged.push((name, Instant::now()));
-    }
+    tell("another server ships after", killed);
+    let load = Load::start(&servers[0], "load");
+    let mut acknowledged = load.take(1000);
     servers.iter_mut().for_each(Machine::kill);
-    let destroyed = Instant::now();
+    acknowledged.extend(load.rest());
     drop(servers);
 
-    let restore = |number: u8, flags: &str| {
-        let mut machine = lan.machine(number);
-        put(&machine, "/var/log/credentials", CREDENTIALS);
-        put(&machine, "/var/log/key", &key);
-        machine.start_until_ready(&format!(
-            "restore s3://bucket/prod --no-node --key-file /var/log/key {FLAGS}{flags}"
-        ));
-        machine.kubectl("get configmaps -o name")
-    };
-    let names = restore(4, "");
-    let has = |name: &str| names.contains(&format!("/{name}\n"));
+    let (mut restored, line) = replacement(&lan, 4, &key);
+    let began = Instant::now();
+    restored.start_until_ready(&line);
+    tell("the cluster is back after", began);
+    let names = config_maps(&restored);
+    let missing = Vec::from_iter(early.iter().chain(&late).filter(|name| !names.contains(*name)));
+    assert!(missing.is_empty(), "{missing:?}");
+    assert!(names.contains("large-14") && !names.contains("doomed"));
+    let has = |write: &load::Write| names.contains(&write.name);
+    let (kept, lost) = acknowledged.split_at(acknowledged.iter().take_while(|write| has(write)).count());
     assert!(
-        ["large-14", "healthy-9", "slow-9", "away-9", "full-9"]
-            .into_iter()
-            .all(has),
-        "{names}"
+        !kept.is_empty() && !lost.iter().any(has),
+        "{} are kept",
+        kept.len()
     );
-    assert!(!has("healthy-0"));
-    let kept = acknowledged.iter().take_while(|(name, _)| has(name)).count();
-    assert!(
-        kept > 0 && !acknowledged[kept..].iter().any(|(name, _)| has(name)),
-        "{names}"
-    );
-    let lost = acknowledged
-        .get(kept)
-        .map(|(_, time)| destroyed.duration_since(*time))
-        .unwrap_or_default();
+    let seconds = acknowledged[acknowledged.len() - 1].at - kept[kept.len() - 1].at;
     println!(
-        "lost: {} of 100 writes, the last {:.1} s",
-        100 - kept,
-        lost.as_secs_f64()
+        "lost: {} of {} writes, those of the last {seconds:.1?}",
+        lost.len(),
+        acknowledged.len()
     );
+    drop(restored);
 
-    let names = restore(5, &format!(" --at {moment}"));
-    assert!(
-        names.contains("/healthy-0\n") && names.contains("/healthy-9\n") && !names.contains("slow"),
-        "{names}"
+    let (mut restored, line) = replacement(&lan, 5, &key);
+    restored.start_until_ready(&format!("{line} --at {moment}"));
+    let names = config_maps(&restored);
+    assert!(names.contains("doomed") && early.iter().all(|name| names.contains(name)));
+    assert!(!late.iter().any(|name| names.contains(name)));
+}
+
+#[test]
+fn the_bucket_of_a_cluster_file_outlasts_a_gap_and_new_keys() {
+    let lan = lan();
+    let mut storage = Storage::new(&lan);
+    let mut server = lan.machine(1);
+    let describe = |server: &Machine, more: &str| {
+        let text = format!(
+            "apiVersion: trireme.io/v1\nkind: Cluster\nbackups:\n  key-file: /var/log/key\n  {more}\n  \
+             s3: {{url: 's3://bucket/prod', endpoint: 'http://10.77.0.9:9000', credentials-file: /var/log/credentials}}"
+        );
+        put(server, "/var/log/cluster.yaml", &text);
+    };
+    let (flags, apply) = (
+        "--no-node --config /var/log/cluster.yaml",
+        "apply -f /var/log/cluster.yaml",
     );
-    s3.kill().expect("killed");
-    s3.wait().expect("collected");
+    describe(&server, "");
+    put(&server, "/var/log/key", "a passphrase");
+    assert!(
+        server
+            .refuses(&format!("init {flags}"))
+            .contains("/var/log/credentials")
+    );
+    put(&server, "/var/log/credentials", CREDENTIALS);
+    init(&mut server, flags);
+    ships(&server);
+    assert!(server.trireme(apply).contains("nothing to change"));
+    let oldest = storage.objects("backup");
+    describe(&server, "keep: 2");
+    assert!(
+        server
+            .trireme(&format!("{apply} --dry-run"))
+            .contains("backups: keep")
+    );
+    assert!(server.trireme(apply).contains("the backups follow the file"));
+
+    // The buffer overflows, and the store compacts what is missing. So only a full backup can continue.
+    storage.kill();
+    write_large(&server, "large", 45);
+    server.kubectl("create configmap compacted");
+    let revision = server.kubectl("get configmap compacted -o jsonpath={.metadata.resourceVersion}");
+    let compact = format!(
+        "cd /etc/trireme; etcdctl --endpoints https://10.77.0.1:2379 --cacert store-ca.crt \
+         --cert apiserver-store-client.crt --key apiserver-store-client.key compact {revision}"
+    );
+    shell(&server, &compact);
+    storage.server = serve(&storage.machine);
+    wait("a second full backup", || {
+        let all = storage.objects("backup");
+        (all.len() == 2).then_some(()).ok_or(format!("{all:?}"))
+    });
+    server.kubectl("delete configmap --field-selector metadata.name!=compacted --wait=false");
+
+    server.trireme("keys rotate --token-grace 1s");
+    server.kubectl("create secret generic kept --from-literal=key=value");
+    wait("the removal of the oldest backup", || {
+        let all = storage.objects("backup");
+        (all.len() == 2 && !all.contains(&oldest[0]))
+            .then_some(())
+            .ok_or(format!("{all:?}"))
+    });
+    ships(&server);
+    has_shipped(&server);
+    let before = moment();
+    has_shipped(&server);
+    has_shipped(&server);
+    drop(server);
+
+    let (mut restored, line) = replacement(&lan, 2, "another passphrase");
+    assert!(restored.refuses(&line).contains("wrong passphrase"));
+    put(&restored, "/var/log/key", "a passphrase");
+    // A missing object isn't taken for the end.
+    let mut segments = storage.objects("changes");
+    segments.sort_by_key(|path| path.rsplit('/').next().map(str::to_owned));
+    shell(
+        &storage.machine,
+        &format!("rm -r {}", segments[segments.len() - 2]),
+    );
+    let said = restored.refuses(&line);
+    assert!(said.contains("lacks the changes after"), "{said}");
+    restored.start_until_ready(&format!("{line} --at {before}"));
+    assert_eq!(
+        restored.kubectl("get secret kept -o jsonpath={.data.key}"),
+        "dmFsdWU="
+    );
+    let names = config_maps(&restored);
+    assert!(
+        names.contains("compacted") && !names.contains("large-1"),
+        "{names:?}"
+    );
+    // The schedule has returned with the cluster.
+    has_shipped(&restored);
 }

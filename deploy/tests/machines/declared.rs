@@ -22,7 +22,7 @@ fn machines_boot_together_from_one_file_and_follow_its_changes() {
         let text = format!("apiVersion: trireme.io/v1\nkind: Cluster\nmachines:\n{listed}{settings}");
         write(machine.path(FILE), text).expect("written");
     };
-    let first = "servers: {anonymous-auth: false}\nnodes: {max-pods: 50}";
+    let first = "servers: {anonymous-auth: false}\nnodes: {max-pods: 50}\nbackups: {disabled: true}";
     machines.iter().for_each(|machine| describe(machine, first));
     let [for_servers, for_nodes] =
         ["token generate --server", "token generate"].map(|line| machines[0].trireme(line).trim().to_owned());
@@ -42,6 +42,7 @@ fn machines_boot_together_from_one_file_and_follow_its_changes() {
     let pods = "get nodes -o jsonpath={.items[*].status.capacity.pods}";
     assert_eq!(server.kubectl(pods), "50");
     assert!(server.trireme(&apply).contains("nothing to change"));
+    assert!(machines[1].trireme("backup schedule --off").contains("unchanged"));
     let namesake = format!(
         "join --config {FILE} --token {for_nodes} --name {}",
         machines[3].name()

@@ -48,7 +48,13 @@ fn later_machines_get_loaded_images_and_use_backups() {
     assert_eq!(server.trireme("backup key").trim().len(), 32);
     let refusal = server.refuses("backup save /etc/trireme/passphrase --key-file /etc/trireme/passphrase");
     assert!(refusal.contains("isn't a backup"), "{refusal}");
+    adopt_a_released_schedule(&server);
     server.trireme(schedule);
+    assert!(!server.path("/etc/trireme/backup.yaml").exists());
+    assert!(server.trireme(schedule).contains("unchanged"));
+    // No permission in the API leads to the passphrase, and from there to the cluster's keys.
+    let objects = server.kubectl("get secrets,configmaps -A -o name");
+    assert!(!objects.contains("trireme-backups"), "{objects}");
     wait("the image on a node that has joined later", || {
         let images = ctr(&node, &["ls", "-q"]);
         if images.contains(IMAGE) {
@@ -130,6 +136,21 @@ fn later_machines_get_loaded_images_and_use_backups() {
     node.wipe("/var/lib/trireme-agent/volumes");
     apply(&server, &keeper(&node));
     server.kubectl_until("get events", |events| events.contains("was in use, but"));
+}
+
+/// The file is what `trireme backup schedule` of release a032b507 writes.
+fn adopt_a_released_schedule(server: &Machine) {
+    let file =
+        "every-seconds: 86400\nfolder: /var/log/released\nkeep: 2\nkey-file: /etc/trireme/passphrase\n";
+    std::fs::write(server.path("/etc/trireme/backup.yaml"), file).expect("written");
+    server.kubectl_until(
+        "get configmap trireme-last-backup -n kube-system -o yaml",
+        |record| record.contains("/var/log/released/trireme-"),
+    );
+    let schedule = "backups: every 24h to /var/log/released on each server; the last 2 are kept";
+    let status = server.trireme("status");
+    assert!(status.contains(schedule), "{status}");
+    assert_eq!(server.trireme("backup key"), "correct horse battery staple\n");
 }
 
 fn keeper(node: &Machine) -> String {

@@ -38,6 +38,7 @@ fn certificates_and_authorities_are_replaced_while_the_cluster_works() {
     };
     assert_eq!(status_with_old_token(), "200");
     let old_encryption = read(&server, "encryption.key");
+    let passphrase = server.trireme("backup key");
     let front_proxy = "get configmap extension-apiserver-authentication -n kube-system -o jsonpath={.data.requestheader-client-ca-file}";
     let old_front_proxy = server.kubectl_until(front_proxy, |ca| !ca.is_empty());
 
@@ -74,6 +75,9 @@ fn certificates_and_authorities_are_replaced_while_the_cluster_works() {
         server.kubectl("get secret kept -o jsonpath={.data.key}"),
         "dmFsdWU="
     );
+    // Settings that can't be decrypted would be refused.
+    server.trireme("backup schedule --keep 3");
+    assert_eq!(server.trireme("backup key"), passphrase);
     // The old administrator is nobody any more.
     std::fs::write(server.path("/etc/trireme/old.conf"), old_admin).expect("written");
     let refused = server.output(

@@ -82,11 +82,12 @@ fn operate(machine: &mut Machine) {
         machine,
         "for d in agent/volumes/pvc-*/part agent store pki run; do echo later > $d/later; sha256sum $d/later; done >> sums",
     );
-    machine.trireme(&format!(
-        "backup schedule --pki /var/backups/pki --every 24h --keep 1 --folder /var/backups/backups {key}"
-    ));
 
     machine.stop();
+    let said = machine.trireme(&format!(
+        "backup schedule --pki /var/backups/pki --every 24h --keep 1 --folder /var/backups/backups {key}"
+    ));
+    assert!(said.contains("once this server runs"), "{said}");
     // A repeated `init` issues it again.
     shell(machine, "rm agent/pki/kubelet-client.pem");
     shell(

@@ -3,6 +3,7 @@
 //! The keys of its sections are flags, and each value is checked by its flag's parser. So a new flag needs no code here.
 //! The file holds no token or key.
 
+pub mod backups;
 mod schema;
 #[cfg(test)]
 mod tests;
@@ -15,7 +16,6 @@ use crate::machine::{Directories, check_name};
 use anyhow::{Context as _, bail, ensure};
 use clap::{Arg, ArgAction, Args as _, Command};
 use serde::Deserialize;
-use serde_json::Value;
 use std::collections::BTreeMap;
 use std::path::Path;
 use yaml::{Content, Node};
@@ -34,8 +34,8 @@ pub struct ClusterFile {
     /// The settings of all nodes, including those on servers.
     pub nodes: Flags,
     pub machines: Vec<ListedMachine>,
-    /// The policy for backups, which the commands parse.
-    pub backups: Option<Value>,
+    /// Without it, the cluster keeps its policy.
+    pub backups: Option<backups::Policy>,
 }
 
 /// An entry of `machines`.
@@ -148,7 +148,7 @@ impl ClusterFile {
                 "servers" => file.servers = Section::Servers.parse(&node.entries(key)?)?,
                 "nodes" => file.nodes = Section::Nodes.parse(&node.entries(key)?)?,
                 "machines" => file.machines = machines(node)?,
-                "backups" => file.backups = Some(node.to_json()?),
+                "backups" => file.backups = Some(backups::Policy::parse(node)?),
                 _ => bail!(
                     "line {}: unknown key `{key}`; expected servers, nodes, machines or backups",
                     node.line

@@ -244,6 +244,11 @@ pub(crate) fn seen_from_here(file: &Path, keys: &Path, own: &Path) -> PathBuf {
     }
 }
 
+/// Whether this process is on the host of a local cluster. See [`root_of`] for `keys` and `own`.
+pub(super) fn is_local_machine(keys: &Path, own: &Path) -> bool {
+    root_of(keys, own) != Path::new("/")
+}
+
 /// Returns the path at which this process sees a machine's root directory. `keys` and `own` are the same PKI directory,
 /// as this process sees it and as that machine sees it.
 fn root_of<'a>(keys: &'a Path, own: &Path) -> &'a Path {

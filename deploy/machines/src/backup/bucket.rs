@@ -1,6 +1,5 @@
 //! An S3 client for the objects below one prefix. Errors never contain a signed URL.
 
-use super::policy::S3;
 use anyhow::{Context as _, anyhow, bail, ensure};
 use bytes::Bytes;
 use http::Method;
@@ -17,6 +16,7 @@ use std::time::Duration;
 use support::Env;
 use support::tls::{ClientTls, Trust};
 use tokio::time::{sleep, timeout};
+use trireme_config::config_file::cluster::backups::S3;
 use trireme_host::files;
 
 /// How long a signature is valid.
@@ -48,8 +48,17 @@ pub struct Connection {
     pub ca_pem: Option<String>,
 }
 
+impl Connection {
+    pub fn read(s3: &S3) -> anyhow::Result<Self> {
+        Ok(Self {
+            credentials: Credentials::read(s3.credentials_file.as_deref())?,
+            ca_pem: s3.ca_file.as_deref().map(files::read).transpose()?,
+        })
+    }
+}
+
 impl Credentials {
-    pub fn read(file: Option<&Path>) -> anyhow::Result<Self> {
+    fn read(file: Option<&Path>) -> anyhow::Result<Self> {
         match file {
             Some(file) => Self::parse(&files::read(file)?).with_context(|| {
                 format!(
@@ -282,7 +291,9 @@ impl Bucket {
         let created = self
             .ask(Method::POST, url.as_str(), Bytes::new(), LARGEST_DOCUMENT)
             .await;
-        let created = CreateMultipartUpload::parse_response(created.with_context(context)?.1)?;
+        let (_, created) = created.with_context(context)?;
+        let created =
+            CreateMultipartUpload::parse_response(str::from_utf8(&created)?).with_context(context)?;
         let id = created.upload_id();
         let sending = async {
             let mut tags = Vec::new();
@@ -354,8 +365,9 @@ impl Bucket {
         let listed = self
             .ask(Method::GET, url.as_str(), Bytes::new(), LARGEST_DOCUMENT)
             .await;
-        let page =
-            ListObjectsV2::parse_response(listed.with_context(|| format!("failed to list {}", self.url))?.1)?;
+        let context = || format!("failed to list {}", self.url);
+        let (_, listed) = listed.with_context(context)?;
+        let page = ListObjectsV2::parse_response(str::from_utf8(&listed)?).with_context(context)?;
         let names = page
             .contents
             .iter()
@@ -457,7 +469,35 @@ fn complaint(document: &[u8]) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::Credentials;
+    use super::{Address, Credentials, S3};
+
+    #[test]
+    fn a_place_is_checked_and_amazon_is_the_default() {
+        let base = |url: &str, endpoint: Option<&str>| {
+            let s3 = S3 {
+                url: url.to_owned(),
+                endpoint: endpoint.map(str::to_owned),
+                ..S3::default()
+            };
+            let address = Address::of(&s3).ok()?;
+            Some(format!("{}{}", address.bucket.base_url(), address.prefix))
+        };
+        for (url, endpoint, expected) in [
+            ("s3://b/p/", None, Some("https://b.s3.us-east-1.amazonaws.com/p/")),
+            ("s3://b.c", None, Some("https://s3.us-east-1.amazonaws.com/b.c/")),
+            (
+                "s3://b/p/q",
+                Some("http://host:9000"),
+                Some("http://host:9000/b/p/q/"),
+            ),
+            ("b", None, None),
+            ("s3://b/../p", None, None),
+            ("s3://b", Some("ftp://host"), None),
+            ("s3://b", Some("https://user:secret@host"), None),
+        ] {
+            assert_eq!(base(url, endpoint).as_deref(), expected, "{url}");
+        }
+    }
 
     #[test]
     fn only_the_default_profile_is_read() {

@@ -1,67 +1,99 @@
 //! `trireme backup schedule` and `trireme backup key`, and what `trireme init` says about backups.
 
-use super::bucket::Bucket;
-use super::policy::{self, Policy, S3, interval_text};
-use super::progress::describe;
-use super::schedule::{KEY_COPY, settle};
-use super::{folder, released, settings};
+use super::progress::{self, describe};
+use super::request::{Request, WAITING};
+use super::schedule::{KEY_COPY, adopted, settle};
+use super::settings::interval_text;
+use super::stored::{Damaged, Stored};
+use super::{folder, released};
 use crate::access::Access;
 use crate::cli::operations::{Key, Schedule};
 use anyhow::{Context as _, ensure};
 use std::io::{IsTerminal as _, Write as _};
 use std::path::{Path, PathBuf};
+use support::Env;
+use trireme_config::config_file::cluster::backups::Policy;
 use trireme_config::flags::Server;
 use trireme_host::files;
 
+const NO_SERVER: &str = "this machine isn't a server: run the command on a server";
+
+fn is_server(pki: &Path) -> bool {
+    pki.join("server.yaml").exists()
+}
+
 fn open(pki: &Path) -> anyhow::Result<Access> {
-    ensure!(
-        pki.join("server.yaml").exists(),
-        "this machine isn't a server: run the command on a server"
-    );
+    ensure!(is_server(pki), NO_SERVER);
     Access::by_kubeconfig(&pki.join("admin.conf"))
 }
 
-/// Sets the cluster's schedule.
-///
-/// # Errors
-/// Fails if this machine isn't a running server, a file can't be read, or the bucket can't be written.
-pub async fn schedule(options: &Schedule) -> anyhow::Result<()> {
-    let access = open(&options.pki)?;
-    let absolute = |path: &Option<PathBuf>| path.as_ref().map(std::path::absolute).transpose();
-    let mut policy = Policy {
-        off: true,
-        ..Policy::default()
-    };
-    if !options.off {
-        policy = Policy {
-            off: false,
-            every: Some(interval_text(options.every.as_secs())),
-            keep: Some(options.keep.max(1)),
-            folder: absolute(&options.directory)?,
-            s3: options.s3.as_deref().map(|url| S3::of(url, &options.bucket)),
-            key_file: absolute(&options.key_file)?,
-        };
+fn policy_of(options: &Schedule) -> anyhow::Result<Policy> {
+    if options.off {
+        return Ok(Policy {
+            disabled: true,
+            ..Policy::default()
+        });
     }
     ensure!(
-        policy.s3.is_some() || options.off || !options.bucket.is_given(),
+        options.s3.is_some() || !options.bucket.is_given(),
         "the flags that begin with --s3- need --s3"
     );
-    policy.check()?;
-    if let Some(s3) = policy.bucket() {
-        Bucket::new(s3, &s3.connection()?)?.probe().await?;
+    let absolute = |path: &Option<PathBuf>| path.as_ref().map(std::path::absolute).transpose();
+    Ok(Policy {
+        disabled: false,
+        every: Some(interval_text(options.every.as_secs())),
+        keep: Some(options.keep.max(1)),
+        folder: absolute(&options.directory)?,
+        s3: options
+            .s3
+            .as_deref()
+            .map(|url| options.bucket.at(url))
+            .transpose()?,
+        key_file: absolute(&options.key_file)?,
+    })
+}
+
+/// Sets the cluster's schedule. If the store doesn't answer, this server sets it later.
+///
+/// # Errors
+/// Fails if this machine isn't a server, a file can't be read, or the bucket can't be written.
+pub async fn schedule(options: &Schedule) -> anyhow::Result<()> {
+    let pki = &options.pki;
+    if options.off && !is_server(pki) {
+        files::remove(&pki.join(released::FILE))?;
+        println!(
+            "this machine isn't a server, so it takes no backups; a cluster's schedule is ended on a server"
+        );
+        return Ok(());
     }
+    ensure!(is_server(pki), NO_SERVER);
+    let policy = policy_of(options)?;
+    let request = Request::new(&policy)?;
+    request.probe().await?;
     policy.folder.as_deref().map(folder::create).transpose()?;
-    let has_changed = policy::apply(&access.client, &policy).await?;
-    files::remove(&options.pki.join(released::FILE))?;
-    let stored = settings::read(&access.client)
-        .await?
-        .context("the schedule was deleted")?;
-    println!(
-        "backups: {}{}",
-        describe(&stored),
-        if has_changed { "" } else { " (unchanged)" }
-    );
-    if !policy.off && policy.key_file.is_none() {
+    files::remove(&pki.join(WAITING))?;
+    let submitting = async {
+        let access = open(pki)?;
+        let (settings, has_changed) = request.submit(&Stored::open(&access)?).await?;
+        progress::announce_soon(&access.client, &settings).await;
+        anyhow::Ok(has_changed)
+    };
+    match submitting.await {
+        Ok(true) => println!("backups: {}", describe(&policy)),
+        Ok(false) => println!("backups: {} (unchanged)", describe(&policy)),
+        Err(error) if error.is::<Damaged>() => return Err(error),
+        Err(error) => {
+            request.postpone(pki)?;
+            println!("backups: {}", describe(&policy));
+            println!("the cluster doesn't answer ({})", error.root_cause());
+            println!(
+                "so the schedule waits in {}, and applies once this server runs and has a quorum",
+                pki.join(WAITING).display()
+            );
+        }
+    }
+    files::remove(&pki.join(released::FILE))?;
+    if !policy.disabled && policy.key_file.is_none() {
         println!("keep their passphrase away from the cluster: `trireme backup key` prints it");
     }
     Ok(())
@@ -72,7 +104,7 @@ pub async fn schedule(options: &Schedule) -> anyhow::Result<()> {
 /// # Errors
 /// Fails if neither the cluster nor this server has it.
 pub async fn key(options: &Key) -> anyhow::Result<()> {
-    let stored = async { settings::read(&open(&options.pki)?.client).await };
+    let stored = async { Stored::open(&open(&options.pki)?)?.read().await };
     let key = match stored.await {
         Ok(settings) => settings.context("this cluster has no scheduled backups")?.key,
         Err(error) => {
@@ -88,9 +120,18 @@ pub async fn key(options: &Key) -> anyhow::Result<()> {
 
 /// Tells the operator about the backups of a cluster that has just started.
 pub async fn announce(client: &kube::Client, server: &Server) {
-    match settle(client, server).await {
-        Ok(Some(settings)) if !settings.policy.off => {
-            println!("backups: {}", describe(&settings));
+    let settling = async {
+        let (keys, stored) = (&server.keys.pki, Stored::new(&Env::production(), server)?);
+        Request::resume(keys, &stored).await?;
+        let settings = settle(server, &stored, adopted(keys)?.as_ref()).await?;
+        if let Some(settings) = &settings {
+            progress::announce_soon(client, settings).await;
+        }
+        anyhow::Ok(settings)
+    };
+    match settling.await {
+        Ok(Some(settings)) if !settings.policy.disabled => {
+            println!("backups: {}", describe(&settings.policy));
             println!("KEEP THEIR PASSPHRASE away from the cluster; `trireme backup key` prints it");
             // Other output may end up in a log.
             if settings.policy.key_file.is_none() && std::io::stdout().is_terminal() {

@@ -83,7 +83,7 @@ async fn look(
 ) -> anyhow::Result<Option<(Timestamp, PathBuf)>> {
     let (keys, policy) = (&server.keys.pki, &settings.policy);
     let now = Timestamp::from_second(Timestamp::now().as_second())?;
-    if now < settings.begins(now) {
+    if now < settings.timetable().begins(now) {
         return Ok(None);
     }
     let record = record(keys);
@@ -105,7 +105,11 @@ async fn look(
     }
     let found = dated(&folder, now)?;
     let newest = found.iter().rfind(|(_, path)| own.contains(path)).cloned();
-    if now < settings.due(newest.as_ref().map(|(time, _)| *time), now) {
+    if now
+        < settings
+            .timetable()
+            .due(newest.as_ref().map(|(time, _)| *time), now)
+    {
         return Ok(newest);
     }
     let mut earlier: Vec<PathBuf> = found.into_iter().map(|(_, path)| path).collect();

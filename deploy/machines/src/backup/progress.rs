@@ -1,8 +1,8 @@
 //! What the servers have saved, and what is overdue. It is kept in a Lease, because it changes all the time.
 
-use super::policy::interval_text;
-use super::settings::{self, MOST_AHEAD, Settings};
+use super::settings::{MOST_AHEAD, Settings, Timetable, interval_text};
 use crate::diagnosis::failure;
+use anyhow::Context as _;
 use diagnosis_core::{Problem, Severity};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::coordination::v1::Lease;
@@ -11,8 +11,10 @@ use parking_lot::Mutex;
 use serde_json::json;
 use std::collections::BTreeMap;
 use trireme_config::api;
+use trireme_config::config_file::cluster::backups::Policy;
 
 const NAME: &str = "trireme-backup-progress";
+const TIMETABLE: &str = "trireme.io/schedule";
 /// How long a full backup may take.
 const GRACE: SignedDuration = SignedDuration::from_mins(15);
 /// How old the record of shipped changes may be.
@@ -76,18 +78,29 @@ impl Progress {
         (time <= now + MOST_AHEAD).then_some(time)
     }
 
-    fn problems(&self, settings: &Settings, now: Timestamp) -> Vec<Problem> {
+    pub fn timetable(&self) -> anyhow::Result<Option<Timetable>> {
+        let timetable = self.0.get(TIMETABLE).map(|text| serde_json::from_str(text));
+        timetable
+            .transpose()
+            .context("failed to read the schedule of backups")
+    }
+
+    fn problems(&self, timetable: &Timetable, now: Timestamp) -> Vec<Problem> {
         let problem = |work: Work| {
             let (last, reason) = (self.last(work, now), self.0.get(work.annotations()[1]));
             let (due, grace, cause) = match work {
-                Work::Folder => (settings.due(last, now), GRACE, "The scheduled backup is overdue."),
+                Work::Folder => (
+                    timetable.due(last, now),
+                    GRACE,
+                    "The scheduled backup is overdue.",
+                ),
                 Work::Bucket => (
-                    settings.due(last, now),
+                    timetable.due(last, now),
                     GRACE,
                     "Full backups to the bucket fail or are overdue.",
                 ),
                 Work::Changes => (
-                    settings.begins(now).max(last.unwrap_or_default()),
+                    timetable.begins(now).max(last.unwrap_or_default()),
                     LAG,
                     "Changes don't reach the bucket.",
                 ),
@@ -106,21 +119,19 @@ impl Progress {
                 ..failure("backup", cause.to_owned(), evidence.collect(), remedy)
             })
         };
-        works(settings).into_iter().filter_map(problem).collect()
+        works(&timetable.policy).into_iter().filter_map(problem).collect()
     }
 
     /// Sets the values that [`metrics`] returns.
-    pub fn publish(&self, settings: Option<&Settings>, now: Timestamp) {
-        let works = settings.map(works).unwrap_or_default();
+    pub fn publish(&self, policy: Option<&Policy>, now: Timestamp) {
+        let works = policy.map(works).unwrap_or_default();
         let second = |work: &Work| self.last(*work, now).map_or(0, Timestamp::as_second);
         let last = works
             .iter()
             .filter(|work| **work != Work::Changes)
             .map(second)
             .min();
-        let every = last
-            .and(settings)
-            .and_then(|settings| settings.policy.interval().ok());
+        let every = last.and(policy).and_then(|policy| policy.interval().ok());
         let shipped = works.iter().find(|work| **work == Work::Changes).map(second);
         *SAMPLES.lock() = [
             every.and_then(|every| every.as_secs().try_into().ok()),
@@ -130,9 +141,9 @@ impl Progress {
     }
 }
 
-fn works(settings: &Settings) -> Vec<Work> {
-    let mut works = Vec::from_iter(settings.policy.uses_folder().then_some(Work::Folder));
-    if settings.policy.bucket().is_some() {
+fn works(policy: &Policy) -> Vec<Work> {
+    let mut works = Vec::from_iter(policy.uses_folder().then_some(Work::Folder));
+    if policy.bucket().is_some() {
         works.extend([Work::Bucket, Work::Changes]);
     }
     works
@@ -186,10 +197,25 @@ async fn annotate(client: &kube::Client, annotations: serde_json::Value) -> anyh
     }
 }
 
+/// Tells `trireme status` what the servers should do. Only the store's settings decide what they do.
+pub async fn announce(client: &kube::Client, settings: &Settings) -> anyhow::Result<()> {
+    let timetable = serde_json::to_string(&settings.timetable())?;
+    annotate(client, json!({TIMETABLE: timetable})).await
+}
+
+/// Like [`announce`], for a command. If it fails, a server makes up for it.
+pub async fn announce_soon(client: &kube::Client, settings: &Settings) {
+    if let Err(error) = announce(client, settings).await {
+        tracing::debug!(
+            error = format!("{error:#}"),
+            "failed to announce the schedule of backups"
+        );
+    }
+}
+
 /// Describes a schedule in one line.
-pub fn describe(settings: &Settings) -> String {
-    let policy = &settings.policy;
-    if policy.off {
+pub fn describe(policy: &Policy) -> String {
+    if policy.disabled {
         return "off".to_owned();
     }
     let folder = policy.uses_folder().then(|| match &policy.folder {
@@ -209,16 +235,14 @@ pub fn describe(settings: &Settings) -> String {
 
 /// Returns the schedule and its problems for `trireme status`, or `None` if there is none that the user may see.
 pub async fn examine(client: &kube::Client) -> anyhow::Result<Option<(String, Vec<Problem>)>> {
-    match tokio::try_join!(settings::read(client), Progress::read(client)) {
-        Err(error) if api::is_status(&error, 403) => Ok(None),
-        Err(error) => Err(error),
-        Ok((settings, progress)) => Ok(settings.map(|settings| {
-            (
-                describe(&settings),
-                progress.problems(&settings, Timestamp::now()),
-            )
-        })),
-    }
+    let progress = match Progress::read(client).await {
+        Err(error) if api::is_status(&error, 403) => return Ok(None),
+        progress => progress?,
+    };
+    Ok(progress.timetable()?.map(|timetable| {
+        let problems = progress.problems(&timetable, Timestamp::now());
+        (describe(&timetable.policy), problems)
+    }))
 }
 
 #[cfg(test)]
@@ -231,7 +255,7 @@ mod tests {
         let at = |minutes: i64| Timestamp::from_second(1_800_000_000 + minutes * 60).expect("a time");
         let (mut settings, mut progress) = (Settings::by_default(None, at(0)), Progress::default());
         let late = |progress: &Progress, minutes: [i64; 2]| {
-            minutes.map(|minutes| progress.problems(&settings, at(minutes)).len())
+            minutes.map(|minutes| progress.problems(&settings.timetable(), at(minutes)).len())
         };
         assert_eq!(late(&progress, [0, 21]), [0, 1]);
         let [success, failure] = Work::Folder.annotations().map(str::to_owned);
@@ -239,7 +263,7 @@ mod tests {
         assert_eq!(late(&progress, [371, 386]), [0, 1]);
         progress.0.insert(failure, "m1: the disk is full".to_owned());
         assert_eq!(late(&progress, [369, 371]), [0, 1]);
-        settings.policy.off = true;
-        assert!(progress.problems(&settings, at(9999)).is_empty());
+        settings.policy.disabled = true;
+        assert!(progress.problems(&settings.timetable(), at(9999)).is_empty());
     }
 }

@@ -1,12 +1,12 @@
 //! `backup.yaml`, in which earlier releases kept the schedule of one server.
 
-use super::policy::{Policy, interval_text};
-use super::settings::{Origin, Settings};
+use super::settings::{Origin, Settings, interval_text};
 use crate::passphrase::Passphrase;
 use anyhow::Context as _;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
+use trireme_config::config_file::cluster::backups::Policy;
 use trireme_host::files;
 
 pub const FILE: &str = "backup.yaml";
@@ -48,7 +48,7 @@ impl Plan {
     }
 
     /// Reads the key file, and returns the same schedule as the cluster stores it.
-    pub(super) fn adopted(&self, present: Option<&Settings>) -> anyhow::Result<Settings> {
+    pub(super) fn adopted(&self) -> anyhow::Result<Settings> {
         let key_file = Some(self.key_file.clone());
         let policy = Policy {
             every: Some(interval_text(self.every_seconds)),
@@ -59,7 +59,7 @@ impl Plan {
         };
         policy.check()?;
         let key = Passphrase { key_file }.read(false)?;
-        let mut settings = Settings::chosen(present, policy, Some(key), None, Timestamp::now());
+        let mut settings = Settings::chosen(None, policy, Some(key), None, Timestamp::now());
         settings.origin = Origin::Adopted;
         Ok(settings)
     }

@@ -1,9 +1,8 @@
 //! Rebuilds the state of a given time from a bucket: a full backup, and the changes after it.
 
 use super::archive::Contents;
-use super::bucket::Bucket;
+use super::bucket::{Bucket, Connection};
 use super::layout::{self, Backup, Changes, Segment};
-use super::policy::S3;
 use super::sealed::Keyring;
 use super::shipping::{backups, segments};
 use anyhow::{Context as _, bail, ensure};
@@ -16,6 +15,7 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{BufRead as _, BufReader, BufWriter, Read as _, Seek as _, Write as _};
 use std::path::Path;
+use trireme_config::config_file::cluster::backups::S3;
 use trireme_host::files;
 
 const LARGEST_SEGMENT: usize = 256 << 20;
@@ -116,7 +116,7 @@ pub async fn fetch(
         wanted.at.is_none_or(|at| at <= Timestamp::now()),
         "--at is in the future"
     );
-    let bucket = Bucket::new(s3, &s3.connection()?)?;
+    let bucket = Bucket::new(s3, &Connection::read(s3)?)?;
     let Candidate { backup, segments, .. } = find(&bucket, wanted).await?;
     let (mut sealed, base) = (files::nameless(spool)?, files::nameless(spool)?);
     bucket.download(&backup.name(), &mut sealed).await?;

@@ -1,12 +1,16 @@
 //! A server's part in scheduled backups: it follows the settings in the store, and creates them if there are none.
 
-use super::progress::{self, Progress, Work};
+use super::progress::{self, Progress};
 use super::released::{FILE, Plan};
-use super::settings::{self, Origin, Settings};
+use super::request::Request;
+use super::settings::{Origin, Settings};
+use super::stored::{IfDamaged, Stored};
 use super::{folder, shipping};
 use crate::cli::LOCAL_CLUSTER;
 use jiff::Timestamp;
+use std::path::Path;
 use std::time::Duration;
+use support::Env;
 use tokio::sync::watch;
 use tokio::time::sleep;
 use trireme_config::flags::Server;
@@ -22,12 +26,18 @@ pub const KEY_COPY: &str = "scheduled-backups.key";
 pub async fn follow(client: &kube::Client, server: &Server) {
     let (wanted, mut changes) = watch::channel(None::<Settings>);
     let looking = async {
-        let mut complaint = String::new();
+        let (mut complaint, mut connection) = (String::new(), None);
         loop {
-            let error = look(client, server, &wanted).await.err();
-            let error = error.map(|error| format!("{error:#}")).unwrap_or_default();
-            if !error.is_empty() && error != complaint {
-                tracing::info!(error, "failed to read the schedule of backups; trying again");
+            let looked = look_with(client, server, &mut connection, &wanted).await;
+            let error = match &looked {
+                Ok(None) => String::new(),
+                Ok(Some(error)) | Err(error) => format!("{error:#}"),
+            };
+            match looked {
+                _ if error == complaint => {}
+                Ok(None) => {}
+                Ok(Some(_)) => tracing::warn!(error, "failed to take over this server's schedule of backups"),
+                Err(_) => tracing::info!(error, "failed to read the schedule of backups; trying again"),
             }
             complaint = error;
             sleep(LOOK).await;
@@ -56,71 +66,92 @@ pub async fn follow(client: &kube::Client, server: &Server) {
     tokio::join!(looking, working);
 }
 
+/// Connects to the store anew after a failure, because its members and certificates change.
+async fn look_with(
+    client: &kube::Client,
+    server: &Server,
+    connection: &mut Option<Stored>,
+    wanted: &watch::Sender<Option<Settings>>,
+) -> anyhow::Result<Option<anyhow::Error>> {
+    let stored = match connection.take() {
+        Some(stored) => stored,
+        None => Stored::new(&Env::production(), server)?,
+    };
+    let neglected = look(client, server, &stored, wanted).await?;
+    *connection = Some(stored);
+    Ok(neglected)
+}
+
+/// Takes the cluster's settings over. Returns why a schedule in one of this server's files isn't followed, if it isn't.
 async fn look(
     client: &kube::Client,
     server: &Server,
+    stored: &Stored,
     wanted: &watch::Sender<Option<Settings>>,
-) -> anyhow::Result<()> {
-    let stored = settle(client, server).await?;
-    let (keys, now) = (&server.keys.pki, Timestamp::now());
-    let progress = match stored {
-        Some(_) => Progress::read(client).await?,
-        None => Progress::default(),
+) -> anyhow::Result<Option<anyhow::Error>> {
+    let keys = &server.keys.pki;
+    let unsent = Request::resume(keys, stored).await.err();
+    // The cluster's schedule is better than no backups.
+    let (released, unreadable) = match adopted(keys) {
+        Ok(released) => (released, None),
+        Err(error) => (None, Some(error)),
     };
-    progress.publish(stored.as_ref(), now);
-    let Some(mut own) = stored else { return Ok(()) };
+    let Some(settings) = settle(server, stored, released.as_ref()).await? else {
+        Progress::default().publish(None, Timestamp::now());
+        return Ok(unsent.or(unreadable));
+    };
+    let (progress, now) = (Progress::read(client).await?, Timestamp::now());
+    progress.publish(Some(&settings.policy), now);
     // Servers of earlier releases may have had different schedules. They keep them until one is chosen for the cluster.
-    if own.origin == Origin::Adopted
-        && let Some(plan) = Plan::read(keys)?
-    {
-        let present = wanted.borrow().clone().unwrap_or(own);
-        own = plan.adopted(Some(&present))?;
-    }
+    let own = released.filter(|_| settings.origin == Origin::Adopted);
+    let own = own.map_or_else(|| settings.clone(), |own| own.within(&settings));
     wanted.send_if_modified(|wanted| wanted.replace(own.clone()).as_ref() != Some(&own));
     if own.origin == Origin::Chosen && keys.join(FILE).exists() {
+        tracing::info!("the cluster's schedule of backups replaces this server's {FILE}");
         files::remove(&keys.join(FILE))?;
     }
-    let copy = keys.join(KEY_COPY);
-    if !own.policy.off && now >= own.begins(now) && std::fs::read(&copy).ok().as_ref() != Some(&own.key) {
+    let (copy, has_begun) = (keys.join(KEY_COPY), now >= own.timetable().begins(now));
+    if !own.policy.disabled && has_begun && std::fs::read(&copy).ok().as_ref() != Some(&own.key) {
         files::write(&copy, &own.key, files::SECRET)?;
     }
-    Ok(())
+    // The settings are read again, because a command may have changed and announced them meanwhile.
+    if progress.timetable().ok().flatten() != Some(settings.timetable())
+        && let Some(settings) = stored.read().await?
+    {
+        progress::announce(client, &settings).await?;
+    }
+    Ok(unsent.or(unreadable))
 }
 
-/// Returns the cluster's settings. If nobody has chosen any, it first adopts `backup.yaml` or stores the default.
-pub(super) async fn settle(client: &kube::Client, server: &Server) -> anyhow::Result<Option<Settings>> {
-    let (keys, stored) = (&server.keys.pki, settings::read(client).await?);
+/// Returns the schedule that an earlier release has left in the PKI directory `keys`.
+pub(super) fn adopted(keys: &Path) -> anyhow::Result<Option<Settings>> {
+    Plan::read(keys)?.map(|plan| plan.adopted()).transpose()
+}
+
+/// Returns the cluster's settings. If nobody has chosen any, it first stores the `released` ones, or the default.
+pub(super) async fn settle(
+    server: &Server,
+    stored: &Stored,
+    released: Option<&Settings>,
+) -> anyhow::Result<Option<Settings>> {
+    let keys = &server.keys.pki;
     let is_open =
         |present: Option<&Settings>| present.is_none_or(|present| present.origin == Origin::Default);
-    let mut adopted = None;
-    if is_open(stored.as_ref()) {
-        match Plan::read(keys).and_then(|plan| plan.map(|plan| plan.adopted(None)).transpose()) {
-            Ok(settings) => adopted = settings,
-            // The default is better than no backups.
-            Err(error) => progress::failed(client, Work::Folder, &server.name, &error).await,
-        }
-    }
     let is_local = std::env::var_os(LOCAL_CLUSTER).is_some();
     let needs_backups = !is_local && server.external.is_ours() && keys.join("server.yaml").exists();
     let change = |present: Option<&Settings>| match present {
-        _ if adopted.is_some() && is_open(present) => adopted.clone(),
+        _ if released.is_some() && is_open(present) => released.cloned(),
         None if needs_backups => Some(Settings::by_default(
             std::fs::read(keys.join(KEY_COPY)).ok(),
             Timestamp::now(),
         )),
         // A local copy of a real cluster must not write to its bucket.
-        Some(present)
-            if is_local && !present.policy.off && (is_open(Some(present)) || present.policy.s3.is_some()) =>
-        {
+        Some(present) if is_local && (is_open(Some(present)) || present.policy.s3.is_some()) => {
             let mut settings = present.clone();
-            settings.policy.off = true;
+            settings.policy.disabled = true;
             Some(settings)
         }
         _ => None,
     };
-    if change(stored.as_ref()).is_none() {
-        return Ok(stored);
-    }
-    settings::update(client, change).await?;
-    settings::read(client).await
+    Ok(stored.update(IfDamaged::Fail, change).await?.0)
 }

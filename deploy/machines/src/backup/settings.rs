@@ -1,19 +1,11 @@
 //! The policy with its secrets, as the cluster stores it.
 
 use super::bucket::Connection;
-use super::policy::Policy;
-use anyhow::{Context as _, bail};
 use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::ByteString;
-use k8s_openapi::api::core::v1::Secret;
-use kube::api::{Api, PostParams};
 use serde::{Deserialize, Serialize};
 use support::Random;
-use trireme_config::api;
+use trireme_config::config_file::cluster::backups::Policy;
 
-const NAME: &str = "trireme-backups";
-const FIELD: &str = "settings.json";
-const ATTEMPTS: usize = 10;
 /// A new cluster has nothing to lose, and its servers are busy, so its first backup waits.
 const FIRST_AFTER: SignedDuration = SignedDuration::from_mins(5);
 /// A time that is further ahead comes from a wrong clock.
@@ -41,6 +33,15 @@ pub struct Settings {
     pub connection: Option<Connection>,
     /// When the first backup in this place and with this key is due, in seconds since 1970.
     begins: i64,
+    /// When the policy or a secret was last changed.
+    pub changed: Timestamp,
+}
+
+/// The settings without their secrets.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Timetable {
+    pub policy: Policy,
+    begins: i64,
 }
 
 impl Settings {
@@ -64,15 +65,19 @@ impl Settings {
         let key = key.unwrap_or_else(|| Random::from_os().characters(ALPHABET, 32).into_bytes());
         let place = |policy: &Policy| {
             let bucket = policy.bucket().map(|s3| (s3.url.clone(), s3.endpoint.clone()));
-            (policy.off, policy.folder.clone(), bucket)
+            (policy.disabled, policy.folder.clone(), bucket)
         };
         let same = present.filter(|present| {
             present.origin != Origin::Default
                 && present.key == key
                 && place(&present.policy) == place(&policy)
         });
+        let unchanged = same.filter(|same| same.policy == policy && same.connection == connection);
         Self {
             begins: same.map_or(now.as_second(), |same| same.begins),
+            changed: unchanged
+                .filter(|same| same.origin == Origin::Chosen)
+                .map_or(now, |same| same.changed),
             policy,
             origin: Origin::Chosen,
             key,
@@ -80,6 +85,24 @@ impl Settings {
         }
     }
 
+    /// Returns a server's own settings, which began with those of the `cluster`.
+    pub fn within(self, cluster: &Self) -> Self {
+        Self {
+            begins: cluster.begins,
+            changed: cluster.changed,
+            ..self
+        }
+    }
+
+    pub fn timetable(&self) -> Timetable {
+        Timetable {
+            policy: self.policy.clone(),
+            begins: self.begins,
+        }
+    }
+}
+
+impl Timetable {
     pub fn begins(&self, now: Timestamp) -> Timestamp {
         let begins = Timestamp::from_second(self.begins).ok();
         begins
@@ -97,49 +120,13 @@ impl Settings {
     }
 }
 
-fn secrets(client: &kube::Client) -> Api<Secret> {
-    Api::namespaced(client.clone(), super::NAMESPACE)
-}
-
-fn decode(secret: &Secret) -> anyhow::Result<Settings> {
-    let field = secret.data.as_ref().and_then(|data| data.get(FIELD));
-    // The parser's message may quote a secret.
-    let settings = field.and_then(|field| serde_json::from_slice::<Settings>(&field.0).ok());
-    let settings = settings.filter(|settings| settings.policy.check().is_ok());
-    settings
-        .with_context(|| format!("the Secret kube-system/{NAME} is damaged, or comes from a later release"))
-}
-
-pub async fn read(client: &kube::Client) -> anyhow::Result<Option<Settings>> {
-    let secret = api::bounded(secrets(client).get_opt(NAME)).await?;
-    secret.as_ref().map(decode).transpose()
-}
-
-/// Stores what `change` makes of the present settings. Returns whether that differs.
-pub async fn update(
-    client: &kube::Client,
-    change: impl Fn(Option<&Settings>) -> Option<Settings>,
-) -> anyhow::Result<bool> {
-    let (secrets, options) = (secrets(client), PostParams::default());
-    for _ in 0..ATTEMPTS {
-        let found = api::patiently(|| secrets.get_opt(NAME)).await?;
-        let present = found.as_ref().map(decode).transpose()?;
-        let Some(next) = change(present.as_ref()).filter(|next| Some(next) != present.as_ref()) else {
-            return Ok(false);
-        };
-        let mut secret = found.unwrap_or_default();
-        secret.metadata.name = Some(NAME.to_owned());
-        secret.data = Some([(FIELD.to_owned(), ByteString(serde_json::to_vec(&next)?))].into());
-        let written = match present {
-            Some(_) => api::patiently(|| secrets.replace(NAME, &options, &secret)).await,
-            None => api::patiently(|| secrets.create(&options, &secret)).await,
-        };
-        match written {
-            Err(error) if api::is_status(&error, 409) => {}
-            written => return written.map(|_| true),
-        }
+/// Formats an interval in its largest whole unit.
+pub fn interval_text(seconds: u64) -> String {
+    match seconds.max(1) {
+        seconds if seconds.is_multiple_of(3600) => format!("{}h", seconds / 3600),
+        seconds if seconds.is_multiple_of(60) => format!("{}m", seconds / 60),
+        seconds => format!("{seconds}s"),
     }
-    bail!("the Secret kube-system/{NAME} keeps changing")
 }
 
 #[cfg(test)]
@@ -151,17 +138,23 @@ mod tests {
     fn the_key_stays_and_only_another_place_or_key_makes_a_backup_due() {
         let at = |second| Timestamp::from_second(second).expect("a time");
         let default = Settings::by_default(None, at(0));
-        assert_eq!((default.key.len(), default.due(None, at(0))), (32, at(300)));
+        assert_eq!(
+            (default.key.len(), default.timetable().due(None, at(0))),
+            (32, at(300))
+        );
         let policy = |every: &str| Policy {
             every: Some(every.to_owned()),
             ..Policy::default()
         };
         let first = Settings::chosen(Some(&default), policy("1h"), None, None, at(10));
-        assert_eq!((&first.key, first.due(None, at(10))), (&default.key, at(10)));
+        assert_eq!(
+            (&first.key, first.timetable().due(None, at(10))),
+            (&default.key, at(10))
+        );
         assert!(Settings::chosen(Some(&first), policy("1h"), None, None, at(20)) == first);
         let slower = Settings::chosen(Some(&first), policy("2h"), None, None, at(20));
-        assert_eq!(slower.due(Some(at(10)), at(20)), at(7210));
+        assert_eq!(slower.timetable().due(Some(at(10)), at(20)), at(7210));
         let rekeyed = Settings::chosen(Some(&first), policy("1h"), Some(b"new".to_vec()), None, at(20));
-        assert_eq!(rekeyed.due(Some(at(10)), at(20)), at(20));
+        assert_eq!(rekeyed.timetable().due(Some(at(10)), at(20)), at(20));
     }
 }

@@ -151,7 +151,7 @@ impl Shipper<'_> {
                 .map(|backup| backup.time)
                 .filter(|time| *time <= now + PAUSE);
             let mut result = Ok(());
-            if self.needs_full.load(SeqCst) || now >= self.settings.due(last, now) {
+            if self.needs_full.load(SeqCst) || now >= self.settings.timetable().due(last, now) {
                 // A bucket that takes nothing isn't worth a snapshot.
                 result = self.bucket.probe().await;
                 if result.is_ok() {

@@ -43,9 +43,6 @@ pub async fn init(options: &Init, cancel: CancellationToken) -> anyhow::Result<(
     let machine = &options.machine;
     sudo::require_root()?;
     options.api.check()?;
-    if let Some(file) = machine.cluster_file()? {
-        convergence::apply::backups(&file)?;
-    }
     if let Some(file) = &options.scheduling.scheduler_config {
         ensure!(
             file.is_absolute(),
@@ -88,6 +85,9 @@ pub async fn init(options: &Init, cancel: CancellationToken) -> anyhow::Result<(
         let agent = agent(machine, &server);
         server.timers.check()?;
         require_files(&server)?;
+        if let Some(file) = machine.cluster_file()? {
+            crate::backup::declared::for_founding(&file)?;
+        }
         virtual_ip::check(server.virtual_ip)?;
         check_agent(&agent)?;
         doctor::require(&Subject::planned(

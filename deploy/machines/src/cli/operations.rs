@@ -5,6 +5,7 @@ use crate::passphrase::Passphrase;
 use clap::{Args, Subcommand};
 use std::path::PathBuf;
 use std::time::Duration;
+use trireme_config::config_file::cluster::backups::S3;
 use trireme_config::flags::duration;
 use trireme_config::machine::Directories;
 
@@ -176,6 +177,18 @@ pub struct BucketFlags {
 impl BucketFlags {
     pub fn is_given(&self) -> bool {
         *self != Self::default()
+    }
+
+    /// Returns the place that `url` and these flags name.
+    pub(crate) fn at(&self, url: &str) -> std::io::Result<S3> {
+        let absolute = |path: &Option<PathBuf>| path.as_ref().map(std::path::absolute).transpose();
+        Ok(S3 {
+            url: url.to_owned(),
+            endpoint: self.s3_endpoint.clone(),
+            region: self.s3_region.clone(),
+            credentials_file: absolute(&self.s3_credentials_file)?,
+            ca_file: absolute(&self.s3_ca_file)?,
+        })
     }
 }
 

@@ -1,7 +1,7 @@
 //! `trireme apply`: compares a cluster file with the desired state, writes a new revision, and waits for the machines.
 
 use crate::access::Access;
-use crate::backup::policy::{self, Policy};
+use crate::backup;
 use crate::cli::Target;
 use crate::cli::operations::Apply;
 use crate::desired::files::{self, Contents};
@@ -146,7 +146,7 @@ pub async fn apply(access: &Access, file: &ClusterFile, is_dry_run: bool) -> any
         stored.context("no server of the cluster follows a desired state yet; upgrade the servers first")?;
     let state = &stored.state;
     let wanted = Wanted::new(file, state, &server.keys.pki)?;
-    apply_backups(&access.client, file, is_dry_run).await?;
+    let backups_change = backup::declared::apply(access, file, is_dry_run).await?;
     let nodes = nodes(access).await?;
     let before = Rollout::of(&record, state, &nodes).await?;
     let mut lines = wanted.differences(state);
@@ -160,7 +160,7 @@ pub async fn apply(access: &Access, file: &ClusterFile, is_dry_run: bool) -> any
     note_machines(file, &before);
     let changes = !deviating.is_empty() || wanted.servers != state.servers || wanted.nodes != state.nodes;
     if is_dry_run {
-        let verdict = if changes {
+        let verdict = if changes || backups_change {
             "a dry run changes nothing"
         } else {
             "nothing to change"
@@ -170,7 +170,8 @@ pub async fn apply(access: &Access, file: &ClusterFile, is_dry_run: bool) -> any
     }
     let absent = absent(access, &before, &nodes).await;
     if !changes {
-        println!("nothing to change: the cluster has revision {}", state.revision);
+        let what = if backups_change { "nothing else" } else { "nothing" };
+        println!("{what} to change: the cluster has revision {}", state.revision);
         return wait(access, &record, state, &absent).await;
     }
     if changes_virtual_ip(&wanted, state) {
@@ -182,31 +183,6 @@ pub async fn apply(access: &Access, file: &ClusterFile, is_dry_run: bool) -> any
     let steps = Steps::begin(&format!("rolling out revision {}:", next.revision));
     wait(access, &record, &next, &absent).await?;
     steps.finish(&format!("the cluster runs with revision {}", next.revision));
-    Ok(())
-}
-
-/// Returns the file's policy for backups. Without one, the cluster keeps its own.
-pub fn backups(file: &ClusterFile) -> anyhow::Result<Option<Policy>> {
-    let parse = |section: &serde_json::Value| {
-        let policy: Policy = serde_json::from_value(section.clone())?;
-        policy.check().map(|()| policy)
-    };
-    file.backups.as_ref().map(parse).transpose().context("backups")
-}
-
-/// The policy for backups needs no restart, so it has no revision.
-async fn apply_backups(admin: &kube::Client, file: &ClusterFile, is_dry_run: bool) -> anyhow::Result<()> {
-    let Some(wanted) = backups(file)? else {
-        return Ok(());
-    };
-    let values = |policy: &Policy| serde_json::to_value(policy).and_then(serde_json::from_value);
-    let present = policy::current(admin).await?.unwrap_or_default();
-    for change in changes(&values(&present)?, &values(&wanted)?) {
-        println!("backups: {}", printable(&change.to_string()));
-    }
-    if !is_dry_run && policy::apply(admin, &wanted).await.context("backups")? {
-        println!("the backups follow the file from now on");
-    }
     Ok(())
 }
 
@@ -223,9 +199,7 @@ pub async fn found(record: &Record, server: &Server, file: &ClusterFile) -> anyh
         if stored.state.enforced != 0 || stored.state.revision > 1 {
             return Ok(wanted.differences(&stored.state).is_empty());
         }
-        if let Some(backups) = backups(file)? {
-            policy::apply(&record.admin, &backups).await.context("backups")?;
-        }
+        backup::declared::found(server, file).await?;
         // The server has the file's settings already, and those of the command line.
         wanted.servers = stored.state.servers.clone();
         if let Some(next) = wanted.write(record, &stored, false).await? {

@@ -40,7 +40,7 @@ pub fn of_store(directory: &Path) -> anyhow::Result<Vec<PathBuf>> {
 fn patterns(place: Place) -> &'static [&'static str] {
     match place {
         Place::Keys => &[
-            r"admin\.conf|store-members\.json|scheduled-backups\.(json|key)|backup\.yaml|renewal\.lock",
+            r"admin\.conf|store-members\.json|scheduled-backups\.(json|key|next)|backup\.yaml|renewal\.lock",
             r"server-wireguard-peers\.json|(server|agent)-revision\.json|machine-id",
             r"join-token|detected-address|store-moves|restore-unfinished|\.trireme-restore",
         ],

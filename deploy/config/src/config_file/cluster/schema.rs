@@ -27,7 +27,7 @@ pub fn schema() -> Value {
             "servers": of_section(Section::Servers, "The settings of all servers"),
             "nodes": of_section(Section::Nodes, "The settings of all nodes, including those on servers"),
             "machines": {"type": ["array", "null"], "items": machine},
-            "backups": {"type": ["object", "null"], "description": "When backups are saved, and where"},
+            "backups": super::backups::schema(),
         },
     })
 }

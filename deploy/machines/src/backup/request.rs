@@ -1,0 +1,140 @@
+//! A policy that a user asks for, with the contents of its files, on its way into the store.
+//!
+//! If the store doesn't answer, the request waits in the server's PKI directory.
+
+use super::bucket::{Address, Bucket, Connection};
+use super::settings::{Origin, Settings};
+use super::stored::{IfDamaged, Stored};
+use crate::passphrase::Passphrase;
+use anyhow::Context as _;
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+use std::path::Path;
+use trireme_config::config_file::cluster::backups::Policy;
+use trireme_host::files;
+
+pub const WAITING: &str = "scheduled-backups.next";
+
+/// It holds secrets, so it doesn't implement `Debug`.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct Request {
+    policy: Policy,
+    key: Option<Vec<u8>>,
+    connection: Option<Connection>,
+    made: Timestamp,
+}
+
+impl Request {
+    /// Checks the policy, and reads its files.
+    pub fn new(policy: &Policy) -> anyhow::Result<Self> {
+        policy.check()?;
+        policy.s3.as_ref().map(Address::of).transpose()?;
+        let key_file = policy.key_file.clone().filter(|_| !policy.disabled);
+        let key = key_file.map(|file| Passphrase { key_file: Some(file) }.read(false));
+        Ok(Self {
+            policy: policy.clone(),
+            key: key.transpose()?,
+            connection: policy.bucket().map(Connection::read).transpose()?,
+            made: Timestamp::now(),
+        })
+    }
+
+    /// Checks that the bucket works, if there is one.
+    pub async fn probe(&self) -> anyhow::Result<()> {
+        match self.policy.bucket().zip(self.connection.as_ref()) {
+            Some((s3, connection)) => Bucket::new(s3, connection)?.probe().await,
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the settings that follow `present`, unless they stay.
+    pub fn after(&self, present: Option<&Settings>) -> Option<Settings> {
+        let is_default = present.is_some_and(|present| present.origin == Origin::Default);
+        if is_default && self.policy == Policy::default() {
+            return None;
+        }
+        let (policy, key, connection) = (self.policy.clone(), self.key.clone(), self.connection.clone());
+        Some(Settings::chosen(present, policy, key, connection, self.made))
+            .filter(|next| Some(next) != present)
+    }
+
+    /// Like [`Request::after`], for a request that has waited. It yields to a choice that was made in the meantime.
+    fn after_waiting(&self, present: Option<&Settings>) -> Option<Settings> {
+        let is_outdated =
+            present.is_some_and(|present| present.origin == Origin::Chosen && present.changed > self.made);
+        self.after(present).filter(|_| !is_outdated)
+    }
+
+    /// Damaged settings have the only copy of the passphrase, unless the request has one.
+    fn if_damaged(&self) -> IfDamaged {
+        match self.key {
+            Some(_) => IfDamaged::Replace,
+            None => IfDamaged::Fail,
+        }
+    }
+
+    /// Makes it the cluster's policy. Returns the settings, and whether they have changed.
+    pub async fn submit(&self, stored: &Stored) -> anyhow::Result<(Settings, bool)> {
+        let updating = stored.update(self.if_damaged(), |present| self.after(present));
+        let (settings, has_changed) = updating.await?;
+        Ok((settings.context("the schedule wasn't stored")?, has_changed))
+    }
+
+    /// Leaves it to the server whose PKI directory is `keys`.
+    pub fn postpone(&self, keys: &Path) -> anyhow::Result<()> {
+        files::write(&keys.join(WAITING), &serde_json::to_vec(self)?, files::SECRET)
+    }
+
+    /// Submits the request that waits in `keys`, if there is one.
+    pub async fn resume(keys: &Path, stored: &Stored) -> anyhow::Result<()> {
+        let file = keys.join(WAITING);
+        if !file.exists() {
+            return Ok(());
+        }
+        // The parser's message may quote a secret.
+        let request = serde_json::from_str::<Self>(&files::read(&file)?).ok();
+        let request = request.filter(|request| request.policy.check().is_ok());
+        let request = request.with_context(|| {
+            format!(
+                "{} is damaged; run `trireme backup schedule` again",
+                file.display()
+            )
+        })?;
+        let updating = stored.update(request.if_damaged(), |present| request.after_waiting(present));
+        if updating.await?.1 {
+            tracing::info!("the cluster has taken over the schedule of backups that was set on this server");
+        } else {
+            tracing::info!(
+                "the cluster has the schedule of backups that was set on this server, or a later one"
+            );
+        }
+        files::remove(&file)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Policy, Request, Settings, Timestamp};
+
+    #[test]
+    fn a_request_that_has_waited_yields_only_to_a_later_choice() {
+        let at = |second| Timestamp::from_second(second).expect("a time");
+        let request = |keep, made| Request {
+            policy: Policy {
+                keep: Some(keep),
+                ..Policy::default()
+            },
+            key: None,
+            connection: None,
+            made: at(made),
+        };
+        let default = Settings::by_default(None, at(50));
+        let chosen = request(1, 20).after_waiting(Some(&default)).expect("a change");
+        assert_eq!(chosen.key, default.key);
+        assert!(request(2, 10).after_waiting(Some(&chosen)).is_none());
+        assert!(request(2, 30).after_waiting(Some(&chosen)).is_some());
+        assert!(request(2, 10).after(Some(&chosen)).is_some());
+        assert!(request(1, 30).after(Some(&chosen)).is_none());
+    }
+}
