@@ -85,7 +85,7 @@ pub async fn schedule(options: &Schedule) -> anyhow::Result<()> {
         Err(error) => {
             request.postpone(pki)?;
             println!("backups: {}", describe(&policy));
-            println!("the cluster doesn't answer ({})", error.root_cause());
+            println!("the cluster doesn't answer ({error:#})");
             println!(
                 "so the schedule waits in {}, and applies once this server runs and has a quorum",
                 pki.join(WAITING).display()

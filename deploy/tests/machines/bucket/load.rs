@@ -24,7 +24,7 @@ impl Load {
         let body = format!(r#"{{"metadata":{{"generateName":"{prefix}-"}}}}"#);
         let line = format!(
             "-oL curl -s --fail-early --rate 50/s --cacert /etc/trireme/ca.crt --cert /etc/trireme/admin.crt \
-             --key /etc/trireme/admin.key -A test --json {body} -w @@%{{http_code}}@@%{{time_total}}@@\\n \
+             --key /etc/trireme/admin.key -A test --json {body} -w ##%{{http_code}}##%{{time_total}}##\\n \
              https://127.0.0.1:6443/api/v1/namespaces/default/configmaps?n=[1-1000000]"
         );
         let mut command = server.command("stdbuf", &Vec::from_iter(line.split(' ')));
@@ -37,7 +37,7 @@ impl Load {
             let mut answer = String::new();
             for line in lines.map_while(Result::ok) {
                 answer.push_str(&line);
-                if answer.ends_with("@@")
+                if answer.ends_with("##")
                     && sender
                         .send((Instant::now(), std::mem::take(&mut answer)))
                         .is_err()
@@ -75,7 +75,7 @@ impl Drop for Load {
 }
 
 fn acknowledged((at, answer): &(Instant, String)) -> Option<Write> {
-    let [body, "201", seconds, ""] = Vec::from_iter(answer.split("@@"))[..] else {
+    let [body, "201", seconds, ""] = Vec::from_iter(answer.split("##"))[..] else {
         return None;
     };
     let object: serde_json::Value = serde_json::from_str(body).ok()?;
