@@ -14,7 +14,7 @@ const FLAGS: &str = "--s3-endpoint http://10.77.0.9:9000 --s3-credentials-file /
 const CREDENTIALS: &str = "[default]\naws_access_key_id = tester\naws_secret_access_key = a-test-secret\n";
 const LATE: &str = "Changes don't reach the bucket";
 
-/// A machine with `s3s-fs`, or MinIO if `TRIREME_S3_SERVER` names it.
+/// A machine with MinIO.
 struct Storage {
     machine: Machine,
     server: Child,
@@ -36,7 +36,7 @@ impl Storage {
         self.server.wait().expect("collected");
     }
 
-    /// Lists the paths of the objects whose names end in `extension`. Both servers use an object's key as its path.
+    /// Lists the paths of the objects whose names end in `extension`. MinIO uses an object's key as its path.
     fn objects(&self, extension: &str) -> Vec<String> {
         let find = format!("find /var/backups/bucket -name '*.{extension}' 2>/dev/null | sort");
         shell(&self.machine, &find).lines().map(str::to_owned).collect()
@@ -51,11 +51,7 @@ impl Drop for Storage {
 
 fn serve(machine: &Machine) -> Child {
     let program = std::env::var("TRIREME_S3_SERVER").expect("`cargo xtask bucket` sets TRIREME_S3_SERVER");
-    let line = if program.ends_with("minio") {
-        "server /var/backups --address :9000 --certs-dir /var/log/certs"
-    } else {
-        "--host 0.0.0.0 --port 9000 --access-key tester --secret-key a-test-secret /var/backups"
-    };
+    let line = "server /var/backups --address :9000 --certs-dir /var/log/certs";
     let mut command = machine.command(&program, &Vec::from_iter(line.split(' ')));
     command.envs([
         ("MINIO_ROOT_USER", "tester"),

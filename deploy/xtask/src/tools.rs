@@ -7,23 +7,15 @@ use std::path::{Path, PathBuf};
 pub struct Tool {
     name: &'static str,
     version: &'static str,
-    features: &'static str,
 }
 
 pub const DENY: Tool = Tool {
     name: "cargo-deny",
     version: "0.20.2",
-    features: "",
 };
 pub const NEXTEST: Tool = Tool {
     name: "cargo-nextest",
     version: "0.9.143",
-    features: "",
-};
-pub const S3_SERVER: Tool = Tool {
-    name: "s3s-fs",
-    version: "0.14.1",
-    features: "binary",
 };
 
 impl Tool {
@@ -45,8 +37,6 @@ impl Tool {
                 "--debug",
                 "--version",
                 self.version,
-                "--features",
-                self.features,
                 "--root",
             ]);
             shell::run(install.arg(&tools).env("CARGO_PROFILE_DEV_DEBUG", "0"))?;
