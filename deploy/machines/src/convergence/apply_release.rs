@@ -33,7 +33,10 @@ pub(super) async fn apply(
             println!("nothing to upgrade: the machines have the file's release");
             return Ok(());
         }
-        if failure(&machines).is_none() {
+        if machines
+            .iter()
+            .all(|machine| machine.is_upgraded() || machine.outcome.is_none())
+        {
             (order, is_new) = (former, false);
         }
     }
@@ -72,12 +75,23 @@ pub(super) async fn apply(
     Ok(())
 }
 
+/// Returns the first machine on which the release itself has failed, and why. The machines that this has stopped may
+/// report sooner, and count only if that machine has nothing more to say.
 fn failure(machines: &[Standing]) -> Option<(&str, &str)> {
-    let failed = machines
+    let is_awaited = |name: &String| {
+        machines
+            .iter()
+            .any(|machine| machine.name == *name && machine.outcome.is_none())
+    };
+    let outcomes = machines
         .iter()
-        .filter_map(|machine| Some((&*machine.name, machine.outcome.as_ref()?.failure.as_deref()?)));
-    // The others only say that it has failed on that machine.
-    failed.min_by_key(|(_, reason)| reason.starts_with("this release has failed on"))
+        .filter_map(|machine| Some((&*machine.name, machine.outcome.as_ref()?)));
+    let (name, outcome) = outcomes
+        .filter(|(_, outcome)| {
+            outcome.failure.is_some() && !outcome.stopped_by.as_ref().is_some_and(is_awaited)
+        })
+        .min_by_key(|(_, outcome)| outcome.stopped_by.is_some())?;
+    Some((name, outcome.failure.as_deref()?))
 }
 
 /// Lists the control plane and the workers. A worker that is down is left out, and upgrades itself when it returns. So is
@@ -103,4 +117,31 @@ async fn standings(access: &Access, record: &Record, order: &Order) -> anyhow::R
         }
     }
     Ok(machines)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Standing, failure};
+    use crate::convergence::release::Outcome;
+
+    #[test]
+    fn the_machine_that_has_tried_a_release_explains_its_failure() {
+        let failed = |reason: &str, stopped_by: Option<&str>| {
+            Some(Outcome {
+                order: 1,
+                failure: Some(reason.to_owned()),
+                stopped_by: stopped_by.map(str::to_owned),
+            })
+        };
+        let machine = |name: &str, outcome| Standing {
+            name: name.to_owned(),
+            is_store: false,
+            outcome,
+        };
+        let mut machines = [machine("a", failed("stopped", Some("b"))), machine("b", None)];
+        assert_eq!(failure(&machines), None);
+        assert_eq!(failure(&machines[..1]), Some(("a", "stopped")));
+        machines[1].outcome = failed("it crashed", None);
+        assert_eq!(failure(&machines), Some(("b", "it crashed")));
+    }
 }

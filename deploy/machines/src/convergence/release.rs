@@ -8,6 +8,7 @@
 use crate::cli::LOCAL_CLUSTER;
 use crate::records::{self, UPGRADES};
 use crate::upgrade::download;
+use crate::upgrade::machine::FailedElsewhere;
 use crate::upgrade::release::{Release, digest};
 use crate::{foreground, systemd};
 use anyhow::{Context as _, ensure};
@@ -46,6 +47,8 @@ pub struct Order {
 pub struct Outcome {
     pub order: i64,
     pub failure: Option<String>,
+    /// The machine whose failure has kept this one from trying.
+    pub stopped_by: Option<String>,
 }
 
 /// A machine, and its outcome of the present order.
@@ -153,7 +156,7 @@ pub(super) fn pursue(pki: &Path, order: &Order) -> anyhow::Result<Option<Outcome
     tracing::info!(sha256 = order.release.sha256, "upgrading this machine");
     start(pki, order)
         .map(|()| None)
-        .or_else(|error| conclude(pki, order, Some(explain(&error))).map(Some))
+        .or_else(|error| conclude(pki, order, Some(&error)).map(Some))
 }
 
 /// Starts `trireme upgrade` in such a way that it outlives this process, which it will restart.
@@ -207,7 +210,7 @@ pub async fn carry_out(pki: &Path, order: &str) -> anyhow::Result<()> {
         crate::upgrade::machine::upgrade(pki, &release, false).await
     };
     let upgraded = upgrading.await;
-    conclude(pki, &order, upgraded.as_ref().err().map(explain))?;
+    conclude(pki, &order, upgraded.as_ref().err())?;
     upgraded
 }
 
@@ -253,10 +256,12 @@ fn last_outcome(pki: &Path) -> anyhow::Result<Option<Outcome>> {
     outcome.with_context(|| format!("{} is damaged", file(pki).display()))
 }
 
-fn conclude(pki: &Path, order: &Order, failure: Option<String>) -> anyhow::Result<Outcome> {
+fn conclude(pki: &Path, order: &Order, error: Option<&anyhow::Error>) -> anyhow::Result<Outcome> {
+    let elsewhere = error.and_then(anyhow::Error::downcast_ref::<FailedElsewhere>);
     let outcome = Outcome {
         order: order.number,
-        failure,
+        failure: error.map(explain),
+        stopped_by: elsewhere.map(|elsewhere| elsewhere.0.clone()),
     };
     files::write(&file(pki), &serde_json::to_vec(&outcome)?, files::PUBLIC)?;
     Ok(outcome)
@@ -276,7 +281,7 @@ mod tests {
         };
         let running = lock(pki).expect("opened").expect("locked");
         assert_eq!(pursue(pki, &order).expect("no error"), None);
-        let failed = conclude(pki, &order, Some("no space".to_owned())).expect("written");
+        let failed = conclude(pki, &order, Some(&anyhow::anyhow!("no space"))).expect("written");
         drop(running);
         // The second is the order of a restored backup.
         for number in [5, 4] {

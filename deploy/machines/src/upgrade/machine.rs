@@ -31,6 +31,11 @@ use trireme_host::steps::{Steps, Waiting, until};
 /// How long to retry reporting the outcome to the other machines. If that fails, the turn expires by itself.
 const TELLING: Duration = Duration::from_secs(30);
 
+/// The release wasn't tried, because it has failed on this other machine.
+#[derive(Debug, thiserror::Error)]
+#[error("this release has failed on {0}, so it isn't installed here. Upgrade {0} first, or use --force")]
+pub(crate) struct FailedElsewhere(pub String);
+
 struct Machine {
     env: Env,
     /// The machine's server and agent, in this order. At least one of them is present.
@@ -180,9 +185,7 @@ impl Machine {
         loop {
             let reason = match self.ask().await {
                 Ok(Permission::Go) => return Ok(()),
-                Ok(Permission::Stop(machine)) => bail!(
-                    "this release has failed on {machine}, so it isn't installed here. Upgrade {machine} first, or use --force"
-                ),
+                Ok(Permission::Stop(machine)) => return Err(FailedElsewhere(machine).into()),
                 Ok(Permission::Wait(machine)) => format!("{machine} is being upgraded"),
                 Err(error) => format!("{} (--force doesn't wait)", explain(&error)),
             };
