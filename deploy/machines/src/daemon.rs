@@ -192,6 +192,8 @@ pub async fn server(mut options: Server, cancel: CancellationToken) -> anyhow::R
     }
     rotation::machine::finish(&options)?;
     options.store_state = integrity::check(&options)?;
+    // After a long time without power, the components would otherwise start with expired certificates.
+    maintenance::renew_due(&options, Env::production().clock.now());
     let mut supervisor = Supervisor::default();
     let known = members::known(&options.keys.pki)?;
     let mut store = None;
