@@ -38,7 +38,8 @@ pub async fn follow_ends<T>(pki: &Pki, text: &watch::Sender<String>) -> T {
 
 /// Reloads the serving certificate whenever its file changes, until dropped. An invalid file is ignored.
 pub async fn follow<T>(tls: ServerTls, from: IdentityFiles) -> T {
-    let mut served = files::read(&from.cert).unwrap_or_default();
+    // The file may have been renewed since the server read it, so the first round loads it in any case.
+    let mut served = None;
     loop {
         sleep(LOOK).await;
         let from = from.clone();
@@ -46,7 +47,7 @@ pub async fn follow<T>(tls: ServerTls, from: IdentityFiles) -> T {
         let Ok((Ok(cert_pem), Ok(key_pem))) = read.await else {
             continue;
         };
-        if cert_pem == served {
+        if served.as_ref() == Some(&cert_pem) {
             continue;
         }
         // Certificate and key are replaced one after the other, so they may not match yet. The next round tries again.
@@ -55,8 +56,9 @@ pub async fn follow<T>(tls: ServerTls, from: IdentityFiles) -> T {
             key_pem,
         }) {
             Ok(()) => {
-                tracing::info!("the API server has a new certificate");
-                served = cert_pem;
+                if served.replace(cert_pem).is_some() {
+                    tracing::info!("the API server has a new certificate");
+                }
             }
             Err(error) => tracing::warn!(%error, "the API server's new certificate can't be used yet"),
         }
