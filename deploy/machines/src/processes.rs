@@ -1,4 +1,4 @@
-//! Finds and stops the processes that `init`, `join`, `restore` or `server rejoin` have started on this machine.
+//! Finds and stops the processes that `init`, `join`, `import`, `restore` or `server rejoin` have started on this machine.
 //!
 //! In a local cluster, machines are namespaces, so other machines' processes are visible too. Only processes in our own
 //! network and mount namespaces count.
@@ -20,7 +20,7 @@ use trireme_host::process::{self, Identity};
 pub const STOP: Duration = Duration::from_secs(40);
 const LAST_BYTES: u64 = 16 << 10;
 /// The commands that may run a machine's server and agent as child processes.
-const SUPERVISING: [&str; 3] = ["init", "join", "restore"];
+const SUPERVISING: [&str; 4] = ["import", "init", "join", "restore"];
 
 /// A process of this program.
 #[derive(Debug, Clone)]
@@ -135,6 +135,7 @@ impl Running {
             AnyCommand::Bootstrap(Bootstrap::Init(init)) => init.machine,
             AnyCommand::Bootstrap(Bootstrap::Join(join)) => join.machine,
             AnyCommand::Operations(Operation::Restore(restore)) => restore.machine,
+            AnyCommand::Operations(Operation::Import(import)) => return Some(import.directories.pki),
             _ => return None,
         };
         Some(machine.directories.pki)

@@ -15,6 +15,7 @@ mod keeping;
 mod keys;
 mod layouts;
 mod migration;
+mod migration_steps;
 mod network;
 mod no_anonymous;
 mod pages;

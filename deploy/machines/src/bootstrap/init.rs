@@ -43,9 +43,6 @@ pub async fn init(options: &Init, cancel: CancellationToken) -> anyhow::Result<(
     let machine = &options.machine;
     sudo::require_root()?;
     options.api.check()?;
-    if let Some(file) = machine.cluster_file()? {
-        convergence::apply::backups(&file)?;
-    }
     if let Some(file) = &options.scheduling.scheduler_config {
         ensure!(
             file.is_absolute(),
@@ -88,6 +85,9 @@ pub async fn init(options: &Init, cancel: CancellationToken) -> anyhow::Result<(
         let agent = agent(machine, &server);
         server.timers.check()?;
         require_files(&server)?;
+        if let Some(file) = machine.cluster_file()? {
+            crate::backup::declared::for_founding(&file)?;
+        }
         virtual_ip::check(server.virtual_ip)?;
         check_agent(&agent)?;
         doctor::require(&Subject::planned(
@@ -104,23 +104,38 @@ pub async fn init(options: &Init, cancel: CancellationToken) -> anyhow::Result<(
         ));
         found(&env, &steps, options, &server).await?;
     }
-    restart(&steps, options, former.as_deref(), cancel).await
+    restart(&steps, options, former.as_deref(), async || {}, cancel).await
 }
 
 /// Starts the server and its agent, if it has one, and waits until they are ready.
 pub async fn start(steps: &Steps, options: &Init, cancel: CancellationToken) -> anyhow::Result<()> {
-    restart(steps, options, None, cancel).await
+    start_then(steps, options, async || {}, cancel).await
+}
+
+/// Like [`start`], and runs `then` once they are ready. In the foreground, this returns only when they have stopped.
+pub(crate) async fn start_then(
+    steps: &Steps,
+    options: &Init,
+    then: impl AsyncFnOnce(),
+    cancel: CancellationToken,
+) -> anyhow::Result<()> {
+    restart(steps, options, None, then, cancel).await
 }
 
 async fn restart(
     steps: &Steps,
     options: &Init,
     former: Option<&str>,
+    then: impl AsyncFnOnce(),
     cancel: CancellationToken,
 ) -> anyhow::Result<()> {
     let (env, machine) = (Env::production(), &options.machine);
     let server = machine.directories.server()?;
-    let ready = async |since| get_ready(&env, steps, options, &server, since).await;
+    let ready = async |since| {
+        get_ready(&env, steps, options, &server, since).await?;
+        then().await;
+        Ok(())
+    };
     super::start::run(steps, machine, "server", former, ready, cancel).await
 }
 

@@ -9,6 +9,7 @@ use trireme_host::files;
 pub const DIRECTORY: &str = "/etc/kubernetes";
 pub const API_SERVER: &str = "kube-apiserver";
 pub const CONTROLLERS: &str = "kube-controller-manager";
+pub const ETCD: &str = "etcd";
 pub const SCHEDULER: &str = "kube-scheduler";
 
 /// One component of the control plane, as its manifest describes it.
@@ -110,11 +111,32 @@ impl Component {
         moved(&on_host, Path::new(DIRECTORY), &self.directory)
     }
 
+    /// Returns where this machine has the data of etcd.
+    pub fn data_directory(&self) -> anyhow::Result<PathBuf> {
+        Ok(self.host_path(self.value("data-dir").context("etcd has no --data-dir")?))
+    }
+
     /// Returns the minor version of Kubernetes, if the image's tag shows it.
     pub fn minor_version(&self) -> Option<u32> {
         let (_, version) = self.image.split_once(":v1.")?;
         version.split('.').next()?.parse().ok()
     }
+}
+
+/// Returns `host:port` of the server in one of kubeadm's kubeconfigs, or `None` if there is no such file.
+pub fn endpoint_in(file: &Path) -> anyhow::Result<Option<String>> {
+    if !file.exists() {
+        return Ok(None);
+    }
+    let config = yaml::from_slice::<serde_json::Value>(files::read(file)?.as_bytes());
+    let config = config.with_context(|| format!("failed to parse {}", file.display()))?;
+    let url = config["clusters"][0]["cluster"]["server"].as_str();
+    Ok(url
+        .map(super::etcd::host_and_port)
+        .map(|endpoint| match endpoint.rsplit_once(':') {
+            Some((_, port)) if port.parse::<u16>().is_ok() => endpoint.to_owned(),
+            _ => format!("{endpoint}:443"),
+        }))
 }
 
 /// Replaces the prefix `from` of a path with `to`. A path without that prefix stays as it is.

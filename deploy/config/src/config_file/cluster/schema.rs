@@ -38,7 +38,7 @@ pub fn schema() -> Value {
                 },
             },
             "machines": {"type": ["array", "null"], "items": machine},
-            "backups": {"type": ["object", "null"], "description": "When backups are saved, and where"},
+            "backups": super::backups::schema(),
         },
     })
 }
