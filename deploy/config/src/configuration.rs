@@ -28,8 +28,7 @@ use support::Env;
 use support::tls::{ClientTls, IdentityFiles, TlsFiles, TlsPolicy, Trust};
 use trireme_host::files;
 
-/// Default port of the API server.
-pub const API_PORT: u16 = 6443;
+pub use crate::flags::API_PORT;
 /// Upstream's default for `--cluster-signing-duration`.
 const SIGNING_DURATION: Duration = Duration::from_secs(365 * 24 * 3600);
 /// How many times a node renews its lease per lease duration, as in upstream.

@@ -13,8 +13,8 @@ mod runtime;
 mod timers;
 
 pub use api::{ApiSettings, BudgetFlags};
-pub use endpoint::endpoint_host;
 use endpoint::saved_endpoint;
+pub use endpoint::{API_PORT, endpoint_host};
 pub use location::Location;
 pub use protection::Protection;
 pub(crate) use protection::encryption_providers;

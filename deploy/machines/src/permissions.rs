@@ -134,29 +134,33 @@ pub async fn let_read(
     create::<RoleBinding>(&Api::namespaced(client.clone(), SYSTEM), binding).await
 }
 
-/// Writes `data` to a ConfigMap in `kube-system` that all nodes can read, unless it has that.
-pub async fn show_to_nodes(admin: &kube::Client, name: &str, data: &[(&str, String)]) -> anyhow::Result<()> {
+/// Writes `data` to a ConfigMap in `kube-system` that all nodes can read, unless it has that. Returns whether it is new.
+pub async fn show_to_nodes(
+    admin: &kube::Client,
+    name: &str,
+    data: &[(&str, String)],
+) -> anyhow::Result<bool> {
     let maps = Api::<ConfigMap>::namespaced(admin.clone(), SYSTEM);
     let data = BTreeMap::from_iter(data.iter().map(|(key, value)| ((*key).to_owned(), value.clone())));
     match bounded(maps.get_opt(name)).await? {
-        Some(map) if map.data.as_ref() == Some(&data) => Ok(()),
+        Some(map) if map.data.as_ref() == Some(&data) => Ok(false),
         Some(mut map) => {
             map.data = Some(data);
             bounded(maps.replace(name, &PostParams::default(), &map))
                 .await
-                .map(drop)
+                .map(|_| false)
         }
         None => {
             let verbs = ["get", "list", "watch"];
             let rules = json!([{"apiGroups": [""], "resources": ["configmaps"], "resourceNames": [name], "verbs": verbs}]);
             let nodes = json!([{"apiGroup": RBAC, "kind": "Group", "name": "system:nodes"}]);
             let_read(admin, name, &Value::Null, &rules, &nodes).await?;
-            crate::upgrade::offer_to_nodes(admin).await?;
             create(
                 &maps,
                 json!({"metadata": {"name": name, "namespace": SYSTEM}, "data": data}),
             )
             .await
+            .map(|()| true)
         }
     }
 }

@@ -1,8 +1,10 @@
 //! The values of `--endpoint`.
 
-use crate::configuration::API_PORT;
 use std::convert::Infallible;
 use std::net::IpAddr;
+
+/// Default port of the API server.
+pub const API_PORT: u16 = 6443;
 
 /// Returns the name or the address in `HOST`, or in kubeadm's form `HOST:6443`.
 pub fn endpoint_host(text: &str) -> Result<String, String> {

@@ -122,7 +122,7 @@ async fn standings(access: &Access, record: &Record, order: &Order) -> anyhow::R
 #[cfg(test)]
 mod tests {
     use super::{Standing, failure};
-    use crate::convergence::release::Outcome;
+    use crate::desired::state::Outcome;
 
     #[test]
     fn the_machine_that_has_tried_a_release_explains_its_failure() {

@@ -53,7 +53,10 @@ pub(super) async fn publish(
         (KEY, serde_json::to_string(settings)?),
         (ORDER, serde_json::to_string(&order)?),
     ];
-    permissions::show_to_nodes(admin, NAME, &data).await
+    if permissions::show_to_nodes(admin, NAME, &data).await? {
+        crate::upgrade::offer_to_nodes(admin).await?;
+    }
+    Ok(())
 }
 
 fn maps(client: &kube::Client) -> Api<ConfigMap> {

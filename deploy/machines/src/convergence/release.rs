@@ -6,6 +6,7 @@
 //! A machine carries out each order once. So it neither repeats a failure, nor undoes a later upgrade by hand.
 
 use crate::cli::LOCAL_CLUSTER;
+use crate::desired::state::Outcome;
 use crate::records::{self, UPGRADES};
 use crate::upgrade::download;
 use crate::upgrade::machine::FailedElsewhere;
@@ -40,15 +41,6 @@ pub struct Order {
     /// It grows with each order, also after a restore: it is the time in milliseconds, or more.
     pub number: i64,
     pub release: WantedRelease,
-}
-
-/// How a machine has carried out an order.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Outcome {
-    pub order: i64,
-    pub failure: Option<String>,
-    /// The machine whose failure has kept this one from trying.
-    pub stopped_by: Option<String>,
 }
 
 /// A machine, and its outcome of the present order.

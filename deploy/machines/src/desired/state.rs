@@ -1,7 +1,6 @@
 //! The desired state, what machines report about it, and the rules by which it changes.
 
 use super::settings::{Settings, Values};
-use crate::convergence::release::Outcome;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt as _;
 use serde::{Deserialize, Serialize};
@@ -67,6 +66,15 @@ pub struct Failure {
     pub revision: u64,
     pub machine: String,
     pub reason: String,
+}
+
+/// How a machine has carried out an order to upgrade.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Outcome {
+    pub order: i64,
+    pub failure: Option<String>,
+    /// The machine whose failure has kept this one from trying.
+    pub stopped_by: Option<String>,
 }
 
 /// What a server or an agent says about itself.

@@ -100,7 +100,9 @@ async fn show_to_nodes(env: &Env, server: &Server, list: &RevocationList) -> any
         }
     }
     let data = [(REVOCATIONS, serde_json::to_string(&copy)?)];
-    crate::permissions::show_to_nodes(&trireme_config::api::of_server(env, server)?, REVOCATIONS, &data).await
+    crate::permissions::show_to_nodes(&trireme_config::api::of_server(env, server)?, REVOCATIONS, &data)
+        .await
+        .map(drop)
 }
 
 /// Replaces this server's certificates when they are revoked, and tells the nodes of revocations, until dropped.
