@@ -157,8 +157,9 @@ mod tests {
     #[test]
     fn a_twin_touches_nothing_of_the_original() {
         let file = ClusterFile::parse(FILE).expect("valid").expect("a cluster file");
-        let profile = Profile::parse(r#"{"name":"b","slot":7,"nodes":[{"name":"b-1","number":1}]}"#)
-            .expect("a profile");
+        let profile =
+            Profile::parse(r#"{"version":2,"name":"b","slot":7,"nodes":[{"name":"b-1","number":1}]}"#)
+                .expect("a profile");
         let (twin, left_out) = translate(&file, &profile);
         assert_eq!(Vec::from_iter(left_out), ["tracing-config-file", "virtual-ip"]);
         assert_eq!(Vec::from_iter(twin.servers.keys()), ["anonymous-auth", "disable"]);

@@ -77,9 +77,10 @@ fn a_chaos_test_passes_with_three_replicas_and_names_the_fault_that_breaks_one()
 /// `cargo xtask verdicts` does this for each kind of fault.
 #[test]
 fn bugs_of_an_operator_are_found_and_shrunk() {
+    // The operator's four watches share one backoff. After a 410 for each, its delays can add up to 24 s.
     let (fleets, flags) = (
         fleets::Fleets::new("fleets"),
-        ["--max-recovery", "10s", "--settle", "2s"],
+        ["--max-recovery", "30s", "--settle", "2s"],
     );
     let said = fleets.finds("needs-event", "expired-watch", &flags);
     assert!(
