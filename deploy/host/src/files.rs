@@ -90,6 +90,16 @@ pub fn read(path: &Path) -> anyhow::Result<String> {
     attempt().with_context(|| format!("failed to read {}", path.display()))
 }
 
+/// Reads a file, or returns `None` if there is none. One that can't be read is an error.
+pub fn read_if_present(path: &Path) -> anyhow::Result<Option<Vec<u8>>> {
+    match std::fs::read(path) {
+        Err(error) if error.kind() == NotFound => Ok(None),
+        read => read
+            .map(Some)
+            .with_context(|| format!("failed to read {}", path.display())),
+    }
+}
+
 /// Creates an empty file that only the owner may read. An existing file is replaced, because it would keep its mode.
 pub fn create_secret(path: &Path) -> anyhow::Result<File> {
     let attempt = || {

@@ -11,6 +11,7 @@ mod bucket;
 pub mod commands;
 pub(crate) mod declared;
 mod folder;
+mod key_copy;
 mod layout;
 pub(crate) mod progress;
 pub mod released;

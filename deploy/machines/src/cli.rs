@@ -253,6 +253,9 @@ pub struct CreateToken {
     pub target: Target,
 }
 
+/// Where a [`Target`] looks for the keys of this machine.
+pub const DEFAULT_PKI: &str = "/etc/trireme";
+
 /// Selects a cluster; by default that of this machine, or else the local cluster.
 #[derive(Debug, Clone, Args)]
 pub struct Target {
@@ -263,7 +266,7 @@ pub struct Target {
     #[arg(long, value_name = "FILE")]
     pub kubeconfig: Option<PathBuf>,
     /// Directory with this machine's keys
-    #[arg(long, value_name = "DIRECTORY", default_value = "/etc/trireme")]
+    #[arg(long, value_name = "DIRECTORY", default_value = DEFAULT_PKI)]
     pub pki: PathBuf,
 }
 

@@ -79,7 +79,9 @@ pub async fn settings(client: &kube::Client) -> anyhow::Result<Settings> {
     let map = match patiently(|| maps.get(SETTINGS)).await {
         Ok(map) => map,
         Err(error) if is_status(&error, 401) => {
-            bail!("the token has expired or was revoked; `trireme token create` creates another one")
+            bail!(
+                "the cluster doesn't know the token yet, or it has expired or was revoked; `trireme token create` creates another one"
+            )
         }
         // A missing ConfigMap can also cause a 403, because the Role that allows reading it is then missing too.
         Err(error) if is_status(&error, 404) || is_status(&error, 403) => {

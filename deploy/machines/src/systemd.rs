@@ -19,7 +19,7 @@ pub fn is_running() -> bool {
     Path::new("/run/systemd/system").is_dir()
 }
 
-/// Writes and enables the unit of the server or the agent. Returns whether the unit file has changed.
+/// Writes and enables the unit of the server or the agent. An edited unit file is set aside. Returns whether the unit file has changed.
 pub fn install(directories: &Directories, part: Part) -> anyhow::Result<bool> {
     let program = std::env::current_exe().context("failed to find the path of the running executable")?;
     if ["/tmp", "/run", "/dev/shm"]
@@ -32,9 +32,16 @@ pub fn install(directories: &Directories, part: Part) -> anyhow::Result<bool> {
             program.display()
         );
     }
-    let text = unit(part, &program, &directories.config(part));
-    let is_new = std::fs::read_to_string(file(part)).ok().as_ref() != Some(&text);
+    let config = directories.config(part);
+    let (text, present) = (unit(part, &program, &config), std::fs::read_to_string(file(part)));
+    let is_new = present.as_ref().ok() != Some(&text);
     if is_new {
+        let former = self::program(&directories.pki, part).unwrap_or(program);
+        match present {
+            Ok(present) if is_unedited(&present, part, &former, &config) => {}
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
+            _ => trireme_host::files::set_aside(&file(part))?,
+        }
         trireme_host::files::write(&file(part), text.as_bytes(), trireme_host::files::PUBLIC)?;
     }
     command::run("systemctl", &["daemon-reload"])?;

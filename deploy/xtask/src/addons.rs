@@ -1,6 +1,6 @@
 //! `cargo xtask addons`: downloads the add-ons' programs, and runs `deploy/tests/addons.rs` with them.
 
-use crate::{rocksdb, setup, shell};
+use crate::{conda, rocksdb, setup, shell};
 use anyhow::Context as _;
 use std::fs;
 use std::path::Path;
@@ -49,15 +49,8 @@ fn download(directory: &Path) -> anyhow::Result<()> {
     if done.exists() {
         return Ok(());
     }
-    let micromamba =
-        shell::find("micromamba").context("micromamba is needed, to get programs from conda-forge")?;
     fs::create_dir_all(directory)?;
-    shell::run(
-        Command::new(micromamba)
-            .args(["create", "--yes", "--channel", "conda-forge", "--prefix"])
-            .arg(directory.join("conda"))
-            .args(FROM_CONDA_FORGE),
-    )?;
+    conda::install(&directory.join("conda"), &FROM_CONDA_FORGE)?;
     shell::run(
         Command::new("apt-get")
             .arg("download")

@@ -9,6 +9,7 @@ mod advisories;
 mod bench;
 mod bill_of_materials;
 mod bucket;
+mod conda;
 mod console;
 mod edges;
 mod fuzz;

@@ -4,12 +4,14 @@
 //! namespace that has no route to the outside. Each scenario starts with new disks. With `--containers`, the same
 //! image boots as system containers on the host's kernel.
 
+mod bucket;
 mod container;
 mod declared;
 mod faults;
 mod image;
 mod inventory;
 mod kind;
+mod kubeadm;
 mod machine;
 mod maintenance;
 mod network;
@@ -138,6 +140,8 @@ mod tests {
                 "operations",
                 "maintenance",
                 "declared",
+                "bucket",
+                "kubeadm",
                 "store",
                 "upgrade"
             ]

@@ -2,10 +2,10 @@
 
 use super::progress::{self, describe};
 use super::request::{Request, WAITING};
-use super::schedule::{KEY_COPY, adopted, settle};
+use super::schedule::{adopted, settle};
 use super::settings::interval_text;
 use super::stored::{Damaged, Stored};
-use super::{folder, released};
+use super::{folder, key_copy, released};
 use crate::access::Access;
 use crate::cli::operations::{Key, Schedule};
 use anyhow::{Context as _, ensure};
@@ -108,7 +108,7 @@ pub async fn key(options: &Key) -> anyhow::Result<()> {
     let key = match stored.await {
         Ok(settings) => settings.context("this cluster has no scheduled backups")?.key,
         Err(error) => {
-            let Ok(copy) = std::fs::read(options.pki.join(KEY_COPY)) else {
+            let Ok(Some(copy)) = key_copy::read(&options.pki) else {
                 return Err(error);
             };
             eprintln!("warning: failed to ask the cluster ({error:#}), so this is the server's copy");

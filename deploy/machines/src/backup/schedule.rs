@@ -5,7 +5,7 @@ use super::released::{FILE, Plan};
 use super::request::Request;
 use super::settings::{Origin, Settings};
 use super::stored::{IfDamaged, Stored};
-use super::{folder, shipping};
+use super::{folder, key_copy, shipping};
 use crate::cli::LOCAL_CLUSTER;
 use jiff::Timestamp;
 use std::path::Path;
@@ -19,8 +19,6 @@ use trireme_host::files;
 pub use super::progress::metrics;
 
 const LOOK: Duration = Duration::from_secs(5);
-/// A copy of the passphrase in the PKI directory, for the day on which the store doesn't work.
-pub const KEY_COPY: &str = "scheduled-backups.key";
 
 /// Saves backups according to the cluster's settings, until dropped.
 pub async fn follow(client: &kube::Client, server: &Server) {
@@ -110,9 +108,8 @@ async fn look(
         tracing::info!("the cluster's schedule of backups replaces this server's {FILE}");
         files::remove(&keys.join(FILE))?;
     }
-    let (copy, has_begun) = (keys.join(KEY_COPY), now >= own.timetable().begins(now));
-    if !own.policy.disabled && has_begun && std::fs::read(&copy).ok().as_ref() != Some(&own.key) {
-        files::write(&copy, &own.key, files::SECRET)?;
+    if !own.policy.disabled && now >= own.timetable().begins(now) {
+        key_copy::keep(keys, &own.key)?;
     }
     // The settings are read again, because a command may have changed and announced them meanwhile.
     if progress.timetable().ok().flatten() != Some(settings.timetable())
@@ -139,10 +136,11 @@ pub(super) async fn settle(
         |present: Option<&Settings>| present.is_none_or(|present| present.origin == Origin::Default);
     let is_local = std::env::var_os(LOCAL_CLUSTER).is_some();
     let needs_backups = !is_local && server.external.is_ours() && keys.join("server.yaml").exists();
+    let copy = key_copy::read(keys);
     let change = |present: Option<&Settings>| match present {
         _ if released.is_some() && is_open(present) => released.cloned(),
         None if needs_backups => Some(Settings::by_default(
-            std::fs::read(keys.join(KEY_COPY)).ok(),
+            copy.as_ref().ok()?.clone(),
             Timestamp::now(),
         )),
         // A local copy of a real cluster must not write to its bucket.
@@ -153,5 +151,9 @@ pub(super) async fn settle(
         }
         _ => None,
     };
-    Ok(stored.update(IfDamaged::Fail, change).await?.0)
+    match stored.update(IfDamaged::Fail, change).await?.0 {
+        // With a new passphrase, the one that the operator has kept would open no further backup.
+        None if needs_backups => copy.map(|_| None),
+        settings => Ok(settings),
+    }
 }

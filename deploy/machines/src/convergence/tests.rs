@@ -1,7 +1,7 @@
 use super::apply::{Wanted, pending, verdict};
 use super::server::Plan;
 use crate::desired::files::{Contents, settings_of};
-use crate::desired::local::{Applied, Local, Memory};
+use crate::desired::local::{Applied, Edit, Local, Memory};
 use crate::desired::rollout::{Part as Role, Progress, Rollout};
 use crate::desired::settings::Settings;
 use crate::desired::state::{Failure, Report, Reporter, State};
@@ -160,6 +160,33 @@ fn a_trial_that_crashes_puts_configuration_and_files_back() {
     assert_eq!(read_to_string(local.config()).unwrap(), format!("{BASE}{line}"));
     assert_eq!(local.load().unwrap().failure.unwrap().revision, 2);
     assert!(!local.is_unchanged());
+}
+
+#[test]
+fn a_file_that_cannot_be_read_is_kept_on_the_way_back() {
+    let directory = tempfile::tempdir().unwrap();
+    let (local, path) = (
+        Local::new(directory.path(), Part::Agent),
+        directory.path().join("file"),
+    );
+    write(local.config(), "").unwrap();
+    let edit = Edit {
+        path: path.clone(),
+        before: Some(b"old".to_vec()),
+        after: Some(b"new".to_vec()),
+    };
+    let tried = applied(2, 2, settings(""));
+    local
+        .begin_trial(&mut Memory::default(), tried, "w1", &[edit])
+        .unwrap();
+    std::fs::remove_file(&path).unwrap();
+    std::os::unix::fs::symlink(&path, &path).unwrap();
+    assert_eq!(
+        [(); 3].map(|()| local.note_start().unwrap()),
+        [false, false, true]
+    );
+    assert_eq!(read_to_string(&path).unwrap(), "old");
+    assert!(path.with_extension("replaced-1").is_symlink());
 }
 
 #[test]

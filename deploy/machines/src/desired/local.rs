@@ -175,7 +175,8 @@ impl Local {
         );
         for (path, replaced) in &trial.files {
             let Some(before) = &replaced.before else { continue };
-            let (before, present) = (STANDARD.decode(before)?, std::fs::read(path).ok());
+            let before = STANDARD.decode(before)?;
+            let present = files::read_if_present(path).or_else(|_| files::set_aside(path).map(|()| None))?;
             if present.as_ref() == Some(&before) {
                 continue;
             }
@@ -243,7 +244,7 @@ impl Local {
 }
 
 impl Trial {
-    /// Whether the configuration may have been changed. It hasn't if no file has its new content.
+    /// Whether the configuration may have been changed. It hasn't if each file is known to lack its new content.
     fn is_written(&self) -> bool {
         let mut written = self
             .files
@@ -251,7 +252,7 @@ impl Trial {
             .filter(|(_, file)| file.written.is_some())
             .peekable();
         let is_new = |(path, file): (&PathBuf, &Replaced)| {
-            std::fs::read(path).ok().as_deref().map(digest) == file.written
+            !files::read_if_present(path).is_ok_and(|present| present.as_deref().map(digest) != file.written)
         };
         written.peek().is_none() || written.any(is_new)
     }

@@ -12,7 +12,8 @@ use anyhow::{Context as _, bail};
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt as _;
 use kube::api::Api;
-use std::collections::BTreeMap;
+use sha2::{Digest as _, Sha256};
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 use support::Env;
@@ -29,7 +30,7 @@ const LOOK: Duration = Duration::from_secs(10);
 /// Jitter staggers the servers' checks, so that usually only one server sends an archive.
 const JITTER: f64 = 0.5;
 
-/// A record, and the nodes that agree with it.
+/// A record, and the nodes for which there is nothing more to do.
 #[derive(Default)]
 struct Settled {
     catalog: Catalog,
@@ -40,22 +41,22 @@ struct Settled {
 
 /// Checks the nodes periodically, until dropped.
 pub async fn run(env: &Env, server: &Server) {
-    let mut settled = Settled::default();
+    let (mut settled, mut foreign) = (Settled::default(), BTreeSet::new());
     loop {
         sleep(env.random.jitter(LOOK, JITTER)).await;
-        if let Err(error) = look(server, &mut settled).await {
+        if let Err(error) = look(server, &mut settled, &mut foreign).await {
             tracing::debug!(error = explain(&error), "failed to send images to new nodes");
         }
     }
 }
 
-async fn look(server: &Server, settled: &mut Settled) -> anyhow::Result<()> {
+async fn look(server: &Server, settled: &mut Settled, foreign: &mut BTreeSet<PathBuf>) -> anyhow::Result<()> {
     let kubeconfig = admin_conf(&server.keys.pki);
     if !kubeconfig.exists() {
         return Ok(());
     }
     let access = Access::by_kubeconfig(&kubeconfig)?;
-    let mut catalog = adopt(&access, server).await?;
+    let mut catalog = adopt(&access, server, foreign).await?;
     if catalog != settled.catalog {
         *settled = Settled {
             catalog: catalog.clone(),
@@ -76,24 +77,31 @@ async fn look(server: &Server, settled: &mut Settled) -> anyhow::Result<()> {
         if settled.nodes.get(&name) == Some(&node.metadata.resource_version) {
             continue;
         }
-        match settle(&access, server, &bounded(nodes.get(&name)).await?, &mut catalog).await {
-            Ok(()) => drop(settled.nodes.insert(name, node.metadata.resource_version)),
-            Err(error) => tracing::debug!(
+        let (whole, mut has_uploaded) = (bounded(nodes.get(&name)).await?, false);
+        let outcome = settle(&access, server, &whole, &mut catalog, &mut has_uploaded).await;
+        if let Err(error) = &outcome {
+            tracing::debug!(
                 node = name,
-                error = explain(&error),
+                error = explain(error),
                 "failed to send images to this node"
-            ),
+            );
+        }
+        // Uploads are costly, and some failures last: the agent of an earlier release can't delete an archive. So the
+        // next attempt waits until the Node changes, which it does every few minutes.
+        if outcome.is_ok() || has_uploaded {
+            settled.nodes.insert(name, node.metadata.resource_version);
         }
     }
     Ok(())
 }
 
-/// Returns the record, with the archives that an earlier release has loaded on this machine.
-async fn adopt(access: &Access, server: &Server) -> anyhow::Result<Catalog> {
+/// Returns the record, with the archives that an earlier release has loaded on this machine. `foreign` collects
+/// the user's files that only look like one, such as those that are named after an image's ID.
+async fn adopt(access: &Access, server: &Server, foreign: &mut BTreeSet<PathBuf>) -> anyhow::Result<Catalog> {
     // The files are listed first, so that the record has every load that has written one.
     let mut found = archives(server)?;
     let catalog = Catalog::read(&access.client).await?;
-    found.retain(|archive, _| !catalog.knows(archive));
+    found.retain(|archive, file| !catalog.knows(archive) && !foreign.contains(file));
     // The host of a local cluster puts archives into its nodes, and takes them out.
     if found.is_empty() || std::env::var_os(LOCAL_CLUSTER).is_some() {
         return Ok(catalog);
@@ -101,7 +109,15 @@ async fn adopt(access: &Access, server: &Server) -> anyhow::Result<Catalog> {
     let mut times = Vec::new();
     for (archive, file) in found {
         let age = file.metadata()?.modified()?.duration_since(UNIX_EPOCH)?;
-        times.push((age, archive));
+        let read = file.clone();
+        if tokio::task::spawn_blocking(move || is_named_by_content(&read)).await?? {
+            times.push((age, archive));
+        } else {
+            foreign.insert(file);
+        }
+    }
+    if times.is_empty() {
+        return Ok(catalog);
     }
     times.sort();
     let adopting = |catalog: &mut Catalog| {
@@ -114,7 +130,13 @@ async fn adopt(access: &Access, server: &Server) -> anyhow::Result<Catalog> {
 
 /// An archive that the node rejects, such as one for another architecture, holds up no other. Nothing is dropped then,
 /// because an outdated image may be the only one that this node can run.
-async fn settle(access: &Access, server: &Server, node: &Node, catalog: &mut Catalog) -> anyhow::Result<()> {
+async fn settle(
+    access: &Access,
+    server: &Server,
+    node: &Node,
+    catalog: &mut Catalog,
+    has_uploaded: &mut bool,
+) -> anyhow::Result<()> {
     let (agent, mut failure) = (Agent::of(access, node)?, None);
     let planned = catalog.clone();
     for archive in planned.to_send(&agent.archives().await?) {
@@ -125,6 +147,7 @@ async fn settle(access: &Access, server: &Server, node: &Node, catalog: &mut Cat
                 continue;
             }
         };
+        *has_uploaded |= sent.as_ref().err().is_none_or(is_rejection);
         match sent {
             Ok(names) => {
                 tracing::info!(node = node.name_any(), ?names, "sent loaded images to the node");
@@ -187,4 +210,24 @@ fn archives_in(directory: &Path) -> BTreeMap<String, PathBuf> {
             .is_some_and(|digest| digest.len() == 64 && digest.bytes().all(|byte| byte.is_ascii_hexdigit()))
     };
     named.filter(|(name, _)| is_loaded(name)).collect()
+}
+
+fn is_named_by_content(file: &Path) -> std::io::Result<bool> {
+    let mut digest = Sha256::new();
+    std::io::copy(&mut std::fs::File::open(file)?, &mut digest)?;
+    Ok(file
+        .file_stem()
+        .is_some_and(|stem| stem == hex::encode(digest.finalize()).as_str()))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_file_with_the_name_of_a_loaded_archive_but_other_content_is_the_users() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let file = super::keep(directory.path(), b"loaded").expect("kept");
+        assert!(super::is_named_by_content(&file).expect("read"));
+        std::fs::write(&file, "mine").expect("written");
+        assert!(!super::is_named_by_content(&file).expect("read"));
+    }
 }

@@ -2,6 +2,7 @@
 
 use super::kubeadm::{API_SERVER, CONTROLLERS, Component, ETCD, SCHEDULER};
 use anyhow::{Context as _, ensure};
+use rustix::io::Errno;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use trireme_host::{process, steps};
@@ -62,7 +63,7 @@ impl StaticPods<'_> {
             let component = Component::read(self.0, name)?;
             let ended = async || {
                 ensure!(
-                    !runs(&component),
+                    !runs(&component)?,
                     "{name} still runs; a kubelet usually ends it within 30 s"
                 );
                 Ok(())
@@ -92,17 +93,29 @@ pub fn rename(from: &Path, to: &Path) -> anyhow::Result<()> {
 }
 
 /// Whether a process in this machine's network is the component.
-fn runs(component: &Component) -> bool {
-    let network = |process: &str| std::fs::read_link(format!("/proc/{process}/ns/net")).ok();
-    process::pids().any(|pid| {
-        let line = std::fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+fn runs(component: &Component) -> anyhow::Result<bool> {
+    let network = |process: &str| std::fs::read_link(format!("/proc/{process}/ns/net"));
+    let own = network("self").context("failed to read /proc")?;
+    let is_component = |pid: i32| {
+        let line = std::fs::read(format!("/proc/{pid}/cmdline"))?;
+        let line = String::from_utf8_lossy(&line);
         let program = line.split('\0').next().and_then(|path| path.rsplit('/').next());
-        program == Some(component.name)
-            && component
-                .flags
-                .iter()
-                .filter(|(name, _)| IDENTIFYING.contains(&name.as_str()))
-                .all(|(_, value)| line.contains(value))
-            && network(&pid.to_string()) == network("self")
-    })
+        let flags = component.flags.iter();
+        let mut identifying = flags.filter(|(name, _)| IDENTIFYING.contains(&name.as_str()));
+        Ok(program == Some(component.name)
+            && identifying.all(|(_, value)| line.contains(value))
+            && network(&pid.to_string())? == own)
+    };
+    for pid in process::pids() {
+        match is_component(pid) {
+            Ok(false) => {}
+            Err(error) if has_ended(&error) => {}
+            found => return found.with_context(|| format!("failed to read /proc/{pid}")),
+        }
+    }
+    Ok(false)
+}
+
+fn has_ended(error: &std::io::Error) -> bool {
+    matches!(Errno::from_io_error(error), Some(Errno::NOENT | Errno::SRCH))
 }

@@ -9,7 +9,7 @@ use super::workload::{GREETING, Workload};
 use super::writer::while_writing;
 use anyhow::ensure;
 
-const KUBECTL: &str = "sudo kubectl --kubeconfig /etc/trireme/admin.conf";
+pub const KUBECTL: &str = "sudo kubectl --kubeconfig /etc/trireme/admin.conf";
 const APPLY: &str = "sudo trireme apply -f cluster.yaml";
 const ADMISSION: &str =
     "servers: {enable-admission-plugins: [DenyServiceExternalIPs]}\nnodes: {max-pods: 60}";
@@ -22,10 +22,7 @@ pub fn declared(inputs: &Inputs, report: &mut Report) -> anyhow::Result<()> {
     let all = &inputs.boot(&network, &["m1", "m2", "m3", "w1", "w2"])?[..];
     inputs.install(all)?;
     let (m1, w2) = (&all[0], &all[4]);
-    let tokens = [
-        m1.query("trireme token generate --server")?,
-        m1.query("trireme token generate")?,
-    ];
+    let tokens = tokens(m1)?;
     all.iter()
         .try_for_each(|machine| describe(machine, "nodes: {max-pods: 50}"))?;
     report.prerequisite("all machines boot at once", || set_up(all, &tokens))?;
@@ -134,14 +131,22 @@ fn return_late(all: &[Machine]) -> anyhow::Result<()> {
     })
 }
 
-fn describe(machine: &Machine, settings: &str) -> anyhow::Result<()> {
+pub fn describe(machine: &Machine, settings: &str) -> anyhow::Result<()> {
     let servers = "[{name: m1, role: server}, {name: m2, role: server}, {name: m3, role: server}]";
     let text = format!("apiVersion: trireme.io/v1\nkind: Cluster\nmachines: {servers}\n{settings}\n");
     machine.run_with_input("cat > cluster.yaml", &text).map(drop)
 }
 
+/// Returns a token for servers, and one for nodes.
+pub fn tokens(machine: &Machine) -> anyhow::Result<[String; 2]> {
+    Ok([
+        machine.query("trireme token generate --server")?,
+        machine.query("trireme token generate")?,
+    ])
+}
+
 /// Runs each machine's command at the same time, as cloud-init would.
-fn set_up(all: &[Machine], [for_servers, for_nodes]: &[String; 2]) -> anyhow::Result<()> {
+pub fn set_up(all: &[Machine], [for_servers, for_nodes]: &[String; 2]) -> anyhow::Result<()> {
     let (for_servers, for_nodes) = (for_servers.trim(), for_nodes.trim());
     for machine in all.iter().rev() {
         let command = match machine.name {

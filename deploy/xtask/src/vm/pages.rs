@@ -159,7 +159,7 @@ impl Reader {
 
     fn type_with_input(&mut self, machine: &Machine, command: &str, input: &str) -> anyhow::Result<String> {
         self.last_output = machine.run_with_input(&self.fill_in(command)?, input)?;
-        if command.contains("trireme init") {
+        if command.contains("trireme init") || command.ends_with("trireme import") {
             self.output_of_init = self.last_output.clone();
         }
         Ok(self.last_output.clone())
@@ -182,7 +182,8 @@ impl Reader {
                 .output_of_init
                 .lines()
                 .filter(|line| line.contains("--token"));
-            let join = joins.find(|line| line.contains("--server") == command.contains("--server"));
+            let is_server = command.contains("--server") || command.contains("import --join");
+            let join = joins.find(|line| line.contains("--server") == is_server);
             join.and_then(|line| line.split_whitespace().last())
         };
         Ok(command.replace("TOKEN", token.context("no token was printed")?))

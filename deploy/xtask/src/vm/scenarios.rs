@@ -1,10 +1,12 @@
 //! The scenarios, each on machines of its own.
 
+use super::bucket::bucket;
 use super::declared::declared;
 use super::faults;
 use super::image::Image;
 use super::inventory::Inventory;
 use super::kind::Kind;
+use super::kubeadm::kubeadm;
 use super::machine::Machine;
 use super::maintenance::maintenance;
 use super::network::{self, BRIDGE, Daemon, Network};
@@ -23,6 +25,8 @@ pub const SCENARIOS: &[(&str, Scenario)] = &[
     ("operations", operations),
     ("maintenance", maintenance),
     ("declared", declared),
+    ("bucket", bucket),
+    ("kubeadm", kubeadm),
     ("faults", faults),
     ("settings", settings),
     ("store", external_store),
