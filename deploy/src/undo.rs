@@ -6,6 +6,7 @@
 //! - Every write is an ordinary request, so RBAC, admission and the audit log apply.
 
 mod aim;
+mod claims;
 mod manifest;
 mod plan;
 mod preview;
@@ -16,16 +17,21 @@ mod writer;
 use crate::history::catalog::Catalog;
 use crate::history::{self, words};
 use crate::subject::{self, Subject};
-use aim::Aim;
-use anyhow::{bail, ensure};
+use aim::{Aim, Point};
+use anyhow::{anyhow, bail, ensure};
 use clap::Args;
 use jiff::Timestamp;
+use plan::Step;
 use std::io::{self, IsTerminal as _, Write as _};
 use std::process::ExitCode;
+use std::time::Duration;
+use trireme_config::api;
 use trireme_host::output::{explain, printable};
 use trireme_machines::cli::Target;
 
 const INCOMPLETE: u8 = 6;
+/// How long the API server may take to serve a CRD.
+const ESTABLISHING: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Args)]
 #[command(
@@ -79,7 +85,9 @@ pub async fn run(options: &Undo) -> anyhow::Result<ExitCode> {
     } else {
         let given = options.namespace.clone().filter(|name| !name.is_empty());
         subject.namespace = given.unwrap_or(default_namespace);
-        subject.resolve(&groups)?;
+        subject
+            .resolve(&groups)
+            .map_err(|error| anyhow!("{error}; if its CRD was deleted, undo that"))?;
         match options.to {
             Some(time) => Aim::of_time(&subject, time)?,
             None => Aim::of_last_change(&client, &subject).await?,
@@ -89,21 +97,67 @@ pub async fn run(options: &Undo) -> anyhow::Result<ExitCode> {
     let catalog = Catalog::of(&groups);
     let plan = survey::plan(&client, &catalog, &aim).await?;
     preview::lines(&plan)?.iter().for_each(|line| println!("{line}"));
-    let outcome = ExitCode::from(if plan.is_complete() { 0 } else { INCOMPLETE });
-    if plan.steps.is_empty() {
+    let was_deleted =
+        matches!(aim.point, Point::Deletion(_)) || plan.steps.iter().any(|step| step.present.is_none());
+    let resources = aim
+        .of_custom_resources()
+        .filter(|_| was_deleted && plan.is_complete());
+    let mut is_complete = plan.is_complete();
+    if resources.is_some() && !plan.steps.is_empty() {
+        println!("Its custom resources get a preview of their own, once it is served again.");
+    }
+    if resources.is_none() || !plan.steps.is_empty() {
+        write(&client, &catalog, &Vec::from_iter(&plan.steps), options).await?;
+    }
+    if let Some(aim) = resources.filter(|_| !options.dry_run || plan.steps.is_empty()) {
+        is_complete = return_resources(&client, &aim, options).await?;
+    }
+    Ok(ExitCode::from(if is_complete { 0 } else { INCOMPLETE }))
+}
+
+/// Brings back the custom resources of a CRD, whose history can be read only while it is served. Returns whether all are back.
+async fn return_resources(client: &kube::Client, aim: &Aim, options: &Undo) -> anyhow::Result<bool> {
+    let served = async || {
+        let catalog = Catalog::of(&subject::groups(client).await?);
+        let is_served = catalog.find(&aim.scope.group, &aim.scope.resource).is_some();
+        Ok(is_served
+            .then_some(catalog)
+            .ok_or_else(|| "the CRD isn't served".to_owned()))
+    };
+    let catalog = api::wait_for(ESTABLISHING, &served).await?;
+    let plans = survey::plans(client, &catalog, aim).await?;
+    for (namespace, plan) in &plans {
+        let lines = preview::lines(plan)?;
+        if !namespace.is_empty() && !lines.is_empty() {
+            println!("In namespace {}:", printable(namespace));
+        }
+        lines.iter().for_each(|line| println!("{line}"));
+    }
+    let steps = Vec::from_iter(plans.iter().flat_map(|(_, plan)| &plan.steps));
+    write(client, &catalog, &steps, options).await?;
+    Ok(plans.iter().all(|(_, plan)| plan.is_complete()))
+}
+
+async fn write(
+    client: &kube::Client,
+    catalog: &Catalog,
+    steps: &[&Step],
+    options: &Undo,
+) -> anyhow::Result<()> {
+    if steps.is_empty() {
         println!("There is nothing to write.");
-        return Ok(outcome);
+        return Ok(());
     }
     if options.dry_run {
         println!("This was a dry run: nothing was written.");
-        return Ok(outcome);
+        return Ok(());
     }
     if !options.yes {
         confirm()?;
     }
     let mut failures = 0;
-    for step in &plan.steps {
-        match writer::write(&client, &catalog, step).await {
+    for step in steps {
+        match writer::write(client, catalog, step).await {
             Ok(done) => println!("{}", printable(&format!("{} {done}", step.label()))),
             Err(error) => {
                 failures += 1;
@@ -122,9 +176,9 @@ pub async fn run(options: &Undo) -> anyhow::Result<ExitCode> {
     ensure!(
         failures == 0,
         "{failures} of {} writes failed; the same command tries them again",
-        plan.steps.len()
+        steps.len()
     );
-    Ok(outcome)
+    Ok(())
 }
 
 fn confirm() -> anyhow::Result<()> {

@@ -3,6 +3,7 @@
 
 mod api;
 mod containers;
+mod durations;
 mod endpoint;
 mod eviction;
 pub mod location;
@@ -13,6 +14,7 @@ mod runtime;
 mod timers;
 
 pub use api::{ApiSettings, BudgetFlags};
+pub use durations::duration;
 use endpoint::saved_endpoint;
 pub use endpoint::{API_PORT, endpoint_host};
 pub use location::Location;
@@ -509,11 +511,11 @@ pub struct AgentPods {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pod_manifest_path: Option<PathBuf>,
     /// Time for pods to stop when the machine shuts down [upstream: 0s]
-    #[arg(long, value_name = "DURATION", default_value = "45s", value_parser = runtime::period)]
+    #[arg(long, value_name = "DURATION", default_value = "45s", value_parser = durations::period)]
     #[serde(serialize_with = "milliseconds")]
     pub shutdown_grace_period: Duration,
     /// Part of that time that is reserved for critical pods, which stop last [upstream: 0s]
-    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = runtime::period)]
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = durations::period)]
     #[serde(serialize_with = "milliseconds")]
     pub shutdown_grace_period_critical_pods: Duration,
 }
@@ -548,13 +550,6 @@ pub struct Balancer {
     /// File to keep that list for the next start
     #[arg(long, value_name = "FILE", requires = "kubeconfig")]
     pub keep: Option<PathBuf>,
-}
-
-/// Parses a positive duration, such as `12s` or `1m30s`.
-pub fn duration(text: &str) -> anyhow::Result<Duration> {
-    let duration = duration::parse_setting(text)?;
-    anyhow::ensure!(duration.is_positive(), "the duration must be longer than zero");
-    Ok(duration.unsigned_abs())
 }
 
 /// Commands for the servers of this machine's cluster.

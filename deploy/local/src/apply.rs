@@ -20,9 +20,14 @@ pub async fn run(options: &Apply) -> anyhow::Result<()> {
     if let Which::Local(name) = &which {
         file = twin::adapt(&file, &Cluster::open(name)?.profile);
     }
-    commands::follow(&access, &file, options.dry_run).await?;
-    match addons {
-        Some(wanted) => declared::apply(&access.client, &wanted, &which, options.dry_run).await,
-        None => Ok(()),
+    let mut differs = commands::follow(&access, &file, options.dry_run).await?;
+    if let Some(wanted) = addons {
+        differs |= declared::apply(&access.client, &wanted, &which, options.dry_run).await?;
     }
+    if !differs {
+        println!("nothing to change");
+    } else if options.dry_run {
+        println!("a dry run changes nothing");
+    }
+    Ok(())
 }

@@ -87,7 +87,7 @@ pub fn list(target: &Target, output: Output) -> anyhow::Result<()> {
 
 fn of_local(cluster: &Cluster) -> anyhow::Result<(Holders, usize)> {
     let mut images = Holders::new();
-    for node in cluster.profile.with_runtime() {
+    for node in cluster.running_nodes("isn't listed") {
         let listed = image::list(&cluster.runtime_socket(node))
             .with_context(|| format!("failed to list the images on node {}", node.name))?;
         for image in listed.into_iter().filter(|image| !image.is_id()) {

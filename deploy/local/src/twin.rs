@@ -71,7 +71,10 @@ pub fn shape(options: &mut Up, file: &ClusterFile) -> anyhow::Result<()> {
 /// Gives a running twin the file's settings.
 pub async fn configure(name: &str, file: &ClusterFile) -> anyhow::Result<()> {
     let cluster = Cluster::open(name)?;
-    trireme_machines::commands::follow(&cluster.access()?, &adapt(file, &cluster.profile), false).await
+    if !trireme_machines::commands::follow(&cluster.access()?, &adapt(file, &cluster.profile), false).await? {
+        println!("nothing to change");
+    }
+    Ok(())
 }
 
 /// Returns the file for a local cluster, and says what it leaves out.

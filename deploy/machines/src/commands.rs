@@ -18,8 +18,8 @@ pub fn save(options: &Save, open: Open) -> Running<'_> {
     Box::pin(crate::backup::save(options, open))
 }
 
-/// Gives a cluster the settings and the release of a cluster file.
-pub fn follow<'a>(access: &'a Access, file: &'a ClusterFile, is_dry_run: bool) -> Running<'a> {
+/// Gives a cluster the settings and the release of a cluster file. Returns whether they differ.
+pub fn follow<'a>(access: &'a Access, file: &'a ClusterFile, is_dry_run: bool) -> Running<'a, bool> {
     Box::pin(crate::convergence::apply::apply(access, file, is_dry_run))
 }
 

@@ -55,7 +55,7 @@ pub async fn load(access: &Access, archive: &[u8]) -> anyhow::Result<Vec<String>
                 rejections.push(format!("node {name}: {}", explain(&error)))
             }
             Err(error) => {
-                println!("{name}: not reached: {}", explain(&error));
+                println!("{name}: not reached: {}", why(&error));
                 missed.push(name);
             }
         }
@@ -117,7 +117,7 @@ pub async fn list(access: &Access) -> anyhow::Result<Inventory> {
             Err(error) => eprintln!(
                 "warning: failed to list the images of {}: {}",
                 node.name_any(),
-                explain(&error)
+                why(&error)
             ),
         }
     }
@@ -159,6 +159,14 @@ pub async fn remove(
         );
     }
     Ok(names)
+}
+
+/// Explains a failed request to an agent. The client's own message would blame an API server.
+fn why(error: &anyhow::Error) -> String {
+    match is_rejection(error) {
+        true => explain(error),
+        false => error.root_cause().to_string(),
+    }
 }
 
 async fn nodes(access: &Access) -> anyhow::Result<Vec<Node>> {

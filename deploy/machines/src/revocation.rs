@@ -15,9 +15,12 @@ use crate::records;
 use anyhow::{Context as _, bail, ensure};
 use apiserver_server::{ClientCertificate, Revocation, RevocationList, Revoked};
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Node;
+use kube::Api;
 use serde_json::json;
 use std::path::Path;
 use support::Env;
+use trireme_config::api;
 use trireme_config::flags::Server;
 use trireme_config::kubeconfig;
 use trireme_config::machine::{Part, config};
@@ -97,10 +100,13 @@ async fn revoke(options: &Revoke) -> anyhow::Result<()> {
     if own::replace_revoked(&server, &list)? {
         println!("this server has a new admin.conf");
     }
-    if user == Some(own::ADMIN) || certificate.is_some_and(|(_, text)| own::is_of_masters(&text)) {
-        println!(
-            "node agents still accept a certificate of system:masters on port 10250; if its key was stolen, run `trireme keys rotate`"
-        );
+    if let Some(name) = &options.selection.node {
+        let nodes = Api::<Node>::all(api::of_server(&Env::production(), &server)?);
+        if let Ok(None) = api::bounded(nodes.get_metadata_opt(name)).await {
+            eprintln!(
+                "warning: the cluster has no node {name}; check the name, unless you have deleted that node"
+            );
+        }
     }
     Ok(())
 }

@@ -241,6 +241,10 @@ pub async fn node_reports(
     let client = client.await?;
     api::wait_for(PATIENCE, || async {
         let condition = api::ready_condition(&client, &agent.name).await;
+        anyhow::ensure!(
+            !condition.as_ref().is_err_and(|error| explain(error).contains("certificate has been revoked")),
+            "the cluster has revoked this node's certificate; run `trireme leave --keep-volumes`, and join with a new token"
+        );
         Ok(condition
             .unwrap_or_else(|error| Err(explain(&error)))
             .and_then(|condition| {

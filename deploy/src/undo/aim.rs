@@ -5,18 +5,20 @@ use crate::history::words;
 use crate::subject::Subject;
 use anyhow::{Context as _, bail, ensure};
 use apiserver_core::history::{ChangeType, Entry};
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use trireme_host::output::printable;
 
 /// The last change is sought among so many, which include those of controllers.
 const MOST_CHANGES: usize = 5000;
 
+#[derive(Clone)]
 pub struct Aim {
     /// Selects the objects. It has no resource if it stands for a namespace with all that is in it.
     pub scope: Query,
     pub point: Point,
 }
 
+#[derive(Clone)]
 pub enum Point {
     /// What is missing returns as it was before this deletion. What exists stays as it is.
     Deletion(Entry),
@@ -24,6 +26,24 @@ pub enum Point {
     Update(Entry),
     /// Everything returns to this time.
     Time(Timestamp),
+}
+
+impl Point {
+    /// Returns the last revision that stays, if a change marks the point.
+    pub fn after(&self) -> Option<i64> {
+        match self {
+            Self::Deletion(entry) | Self::Update(entry) => Some(entry.change.at.revision - 1),
+            Self::Time(_) => None,
+        }
+    }
+
+    /// Returns the first moment that is undone, if a time marks the point.
+    pub fn since(&self) -> Option<Timestamp> {
+        match self {
+            Self::Time(time) => Some(*time + SignedDuration::from_millis(1)),
+            Self::Deletion(_) | Self::Update(_) => None,
+        }
+    }
 }
 
 fn scope(group: &str, resource: &str, namespace: &str, name: &str) -> Query {
@@ -110,6 +130,17 @@ impl Aim {
             format!("no user has changed {subject} since {since}, when this server's history begins")
         })?;
         Self::of_change(last.clone())
+    }
+
+    /// If this concerns one CRD, returns the same aim for its custom resources.
+    pub fn of_custom_resources(&self) -> Option<Self> {
+        let is_definition =
+            self.scope.group == "apiextensions.k8s.io" && self.scope.resource == "customresourcedefinitions";
+        let (plural, group) = self.scope.name.split_once('.').filter(|_| is_definition)?;
+        Some(Self {
+            scope: scope(group, plural, "", ""),
+            point: self.point.clone(),
+        })
     }
 
     pub fn headline(&self) -> String {

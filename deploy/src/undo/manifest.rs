@@ -23,6 +23,14 @@ const CONTROLLER_ANNOTATIONS: [&str; 7] = [
     "volume.kubernetes.io/storage-provisioner",
     "volume.beta.kubernetes.io/storage-provisioner",
 ];
+/// The ConfigMaps and Secrets in `kube-system` to which servers copy their settings, authorities and revocations.
+const OWN_RECORDS: [&str; 5] = [
+    "trireme-authorities",
+    "trireme-nodes",
+    "trireme-revocations",
+    "trireme-settings",
+    "trireme-settings-files",
+];
 /// The labels that hold a Job's UID.
 const JOB_LABELS: [&str; 2] = ["controller-uid", "batch.kubernetes.io/controller-uid"];
 
@@ -57,6 +65,14 @@ pub fn is_derived(object: &Value) -> bool {
         }
         _ => has_controller(object),
     }
+}
+
+/// Whether machines would follow an earlier state of this object, against the cluster's real one.
+pub fn is_own_record(object: &Value) -> bool {
+    let metadata = &object["metadata"];
+    matches!(built_in_kind(object), "ConfigMap" | "Secret")
+        && metadata["namespace"] == "kube-system"
+        && OWN_RECORDS.contains(&text(&metadata["name"]))
 }
 
 /// Whether it is a pod or a Job that has ended.

@@ -1,6 +1,9 @@
 //! Decides what becomes of each object, and in which order they are written.
 
-use super::manifest::{built_in_kind, for_creation, for_update, has_ended, is_derived, is_terminating};
+use super::claims::{self, Successor, Volume};
+use super::manifest::{
+    built_in_kind, for_creation, for_update, has_ended, is_derived, is_own_record, is_terminating,
+};
 use super::revert::{Conflict, revert};
 use crate::history::catalog::Resource;
 use crate::history::difference::remove;
@@ -70,13 +73,6 @@ pub enum Extent {
     Whole,
 }
 
-/// The PersistentVolume of a deleted claim.
-pub enum Volume {
-    Gone,
-    Unreadable,
-    Found(Value),
-}
-
 pub fn label(resource: &Resource, name: &str) -> String {
     format!("{}/{name}", resource.kind.to_lowercase())
 }
@@ -88,42 +84,6 @@ impl Step {
 
     pub fn label(&self) -> String {
         label(&self.resource, self.name())
-    }
-
-    /// Returns the volume of a claim that is created.
-    pub fn volume(&self) -> Option<&str> {
-        let is_claim = self.present.is_none() && built_in_kind(&self.object) == "PersistentVolumeClaim";
-        self.object["spec"]["volumeName"].as_str().filter(|_| is_claim)
-    }
-
-    /// Lets a claim ask for a new volume if it can't have its own. Returns what is lost.
-    pub fn settle_volume(&mut self, volume: &Volume) -> Option<String> {
-        let (claim, name) = (self.label(), self.volume()?.to_owned());
-        let fate = match volume {
-            Volume::Unreadable => {
-                return Some(format!(
-                    "the binding of {claim}: you may not read its volume {name}, so it stays pending until an \
-                     administrator removes the volume's claimRef"
-                ));
-            }
-            Volume::Gone => "is gone",
-            Volume::Found(volume) => {
-                let (holder, spec) = (&volume["spec"]["claimRef"], &volume["spec"]);
-                if holder.is_object() && holder["uid"] != self.earlier["metadata"]["uid"] {
-                    "belongs to another claim now"
-                } else if is_terminating(volume)
-                    || holder.is_object() && spec["persistentVolumeReclaimPolicy"] != "Retain"
-                {
-                    "is being deleted"
-                } else {
-                    return None;
-                }
-            }
-        };
-        remove(&mut self.object, "/spec", "volumeName");
-        Some(format!(
-            "the data of {claim}: its volume {name} {fate}, so the claim asks for a new one"
-        ))
     }
 }
 
@@ -152,7 +112,23 @@ impl Plan {
         if is_terminating(&earlier) {
             return self.kept.push(format!("{label}: it was being deleted already"));
         }
+        if is_own_record(&earlier) {
+            let list = if case.is_named {
+                &mut self.lost
+            } else {
+                &mut self.kept
+            };
+            return list.push(format!(
+                "{label}: the servers maintain it; `trireme apply` changes the cluster's settings"
+            ));
+        }
+        let successor =
+            (case.present.as_ref()).and_then(|present| claims::successor(&label, &earlier, present));
+        if let Some(Successor::Stranger(lost)) = successor {
+            return self.lost.push(lost);
+        }
         let object = match (&case.present, &case.extent) {
+            (Some(present), _) if successor.is_some() => present.clone(),
             (Some(present), _) if is_terminating(present) => {
                 return self.lost.push(format!(
                     "{label}: it is still being deleted; try again when it is gone"
@@ -208,6 +184,18 @@ impl Plan {
             is_confidential: case.is_confidential,
             object,
             earlier,
+        });
+    }
+
+    /// Settles the fate of the claims that had this volume.
+    pub fn settle_volume(&mut self, name: &str, volume: &Volume) {
+        self.steps.retain_mut(|step| {
+            let lost = (step.volume() == Some(name))
+                .then(|| step.settle_volume(volume))
+                .flatten();
+            let is_futile = lost.is_some() && step.only_binds();
+            self.lost.extend(lost);
+            !is_futile
         });
     }
 
@@ -345,6 +333,52 @@ mod tests {
             let step = &mut plan([(claim, None, Extent::Nothing)]).steps[0];
             assert_eq!(step.settle_volume(&volume).is_none(), keeps);
             assert_eq!(step.volume().is_some(), keeps);
+        }
+    }
+
+    #[test]
+    fn a_claim_that_exists_again_is_back_only_with_its_volume() {
+        let claim = |uid: &str, volume: &str, phase: &str| {
+            let mut claim = with(
+                object("PersistentVolumeClaim", "data"),
+                "spec",
+                json!({"volumeName": volume}),
+            );
+            claim["metadata"]["uid"] = json!(uid);
+            with(claim, "status", json!({"phase": phase}))
+        };
+        let retained = || {
+            Volume::Found(
+                json!({"spec": {"persistentVolumeReclaimPolicy": "Retain", "claimRef": {"uid": "1"}}}),
+            )
+        };
+        for (present, volume, binds, is_complete) in [
+            (claim("2", "empty", "Bound"), retained(), false, false),
+            (claim("2", "", "Pending"), retained(), false, false),
+            (claim("2", "v", "Bound"), retained(), false, true),
+            (claim("2", "v", "Pending"), retained(), true, true),
+            (claim("2", "v", "Pending"), Volume::Gone, false, false),
+            (claim("2", "v", "Pending"), Volume::Unreadable, false, false),
+        ] {
+            for extent in [Extent::Nothing, Extent::Whole] {
+                let mut plan = plan([(claim("1", "v", "Bound"), Some(present.clone()), extent)]);
+                plan.settle_volume("v", &volume);
+                assert!(plan.steps.iter().all(Step::only_binds));
+                assert_eq!(
+                    (!plan.steps.is_empty(), plan.is_complete()),
+                    (binds, is_complete),
+                    "{present}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn the_records_of_the_servers_are_left_alone() {
+        for (namespace, steps) in [("kube-system", 0), ("shop", 1)] {
+            let mut map = object("ConfigMap", "trireme-nodes");
+            map["metadata"]["namespace"] = json!(namespace);
+            assert_eq!(plan([(map, None, Extent::Whole)]).steps.len(), steps);
         }
     }
 }

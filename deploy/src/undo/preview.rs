@@ -11,6 +11,10 @@ pub fn lines(plan: &Plan) -> anyhow::Result<Vec<String>> {
             lines.push(format!("  create {}", step.label()));
             continue;
         };
+        if let Some(volume) = step.volume() {
+            lines.push(format!("  bind {} to the volume {volume}", step.label()));
+            continue;
+        }
         lines.push(format!("  update {}", step.label()));
         lines.extend(
             step.overwrites

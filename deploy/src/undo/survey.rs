@@ -1,17 +1,17 @@
 //! Reads what a plan needs: which objects have changed, and their earlier and present states.
 
 use super::aim::{Aim, Point};
+use super::claims::Volume;
 use super::manifest::is_terminating;
-use super::plan::{Case, Extent, Plan, Volume};
+use super::plan::{Case, Extent, Plan, Step};
 use crate::history::catalog::{Catalog, Resource};
 use crate::history::requests::{self, Query};
 use crate::history::words;
 use crate::subject::escaped;
 use anyhow::{Context as _, ensure};
-use apiserver_core::history::{ChangeType, Entry};
-use jiff::SignedDuration;
+use apiserver_core::history::{ChangeType, Entry, Listing};
 use serde_json::Value;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use trireme_config::api;
 
@@ -25,30 +25,7 @@ pub async fn plan(client: &kube::Client, catalog: &Catalog, aim: &Aim) -> anyhow
     if aim.scope.resource.is_empty() {
         await_termination(client, &aim.scope.namespace).await?;
     }
-    let (since, after) = match &aim.point {
-        Point::Deletion(entry) | Point::Update(entry) => (None, Some(entry.change.at.revision - 1)),
-        Point::Time(time) => (Some(*time + SignedDuration::from_millis(1)), None),
-    };
-    let listing = requests::changes(
-        client,
-        &Query {
-            since,
-            after,
-            ..aim.scope.clone()
-        },
-        MOST_CHANGES,
-    )
-    .await?;
-    ensure!(
-        listing.before.is_none(),
-        "there are more than {MOST_CHANGES} changes since then; undo one kind at a time"
-    );
-    ensure!(
-        since.is_none_or(|since| since.as_millisecond() >= listing.oldest.time)
-            && after.is_none_or(|after| after >= listing.oldest.revision),
-        "this server's history reaches back only to {}",
-        words::time(listing.oldest.time + 999)
-    );
+    let (after, listing) = (aim.point.after(), changes(client, aim).await?);
     let mut plan = Plan::default();
     // Without the right to list namespaces, a user can still bring back what is in one.
     let forbidden = Vec::from_iter(
@@ -89,14 +66,52 @@ pub async fn plan(client: &kube::Client, catalog: &Catalog, aim: &Aim) -> anyhow
             Err(error) => return Err(error.context(format!("failed to read the earlier {plural}"))),
         }
     }
-    for step in &mut plan.steps {
-        if let Some(name) = step.volume() {
-            let volume = volume(client, name).await?;
-            plan.lost.extend(step.settle_volume(&volume));
-        }
+    for name in Vec::from_iter(plan.steps.iter().filter_map(Step::volume).map(str::to_owned)) {
+        plan.settle_volume(&name, &volume(client, &name).await?);
     }
     plan.sort();
     Ok(plan)
+}
+
+/// Lists the changes since the point of return, newest first.
+async fn changes(client: &kube::Client, aim: &Aim) -> anyhow::Result<Listing> {
+    let (since, after) = (aim.point.since(), aim.point.after());
+    let query = Query {
+        since,
+        after,
+        ..aim.scope.clone()
+    };
+    let listing = requests::changes(client, &query, MOST_CHANGES).await?;
+    ensure!(
+        listing.before.is_none(),
+        "there are more than {MOST_CHANGES} changes since then; undo one kind at a time"
+    );
+    ensure!(
+        since.is_none_or(|since| since.as_millisecond() >= listing.oldest.time)
+            && after.is_none_or(|after| after >= listing.oldest.revision),
+        "this server's history reaches back only to {}",
+        words::time(listing.oldest.time + 999)
+    );
+    Ok(listing)
+}
+
+/// Plans the return of one resource's objects, with a plan for each namespace.
+pub async fn plans(
+    client: &kube::Client,
+    catalog: &Catalog,
+    aim: &Aim,
+) -> anyhow::Result<Vec<(String, Plan)>> {
+    let listing = changes(client, aim).await?;
+    let mut namespaces =
+        BTreeSet::from_iter(listing.changes.into_iter().map(|entry| entry.subject.namespace));
+    // This plan names what the user may not list.
+    namespaces.extend((!listing.forbidden.is_empty()).then(String::new));
+    let (mut plans, mut aim) = (Vec::new(), aim.clone());
+    for namespace in namespaces {
+        aim.scope.namespace.clone_from(&namespace);
+        plans.push((namespace, plan(client, catalog, &aim).await?));
+    }
+    Ok(plans)
 }
 
 /// Names the objects that existed at the point of return.

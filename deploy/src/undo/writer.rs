@@ -22,6 +22,11 @@ const UPDATE_ATTEMPTS: usize = 10;
 
 /// Returns what was done, and how that differs from the earlier state.
 pub async fn write(client: &kube::Client, catalog: &Catalog, step: &Step) -> anyhow::Result<String> {
+    if step.only_binds() {
+        return rebind(client, step, &step.object)
+            .await
+            .map(|()| "bound".to_owned());
+    }
     let mut object = step.object.clone();
     let mut remarks = Vec::new();
     let owners = |object: &Value| object["metadata"]["ownerReferences"].clone();

@@ -73,4 +73,8 @@ pub fn a_deleted_namespace_serves_again(world: &World) {
     // The fields are their first manager's again.
     world.apply(&OAR.replace('4', "5"), &["--server-side"]);
     assert!(trireme("undo namespace/undo --yes").contains("nothing to write"));
+
+    kubectl("delete crd oars.undo.example.com");
+    println!("{}", trireme("undo crd/oars.undo.example.com --yes"));
+    assert_eq!(kubectl("get oar left -o jsonpath={.spec.length}"), "5");
 }

@@ -88,6 +88,7 @@ fn a_removed_worker_stays_out_and_a_revoked_administrator_gets_a_new_certificate
     is_refused(&worker);
     assert_eq!(server.kubectl("get nodes -o name"), "");
     worker.kill();
+    assert!(worker.refuses(&join).contains("run `trireme leave"));
     worker.trireme("leave");
     worker.start_until_ready(&join);
     assert!(server.kubectl("get nodes -o name").contains(&name));

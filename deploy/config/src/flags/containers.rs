@@ -1,6 +1,7 @@
 //! The kubelet's flags for what all containers get, and for their logs and images.
 
-use super::runtime::{period, period_text};
+use super::durations::period;
+use super::runtime::period_text;
 use crate::machine::absolute;
 use anyhow::{Context as _, ensure};
 use clap::{Args, value_parser};

@@ -1,6 +1,7 @@
 //! The kubelet's flags for evictions.
 
-use super::runtime::{entry, period, period_text};
+use super::durations::period;
+use super::runtime::{entry, period_text};
 use anyhow::{Context as _, ensure};
 use clap::Args;
 use nodeagent_server::{NodeAgentConfig, Signal, Thresholds};

@@ -1,5 +1,6 @@
 //! Flags of the API server for authentication and authorization, with upstream's names.
 
+use super::durations::period;
 use anyhow::{Context as _, bail, ensure};
 use apiserver_server::{
     Anonymous, ApiServer, AuthorizationWebhookConfig, AuthorizerConfig, TokenWebhookConfig,
@@ -67,20 +68,13 @@ pub struct Reviewers {
     pub authorization_webhook_cache_unauthorized_ttl: Option<String>,
 }
 
-/// Parses a cache TTL. Zero is allowed and turns the cache off.
-fn duration(text: &str) -> anyhow::Result<Duration> {
-    let duration = duration::parse_setting(text)?;
-    ensure!(!duration.is_negative(), "the duration must not be negative");
-    Ok(duration.unsigned_abs())
-}
-
 /// Validates a duration and returns its original text, so that configuration files keep the user's spelling.
 fn checked(text: &str) -> anyhow::Result<String> {
-    duration(text).map(|_| text.to_owned())
+    period(text).map(|_| text.to_owned())
 }
 
 fn duration_or(given: Option<&String>, default: Duration) -> anyhow::Result<Duration> {
-    given.map_or(Ok(default), |text| duration(text))
+    given.map_or(Ok(default), |text| period(text))
 }
 
 fn version_or_default(given: Option<&String>) -> String {

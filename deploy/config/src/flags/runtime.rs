@@ -253,13 +253,6 @@ pub(super) fn entry<T: 'static>(
     move |text| parse(&[text.to_owned()]).map(|_| text.to_owned())
 }
 
-/// Parses a duration that may be zero.
-pub(super) fn period(text: &str) -> anyhow::Result<Duration> {
-    let period = duration::parse_setting(text)?;
-    ensure!(!period.is_negative(), "the duration is negative");
-    Ok(period.unsigned_abs())
-}
-
 pub(super) fn period_text<S: Serializer>(
     period: &Option<Duration>,
     serializer: S,

@@ -22,21 +22,26 @@ pub fn parse(names: &[String]) -> anyhow::Result<Wanted> {
 }
 
 /// Installs the wanted add-ons, and disables the others. Their data is kept, and installed add-ons keep their images.
+/// Returns whether the cluster had others. Fails if a wanted one doesn't work.
 pub async fn apply(
     client: &kube::Client,
     wanted: &Wanted,
     which: &Which,
     is_dry_run: bool,
-) -> anyhow::Result<()> {
-    let mut added = Vec::new();
+) -> anyhow::Result<bool> {
+    let (mut added, mut present, mut differs) = (Vec::new(), Vec::new(), false);
     for addon in ADDONS {
         let (installation, name) = (Installation::new(client, addon)?, addon.name);
         if wanted.addons.iter().any(|wanted| wanted.name == name) {
-            if !installation.is_complete().await? {
+            if installation.is_complete().await? {
+                present.push(installation);
+            } else {
+                differs = true;
                 println!("addons: {name} is to be enabled");
                 added.push(installation);
             }
         } else if installation.is_installed().await? {
+            differs = true;
             println!("addons: {name} is to be disabled");
             if !is_dry_run {
                 let notes = installation
@@ -47,10 +52,14 @@ pub async fn apply(
         }
     }
     if is_dry_run {
-        return Ok(());
+        return Ok(differs);
     }
     for installation in &added {
         installation.apply(&Images::default()).await?;
     }
-    wait_for_all(&added, WAIT_SECONDS, which).await
+    for installation in &present {
+        let working = installation.wait(Duration::from_secs(WAIT_SECONDS)).await;
+        working.with_context(|| format!("add-on `{}` doesn't work", installation.addon.name))?;
+    }
+    wait_for_all(&added, WAIT_SECONDS, which).await.map(|()| differs)
 }

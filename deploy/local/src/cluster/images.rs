@@ -12,7 +12,7 @@ use sha2::{Digest as _, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
-use trireme_host::{files, sudo};
+use trireme_host::{files, process, sudo};
 
 /// Opens the started cluster whose images are listed or removed. Unlike loading, that needs the runtimes' sockets.
 pub fn open_for_images(name: &str) -> anyhow::Result<Cluster> {
@@ -32,7 +32,7 @@ pub fn remove_images(
     sudo::require_root()?;
     let _guard = profile::lock(profile)?;
     let cluster = open_for_images(profile)?;
-    let runtimes = cluster.runtimes()?;
+    let runtimes = cluster.runtimes(&cluster.running_nodes("keeps its images"))?;
     let listed = runtimes.iter().flat_map(|(_, listed)| listed);
     let names = choose(&listed.map(|image| image.name.as_str()).collect())?;
     cluster.forget_archives(&names, None, &runtimes)?;
@@ -47,21 +47,35 @@ impl Cluster {
     pub fn load_image(&self, archive: &Bytes) -> anyhow::Result<Vec<String>> {
         let (mut names, contents) = (Vec::new(), Archive::from_bytes(archive.clone())?);
         // Import first, so that an archive that a runtime rejects isn't kept.
-        for machine in self.profile.with_runtime() {
+        let running = self.running_nodes("gets the images when it starts");
+        for machine in &running {
             names = image::import(&self.runtime_socket(machine), &contents)
                 .with_context(|| format!("failed to import the archive on node {}", machine.name))?;
         }
         let file = self.keep(archive)?;
         // Earlier images of the same name go, so that no node imports them again.
         let replaced = image::names_in(&self.kept().join(&file));
-        self.forget_archives(&replaced, Some(file.as_str()), &self.runtimes()?)?;
+        self.forget_archives(&replaced, Some(file.as_str()), &self.runtimes(&running)?)?;
         Ok(names)
     }
 
+    /// Returns the nodes that aren't stopped, and warns of the `consequence` for each other. If all are, returns all.
+    pub fn running_nodes(&self, consequence: &str) -> Vec<&Machine> {
+        let is_stopped = |node: &&Machine| process::inhabitants(&self.profile.namespace_of(node)).is_empty();
+        let (stopped, running): (Vec<_>, Vec<_>) = self.profile.with_runtime().partition(is_stopped);
+        if running.is_empty() {
+            return stopped;
+        }
+        for node in stopped {
+            eprintln!("warning: node {} is stopped, and {consequence}", node.name);
+        }
+        running
+    }
+
     /// Returns the socket of each node's runtime, with its images.
-    fn runtimes(&self) -> anyhow::Result<Vec<(PathBuf, Vec<image::Listed>)>> {
+    fn runtimes(&self, nodes: &[&Machine]) -> anyhow::Result<Vec<(PathBuf, Vec<image::Listed>)>> {
         let mut runtimes = Vec::new();
-        for node in self.profile.with_runtime() {
+        for node in nodes {
             let socket = self.runtime_socket(node);
             let listed = image::list(&socket)
                 .with_context(|| format!("failed to list the images on node {}", node.name))?;

@@ -101,6 +101,17 @@ async fn find(bucket: &Bucket, wanted: Wanted) -> anyhow::Result<Candidate> {
     choose(candidates)
 }
 
+/// Returns the time of the cluster's first backup after `backup` that has another passphrase or other keys.
+fn rekeyed(all: &[Backup], backup: &Backup) -> Option<Timestamp> {
+    let later = all
+        .iter()
+        .filter(|other| other.cluster == backup.cluster && *other > backup);
+    later
+        .filter(|other| other.keys != backup.keys)
+        .map(|other| other.time)
+        .min()
+}
+
 /// Downloads the wanted state, and writes its store to `snapshot`. `spool` is a free name for temporary files.
 ///
 /// # Errors
@@ -122,8 +133,22 @@ pub async fn fetch(
     bucket.download(&backup.name(), &mut sealed).await?;
     sealed.rewind()?;
     let unpacked = Contents::read(sealed, passphrase, &mut &base);
-    let mut contents =
-        unpacked.with_context(|| format!("failed to open {}/{}", bucket.url, backup.name()))?;
+    let rekeyed = rekeyed(&backups(&bucket).await?, &backup);
+    let mut contents = unpacked.with_context(|| {
+        let hint = rekeyed.map(|time| format!(", which may need the passphrase from before {time}"));
+        format!(
+            "failed to open {}/{}{}",
+            bucket.url,
+            backup.name(),
+            hint.unwrap_or_default()
+        )
+    })?;
+    if let Some(time) = rekeyed {
+        eprintln!(
+            "WARNING: the passphrase or the cluster's keys were replaced at {time}. The restored cluster has the former ones, \
+             also for its backups, so replace them again"
+        );
+    }
 
     let (chain, bucket) = (layout::chain(backup.revision, &segments), &bucket);
     let names = chain.iter().map(|segment| backup.changes() + &segment.name());
@@ -195,7 +220,22 @@ fn next_event(events: &mut BufReader<File>) -> std::io::Result<Option<Event>> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Backup, Candidate, Timestamp, choose};
+    use super::{Backup, Candidate, Timestamp, choose, rekeyed};
+
+    #[test]
+    fn only_a_later_change_of_this_clusters_keys_counts() {
+        let all =
+            [(1, 1, 6), (1, 2, 7), (1, 3, 7), (2, 4, 9), (1, 5, 8)].map(|(cluster, revision, keys)| Backup {
+                cluster,
+                revision,
+                time: Timestamp::from_second(revision).expect("a time"),
+                keys,
+            });
+        assert_eq!(
+            (rekeyed(&all, &all[1]), rekeyed(&all, &all[4])),
+            (Some(all[4].time), None)
+        );
+    }
 
     #[test]
     fn a_successor_is_chosen_but_a_copy_is_not() {

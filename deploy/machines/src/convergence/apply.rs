@@ -126,15 +126,16 @@ pub fn read(path: &Path) -> anyhow::Result<ClusterFile> {
     })
 }
 
-/// Gives a cluster the settings and then the release of a file, and waits until its machines run with them.
-pub async fn apply(access: &Access, file: &ClusterFile, is_dry_run: bool) -> anyhow::Result<()> {
+/// Gives a cluster the settings and then the release of a file, and waits until its machines run with them. Returns whether
+/// the file differs from the cluster.
+pub async fn apply(access: &Access, file: &ClusterFile, is_dry_run: bool) -> anyhow::Result<bool> {
     let (server, record) = rollout::open(access)?
         .context("run the command on a server, or on the host of a local cluster with a topology")?;
-    apply_settings(access, &server, &record, file, is_dry_run).await?;
-    match &file.release {
-        Some(release) => super::apply_release::apply(access, &record, release, is_dry_run).await,
-        None => Ok(()),
+    let mut differs = apply_settings(access, &server, &record, file, is_dry_run).await?;
+    if let Some(release) = &file.release {
+        differs |= super::apply_release::apply(access, &record, release, is_dry_run).await?;
     }
+    Ok(differs)
 }
 
 async fn apply_settings(
@@ -143,7 +144,7 @@ async fn apply_settings(
     record: &Record,
     file: &ClusterFile,
     is_dry_run: bool,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<bool> {
     let stored = record.read().await?;
     let stored =
         stored.context("no server of the cluster follows a desired state yet; upgrade the servers first")?;
@@ -162,20 +163,24 @@ async fn apply_settings(
     lines.iter().for_each(|line| println!("{}", printable(line)));
     note_machines(file, &before);
     let changes = !deviating.is_empty() || wanted.servers != state.servers || wanted.nodes != state.nodes;
+    if !changes {
+        println!("the settings are those of revision {}", state.revision);
+    } else if lines
+        .iter()
+        .any(|line| line.starts_with("node") && line.contains("register-with-taints"))
+    {
+        println!(
+            "note: register-with-taints only concerns nodes that join later; use `kubectl taint` for the others"
+        );
+    }
     if is_dry_run {
-        let verdict = if changes || backups_change {
-            "a dry run changes nothing"
-        } else {
-            "nothing to change"
-        };
-        println!("{verdict}: the cluster has revision {}", state.revision);
-        return Ok(());
+        return Ok(changes || backups_change);
     }
     let absent = absent(access, &before, &nodes).await;
     if !changes {
-        let what = if backups_change { "nothing else" } else { "nothing" };
-        println!("{what} to change: the cluster has revision {}", state.revision);
-        return wait(access, record, state, &absent).await;
+        return wait(access, record, state, &absent)
+            .await
+            .map(|()| backups_change);
     }
     if changes_virtual_ip(&wanted, state) {
         trireme_roles::virtual_ip::check(settings::server_with(&file.servers)?.virtual_ip)?;
@@ -186,7 +191,7 @@ async fn apply_settings(
     let steps = Steps::begin(&format!("rolling out revision {}:", next.revision));
     wait(access, record, &next, &absent).await?;
     steps.finish(&format!("the cluster runs with revision {}", next.revision));
-    Ok(())
+    Ok(true)
 }
 
 fn changes_virtual_ip(wanted: &Wanted, state: &State) -> bool {

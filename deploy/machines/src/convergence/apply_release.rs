@@ -14,12 +14,13 @@ use trireme_host::output::{explain, printable};
 use trireme_host::steps::{Steps, Waiting};
 
 /// Orders a release unless the cluster has it, and waits for the machines. After a failure, it orders the release anew.
+/// Returns whether a machine lacked it.
 pub(super) async fn apply(
     access: &Access,
     record: &Record,
     release: &WantedRelease,
     is_dry_run: bool,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<bool> {
     let former = record.notes.read::<Order>(ORDER).await?.map(|note| note.content);
     let mut order = Order {
         number: (access.env.clock.now().as_millisecond())
@@ -31,7 +32,7 @@ pub(super) async fn apply(
         let machines = standings(access, record, &former).await?;
         if machines.iter().all(Standing::is_upgraded) {
             println!("nothing to upgrade: the machines have the file's release");
-            return Ok(());
+            return Ok(false);
         }
         if machines
             .iter()
@@ -45,7 +46,7 @@ pub(super) async fn apply(
         release.sha256
     );
     if is_dry_run {
-        return Ok(());
+        return Ok(true);
     }
     if is_new {
         record.notes.write(ORDER, &order).await?;
@@ -72,7 +73,7 @@ pub(super) async fn apply(
         waiting.because(&printable(&reason)).await?;
     }
     steps.finish("the machines run the file's release");
-    Ok(())
+    Ok(true)
 }
 
 /// Returns the first machine on which the release itself has failed, and why. The machines that this has stopped may

@@ -2,9 +2,9 @@ use super::apply::{Wanted, pending, verdict};
 use super::server::Plan;
 use crate::desired::files::{Contents, settings_of};
 use crate::desired::local::{Applied, Edit, Local, Memory};
-use crate::desired::rollout::{Part as Role, Progress, Rollout};
+use crate::desired::rollout::{Part as Role, Progress, Rollout, failed_upgrade};
 use crate::desired::settings::Settings;
-use crate::desired::state::{Failure, Report, Reporter, State};
+use crate::desired::state::{Failure, Outcome, Report, Reporter, State};
 use std::collections::BTreeSet;
 use std::fs::{read_to_string, write};
 use std::path::Path;
@@ -232,6 +232,7 @@ fn apply_waits_only_for_machines_that_can_still_follow() {
     let mut rollout = Rollout {
         revision: 2,
         undone: None,
+        failed_upgrade: None,
         machines: vec![
             machine("m1", Role::Server, 1, None),
             machine("w1", Role::Node, 1, None),
@@ -246,4 +247,25 @@ fn apply_waits_only_for_machines_that_can_still_follow() {
         .push(machine("w2", Role::Node, 1, Some(failure(2))));
     assert!(pending(&rollout, &absent).is_none());
     assert!(verdict(&rollout, 2).is_err() && rollout.problem().is_some());
+}
+
+#[test]
+fn the_status_names_only_a_failure_of_the_newest_upgrade() {
+    let outcome = |machine: &str, order, failure: Option<&str>| {
+        let (failure, stopped_by) = (failure.map(str::to_owned), None);
+        (
+            machine.to_owned(),
+            Outcome {
+                order,
+                failure,
+                stopped_by,
+            },
+        )
+    };
+    let failed = || outcome("w1", 1000, Some("no space"));
+    assert_eq!(
+        failed_upgrade(vec![outcome("m1", 1000, None), failed()]).unwrap(),
+        "the upgrade of 1970-01-01T00:00:01Z has failed on w1: no space"
+    );
+    assert_eq!(failed_upgrade(vec![outcome("m1", 2000, None), failed()]), None);
 }

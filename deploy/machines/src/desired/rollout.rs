@@ -1,11 +1,13 @@
 //! How far the machines have come with the desired state, for `trireme status` and `trireme apply`.
 
 use super::record::Record;
-use super::state::{Failure, Report, State, report_of};
+use super::state::{Failure, Outcome, Report, State, report_of};
 use crate::access::Access;
 use crate::diagnosis::failure;
+use crate::records::UPGRADES;
 use anyhow::Context as _;
 use diagnosis_core::{Problem, Severity};
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt as _;
 use serde::Serialize;
@@ -24,6 +26,9 @@ pub struct Rollout {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) undone: Option<Failure>,
     pub(crate) machines: Vec<Progress>,
+    /// Where and why the last upgrade by `trireme apply` has failed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) failed_upgrade: Option<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -74,10 +79,18 @@ impl Rollout {
         let Some((_, record)) = open(access)? else {
             return Ok(None);
         };
-        match record.read().await? {
-            Some(stored) => Self::of(&record, &stored.state, nodes).await.map(Some),
-            None => Ok(None),
-        }
+        let Some(stored) = record.read().await? else {
+            return Ok(None);
+        };
+        let of_servers = record.notes.below::<Outcome>(UPGRADES).await?;
+        let of_servers = of_servers.into_iter().map(|note| (note.key, note.content));
+        let of_nodes = nodes
+            .iter()
+            .filter_map(|node| Some((node.name_any(), report_of(node)?.upgrade?)));
+        Ok(Some(Self {
+            failed_upgrade: failed_upgrade(of_servers.chain(of_nodes).collect()),
+            ..Self::of(&record, &stored.state, nodes).await?
+        }))
     }
 
     pub(crate) async fn of(record: &Record, state: &State, nodes: &[Node]) -> anyhow::Result<Self> {
@@ -97,6 +110,7 @@ impl Rollout {
             revision: state.revision,
             undone: state.undone.clone(),
             machines: servers.chain(nodes).collect(),
+            failed_upgrade: None,
         })
     }
 
@@ -104,6 +118,7 @@ impl Rollout {
     pub fn lines(&self) -> Vec<String> {
         let mut lines = vec![format!("settings: revision {}", self.revision)];
         lines.extend(self.undone.iter().map(|failure| format!("  {}", undone(failure))));
+        lines.extend(self.failed_upgrade.iter().map(|failure| format!("  {failure}")));
         let mut machines = Vec::from_iter(&self.machines);
         machines.sort_by_key(|machine| (machine.part, !machine.deviates()));
         let shown = machines
@@ -145,6 +160,20 @@ impl Rollout {
             ..failure("settings", cause, evidence.collect(), remedy)
         })
     }
+}
+
+/// Describes the failure of the newest order, from the machines' last outcomes.
+pub(crate) fn failed_upgrade(mut outcomes: Vec<(String, Outcome)>) -> Option<String> {
+    let newest = outcomes.iter().map(|(_, outcome)| outcome.order).max()?;
+    outcomes.retain(|(_, outcome)| outcome.order == newest && outcome.failure.is_some());
+    let (machine, outcome) = outcomes
+        .into_iter()
+        .min_by_key(|(_, outcome)| outcome.stopped_by.is_some())?;
+    let time = Timestamp::from_second(newest / 1000).ok()?;
+    Some(format!(
+        "the upgrade of {time} has failed on {machine}: {}",
+        outcome.failure?
+    ))
 }
 
 pub(crate) fn undone(failure: &Failure) -> String {

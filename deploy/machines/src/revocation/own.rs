@@ -15,7 +15,6 @@ use trireme_config::pki::{Holder, Pki};
 use trireme_config::store::Notes;
 use trireme_host::files;
 
-pub(super) const ADMIN: &str = "kubernetes-admin";
 /// The clients of the API in a server, apart from the administrator.
 const COMPONENTS: [Holder; 3] = [
     Holder::ControllerManager,
@@ -32,15 +31,6 @@ fn identity(text: &str) -> Option<PeerIdentity> {
 pub(super) fn parse(text: &str) -> anyhow::Result<ClientCertificate> {
     let identity = identity(text).context("failed to read a certificate with a common name")?;
     Ok((&identity).into())
-}
-
-pub(super) fn is_of_masters(text: &str) -> bool {
-    identity(text).is_some_and(|identity| {
-        identity
-            .organizations
-            .iter()
-            .any(|group| group == "system:masters")
-    })
 }
 
 fn certificate_of(pki: &Pki, holder: Holder) -> anyhow::Result<ClientCertificate> {
@@ -140,6 +130,8 @@ mod tests {
     use apiserver_server::Revocation;
     use support::Random;
     use trireme_config::saved::server_of;
+
+    const ADMIN: &str = "kubernetes-admin";
 
     #[test]
     fn components_are_protected_and_a_revoked_administrator_is_replaced() {

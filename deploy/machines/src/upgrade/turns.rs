@@ -200,7 +200,7 @@ impl Board {
                 }
             }
         };
-        ensure!(written, "another machine took its turn to upgrade first");
+        ensure!(written, "another machine has just taken the turn");
         Ok(())
     }
 }

@@ -95,6 +95,8 @@ pub fn a_node_stops_and_starts(world: &World) {
     };
     world.trireme(&["node", "stop", "m02"]);
     assert_eq!(running(), [true, false, true]);
+    let listed = world.trireme(&["image", "list"]);
+    assert_eq!(listed.matches("trireme/hello:1\n").count(), 2, "{listed}");
     world.trireme(&["node", "start", "m02"]);
     assert_eq!(running(), [true; 3]);
     assert_eq!(read(world, "2", "/var/lib/cni/copy"), "new");

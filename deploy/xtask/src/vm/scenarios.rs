@@ -400,7 +400,10 @@ fn upgrade(inputs: &Inputs, report: &mut Report) -> anyhow::Result<()> {
         ensure!(containers()? == running, "containers were restarted");
         wait_for_health(&machines[0])
     });
-    leave(report, &machines, &before, &workload);
+    // An earlier release has left no record that the CAs are Trireme's, so `leave` keeps a copy for the user to delete.
+    let delete_copy =
+        "test ! -e /etc/trireme || sudo sh -ec 'rm -r /etc/trireme/replaced-*; rmdir /etc/trireme'";
+    leave_then(report, &machines, &before, &workload, delete_copy);
     Ok(())
 }
 
@@ -417,15 +420,28 @@ fn delete_cluster(machine: &Machine, before: &Inventory) -> anyhow::Result<()> {
 
 /// Removes the machines from the last to the first, as the page about operations describes it.
 fn leave(report: &mut Report, machines: &[Machine], before: &[Inventory], workload: &Workload) {
+    leave_then(report, machines, before, workload, "true");
+}
+
+/// Like [`leave`], and runs the command `then` on each machine before it is inspected.
+fn leave_then(
+    report: &mut Report,
+    machines: &[Machine],
+    before: &[Inventory],
+    workload: &Workload,
+    then: &str,
+) {
     for (index, (machine, before)) in machines.iter().zip(before).enumerate().rev() {
         let name = machine.name;
         report.step(&format!("{name} leaves"), || {
             if index == 0 {
-                return delete_cluster(machine, before);
+                machine.run("sudo trireme leave --delete-cluster")?;
+            } else {
+                workload.kubectl(&format!("drain {name} --ignore-daemonsets"))?;
+                machine.run("sudo trireme leave")?;
+                workload.kubectl(&format!("delete node {name} --ignore-not-found"))?;
             }
-            workload.kubectl(&format!("drain {name} --ignore-daemonsets"))?;
-            machine.run("sudo trireme leave")?;
-            workload.kubectl(&format!("delete node {name} --ignore-not-found"))?;
+            machine.query(then)?;
             before.expect_nothing_new(machine)
         });
     }

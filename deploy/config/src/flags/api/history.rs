@@ -1,12 +1,12 @@
 //! Flags of the API server for the history that the console shows.
 
+use crate::flags::durations::period;
 use anyhow::{Context as _, ensure};
 use apiserver_server::{ApiServer, HistorySettings, Retention};
 use clap::Args;
 use quantity::Quantity;
 use serde::Serialize;
 use std::path::PathBuf;
-use std::time::Duration;
 
 const AGE: &str = "24h";
 const SIZE: &str = "1Gi";
@@ -16,7 +16,7 @@ const SIZE: &str = "1Gi";
 #[serde(rename_all = "kebab-case")]
 pub struct HistoryFlags {
     /// How far back the console can show the past; 0 turns the history off [default: 24h]
-    #[arg(long, value_name = "DURATION", value_parser = |text: &str| age(text).map(|_| text.to_owned()))]
+    #[arg(long, value_name = "DURATION", value_parser = |text: &str| period(text).map(|_| text.to_owned()))]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub history_retention: Option<String>,
     /// Disk space for the history on each server; 0 turns the history off [default: 1Gi]
@@ -39,7 +39,7 @@ impl HistoryFlags {
 
     fn settings(&self) -> anyhow::Result<Option<HistorySettings>> {
         let retention = Retention {
-            age: age(self.history_retention.as_deref().unwrap_or(AGE))?,
+            age: period(self.history_retention.as_deref().unwrap_or(AGE))?,
             bytes: size(self.history_max_size.as_deref().unwrap_or(SIZE))?,
         };
         let is_wanted =
@@ -53,12 +53,6 @@ impl HistoryFlags {
     }
 }
 
-fn age(text: &str) -> anyhow::Result<Duration> {
-    let age = duration::parse_setting(text)?;
-    ensure!(!age.is_negative(), "the duration must not be negative");
-    Ok(age.unsigned_abs())
-}
-
 fn size(text: &str) -> anyhow::Result<u64> {
     let bytes = text.parse::<Quantity>().ok().map(|size| size.value());
     let bytes = bytes.and_then(|bytes| u64::try_from(bytes).ok());
@@ -69,7 +63,8 @@ fn size(text: &str) -> anyhow::Result<u64> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Duration, HistoryFlags, age, size};
+    use super::{HistoryFlags, period, size};
+    use std::time::Duration;
 
     #[test]
     fn the_default_is_a_day_within_a_gibibyte_if_there_is_a_directory() {
@@ -87,7 +82,10 @@ mod tests {
 
     #[test]
     fn zero_is_a_setting_and_a_size_without_its_unit_is_not() {
-        assert_eq!((age("0").ok(), size("0").ok()), (Some(Duration::ZERO), Some(0)));
+        assert_eq!(
+            (period("0").ok(), size("0").ok()),
+            (Some(Duration::ZERO), Some(0))
+        );
         for text in ["500", "500m", "-1Gi", "much"] {
             assert!(size(text).is_err(), "{text}");
         }
