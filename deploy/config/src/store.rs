@@ -22,10 +22,19 @@ use tokio::time::timeout;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
+/// The record of which server may restart or upgrade now.
+pub const TURN: &str = "/registry/trireme/upgrade";
+/// The release that `trireme apply` has ordered.
+pub const ORDER: &str = "/registry/trireme/release";
+/// Below this prefix, each server notes how it has carried out that order.
+pub const UPGRADES: &str = "/registry/trireme/upgrades/";
+
 /// Timeout for one request to one member.
 const ANSWER: Duration = Duration::from_secs(5);
 /// Page size for listing keys. A key may have a few hundred bytes, and a response is limited to a few MiB.
 const PAGE: i64 = 2000;
+/// Page size for reading values, each of which may have more than a MiB.
+const PAGE_OF_VALUES: i64 = 100;
 
 /// A record and the revision at which it was written.
 pub struct Note<T> {
@@ -33,6 +42,8 @@ pub struct Note<T> {
     pub content: T,
     pub revision: i64,
 }
+
+type Visitor<'a> = &'a mut (dyn FnMut(&str, &Bytes) + Send);
 
 pub struct Notes {
     /// Clients of the store members, with their addresses.
@@ -179,30 +190,40 @@ impl Notes {
     /// Fails if no member responds, or there is no quorum.
     pub fn keys<'a>(&'a self, prefix: &'a str) -> BoxFuture<'a, anyhow::Result<Vec<String>>> {
         Box::pin(async move {
-            let (mut keys, mut start) = (Vec::new(), prefix.as_bytes().to_vec());
-            loop {
-                let page = self.ask(|mut client| {
-                    let request = RangeRequest {
-                        key: start.clone().into(),
-                        range_end: after(prefix).into(),
-                        limit: PAGE,
-                        keys_only: true,
-                        ..RangeRequest::default()
-                    };
-                    async move { client.range(request).await }
-                });
-                let page = page.await?;
-                let Some(last) = page.kvs.last() else {
-                    return Ok(keys);
-                };
-                start = [&last.key[..], &[0]].concat();
-                let names = page.kvs.iter().map(|kv| String::from_utf8_lossy(&kv.key));
-                keys.extend(names.map(|name| name.into_owned()));
-                if !page.more {
-                    return Ok(keys);
-                }
-            }
+            let mut keys = Vec::new();
+            self.scan(prefix, true, &mut |key, _| keys.push(key.to_owned()))
+                .await?;
+            Ok(keys)
         })
+    }
+
+    /// Like [`Notes::keys`], but passes each key with its raw value to `visit`.
+    pub fn visit<'a>(&'a self, prefix: &'a str, visit: Visitor<'a>) -> BoxFuture<'a, anyhow::Result<()>> {
+        Box::pin(self.scan(prefix, false, visit))
+    }
+
+    async fn scan(&self, prefix: &str, keys_only: bool, visit: Visitor<'_>) -> anyhow::Result<()> {
+        let mut start = prefix.as_bytes().to_vec();
+        loop {
+            let page = self.ask(|client| {
+                let request = RangeRequest {
+                    key: start.clone().into(),
+                    range_end: after(prefix).into(),
+                    limit: if keys_only { PAGE } else { PAGE_OF_VALUES },
+                    keys_only,
+                    ..RangeRequest::default()
+                };
+                async move { client.max_decoding_message_size(usize::MAX).range(request).await }
+            });
+            let page = page.await?;
+            for kv in &page.kvs {
+                visit(&String::from_utf8_lossy(&kv.key), &kv.value);
+            }
+            match page.kvs.last().filter(|_| page.more) {
+                Some(last) => start = [&last.key[..], &[0]].concat(),
+                None => return Ok(()),
+            }
+        }
     }
 
     /// Reads the raw value of a key with a linearizable read.

@@ -10,6 +10,7 @@
 
 pub mod apply;
 mod apply_release;
+mod encryption;
 pub mod node;
 pub mod release;
 pub mod server;

@@ -6,14 +6,12 @@ use support::Env;
 use tokio::time::sleep;
 use trireme_config::flags::Server;
 use trireme_config::members::{self, KnownMember};
-use trireme_config::store::Notes;
+use trireme_config::store::{Notes, UPGRADES};
 
 /// The key that an API server writes to claim a store. Machine records are written only once this key exists.
 const TAKEN: &str = "/registry/trireme/store";
 /// The prefix of the servers' reports on their settings. An address follows it.
 pub const REPORTS: &str = "/registry/trireme/reports/";
-/// The prefix of the machines' outcomes of the last order to upgrade.
-pub const UPGRADES: &str = "/registry/trireme/upgrades/";
 const RETRY: Duration = Duration::from_millis(500);
 /// Interval between checks of this machine's record. The record must be rewritten after the store migrates to dedicated
 /// machines, and after a restore deletes it.

@@ -7,7 +7,7 @@ use apiserver_server::store_health::MACHINES;
 use controllers::NODE_RESTORED;
 use jiff::Timestamp;
 use serde_json::{Value, json};
-use trireme_config::store::Notes;
+use trireme_config::store::{Notes, ORDER, TURN, UPGRADES};
 
 /// Key prefix of the API servers' endpoint leases.
 const API_SERVERS: &str = "/registry/masterleases";
@@ -22,6 +22,10 @@ const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
 pub async fn forget(store: &Notes, codec: &Codec, now: Timestamp) -> anyhow::Result<()> {
     store.remove(API_SERVERS, true).await?;
     store.remove(MACHINES.trim_end_matches('/'), true).await?;
+    // The backup may have been taken during a rollout, perhaps the very one that is being taken back.
+    for key in [TURN, ORDER, UPGRADES.trim_end_matches('/')] {
+        store.remove(key, true).await?;
+    }
     for key in store.keys(NODES).await? {
         let Some(stored) = store.bytes(&key).await? else {
             continue;

@@ -150,6 +150,14 @@ async fn apply_settings(
         stored.context("no server of the cluster follows a desired state yet; upgrade the servers first")?;
     let state = &stored.state;
     let wanted = Wanted::new(file, state, &server.keys.pki)?;
+    super::encryption::check(
+        record,
+        &server.keys.pki,
+        &state.servers,
+        &wanted.servers,
+        &wanted.contents,
+    )
+    .await?;
     let backups_change = backup::declared::apply(access, file, is_dry_run).await?;
     let nodes = nodes(access).await?;
     let before = Rollout::of(record, state, &nodes).await?;

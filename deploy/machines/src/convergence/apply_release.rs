@@ -1,7 +1,7 @@
 //! The part of `trireme apply` that upgrades all machines.
 
 use super::apply::nodes;
-use super::release::{ORDER, Order, Standing};
+use super::release::{Order, Standing};
 use crate::access::Access;
 use crate::desired::record::Record;
 use crate::desired::state::report_of;
@@ -10,6 +10,7 @@ use anyhow::bail;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt as _;
 use trireme_config::config_file::cluster::WantedRelease;
+use trireme_config::store::ORDER;
 use trireme_host::output::{explain, printable};
 use trireme_host::steps::{Steps, Waiting};
 

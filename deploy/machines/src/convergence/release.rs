@@ -7,7 +7,7 @@
 
 use crate::cli::LOCAL_CLUSTER;
 use crate::desired::state::Outcome;
-use crate::records::{self, UPGRADES};
+use crate::records;
 use crate::upgrade::download;
 use crate::upgrade::machine::FailedElsewhere;
 use crate::upgrade::release::{Release, digest};
@@ -24,11 +24,10 @@ use tokio::time::sleep;
 use trireme_config::config_file::cluster::WantedRelease;
 use trireme_config::flags::Server;
 use trireme_config::machine::{Part, config};
-use trireme_config::store::Notes;
+use trireme_config::store::{Notes, ORDER, UPGRADES};
 use trireme_host::output::explain;
 use trireme_host::{command, files};
 
-pub(super) const ORDER: &str = "/registry/trireme/release";
 /// The file beside the keys that has this machine's last [`Outcome`]. A running upgrade locks it.
 const OUTCOME: &str = "upgrade.json";
 /// The transient systemd unit of an upgrade.

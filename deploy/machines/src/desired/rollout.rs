@@ -4,7 +4,6 @@ use super::record::Record;
 use super::state::{Failure, Outcome, Report, State, report_of};
 use crate::access::Access;
 use crate::diagnosis::failure;
-use crate::records::UPGRADES;
 use anyhow::Context as _;
 use diagnosis_core::{Problem, Severity};
 use jiff::Timestamp;
@@ -13,6 +12,7 @@ use kube::ResourceExt as _;
 use serde::Serialize;
 use trireme_config::flags::{Keys, Server};
 use trireme_config::simulated_nodes::is_simulated;
+use trireme_config::store::UPGRADES;
 
 /// How many nodes `status` lists. Those that deviate come first.
 const MOST_NODES: usize = 10;

@@ -52,7 +52,9 @@ impl<'a> Turn<'a> {
         );
         match self.board.take(&self.attempt).await? {
             Permission::Go => {}
-            Permission::Wait(machine) | Permission::Stop(machine) => bail!("{machine} has the turn"),
+            Permission::Wait(machine) | Permission::Stop(machine) => {
+                bail!("{machine} has the turn, which expires after 15 minutes")
+            }
         }
         let address = self.server.address.to_string();
         let overview = overview(self.env, self.server).await;
@@ -91,7 +93,7 @@ impl Canary {
     pub async fn take(&self) -> anyhow::Result<()> {
         match self.board.take(&self.attempt).await? {
             Permission::Go => Ok(()),
-            Permission::Wait(node) => bail!("{node} has the turn"),
+            Permission::Wait(node) => bail!("{node} has the turn, which expires after 15 minutes"),
             Permission::Stop(node) => bail!("the settings have failed on {node}"),
         }
     }

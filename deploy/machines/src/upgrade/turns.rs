@@ -12,10 +12,8 @@ use kube::api::{Api, Patch, PatchParams};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use trireme_config::api::{bounded, is_status};
-use trireme_config::store::Notes;
+use trireme_config::store::{Notes, TURN};
 
-/// Store key of the servers' record.
-const KEY: &str = "/registry/trireme/upgrade";
 /// Name of the nodes' ConfigMap, and of its Role and RoleBinding.
 const NAME: &str = "trireme-upgrade";
 const RECORD: &str = "record";
@@ -167,7 +165,7 @@ impl Board {
     /// Reads the current record, and its version for a later compare-and-swap.
     async fn read(&self) -> anyhow::Result<Option<(Record, String)>> {
         let (text, version) = match self {
-            Self::Servers(notes) => match notes.bytes(KEY).await? {
+            Self::Servers(notes) => match notes.bytes(TURN).await? {
                 Some(note) => (Some(note.content.to_vec()), note.revision.to_string()),
                 None => (None, 0.to_string()),
             },
@@ -190,7 +188,7 @@ impl Board {
 
     async fn replace(&self, version: &str, record: &Record) -> anyhow::Result<()> {
         let written = match self {
-            Self::Servers(notes) => notes.replace(KEY, version.parse()?, record).await?,
+            Self::Servers(notes) => notes.replace(TURN, version.parse()?, record).await?,
             Self::Nodes(client) => {
                 let data = json!({RECORD: serde_json::to_string(record)?});
                 let patch = Patch::Merge(json!({"metadata": {"resourceVersion": version}, "data": data}));
