@@ -175,7 +175,7 @@ async fn write(
     }
     ensure!(
         failures == 0,
-        "{failures} of {} writes failed; the same command tries them again",
+        "{failures} of {} writes failed; once their cause is gone, the same command tries them again",
         steps.len()
     );
     Ok(())

@@ -18,6 +18,7 @@ pub use durations::duration;
 use endpoint::saved_endpoint;
 pub use endpoint::{API_PORT, endpoint_host};
 pub use location::Location;
+pub use nodeagent_server::node_taints;
 pub use protection::Protection;
 pub(crate) use protection::encryption_providers;
 pub use ranges::{LARGE_POD_CIDR, Ranges};

@@ -8,8 +8,13 @@ use crate::cli::minikube::Driver;
 use crate::cluster::Cluster;
 use crate::profile::{self, Profile, Topology, regions};
 use anyhow::{Context as _, ensure};
+use k8s_openapi::api::core::v1::Node;
+use kube::ResourceExt as _;
+use kube::api::{Api, PostParams};
 use std::collections::BTreeSet;
+use trireme_config::api::{bounded, is_status, patiently};
 use trireme_config::config_file::cluster::{ClusterFile, Flags, ListedMachine, Role, values};
+use trireme_config::flags::node_taints;
 
 /// The keys that a twin leaves out.
 const OF_THE_ORIGINAL: &str = "endpoint virtual-ip pod-cidr service-cidr cni cluster-domain cluster-dns store store-ca \
@@ -71,10 +76,54 @@ pub fn shape(options: &mut Up, file: &ClusterFile) -> anyhow::Result<()> {
 /// Gives a running twin the file's settings.
 pub async fn configure(name: &str, file: &ClusterFile) -> anyhow::Result<()> {
     let cluster = Cluster::open(name)?;
-    if !trireme_machines::commands::follow(&cluster.access()?, &adapt(file, &cluster.profile), false).await? {
+    let (access, twin) = (cluster.access()?, adapt(file, &cluster.profile));
+    if !trireme_machines::commands::follow(&access, &twin, false).await? {
         println!("nothing to change");
     }
+    for machine in cluster.profile.with_runtime() {
+        let listed = twin.machines.iter().find(|listed| listed.name == machine.name);
+        let mut flags = twin.nodes.clone();
+        flags.extend(listed.map(|listed| listed.flags.clone()).unwrap_or_default());
+        register(&access.client, &machine.name, &flags).await?;
+    }
     Ok(())
+}
+
+/// Gives a Node what a real machine sets when it registers. A twin's nodes have registered before they get the settings.
+async fn register(client: &kube::Client, name: &str, flags: &Flags) -> anyhow::Result<()> {
+    let taints = values(flags, "register-with-taints").flat_map(|taints| taints.split(','));
+    let taints = node_taints(&Vec::from_iter(taints)).context("register-with-taints")?;
+    let nodes: Api<Node> = Api::all(client.clone());
+    loop {
+        let present = patiently(|| nodes.get(name)).await?;
+        let mut node = present.clone();
+        for key in ["region", "zone"] {
+            for value in values(flags, key) {
+                let label = node.labels_mut().entry(format!("topology.kubernetes.io/{key}"));
+                label.or_insert_with(|| value.to_owned());
+            }
+        }
+        for taint in &taints {
+            let own = node.spec.get_or_insert_default().taints.get_or_insert_default();
+            if own
+                .iter()
+                .all(|own| (&own.key, &own.effect) != (&taint.key, &taint.effect))
+            {
+                own.push(taint.clone());
+            }
+        }
+        if node == present {
+            return Ok(());
+        }
+        match bounded(nodes.replace(name, &PostParams::default(), &node)).await {
+            Err(error) if is_status(&error, 409) => {}
+            written => {
+                return written
+                    .map(drop)
+                    .with_context(|| format!("failed to change node {name}"));
+            }
+        }
+    }
 }
 
 /// Returns the file for a local cluster, and says what it leaves out.

@@ -147,7 +147,12 @@ impl Plan {
             (None, _) => for_creation(&earlier),
             (Some(present), Extent::Nothing) => {
                 if without_uids(for_update(present)) != without_uids(for_update(&earlier)) {
-                    self.kept.push(format!(
+                    let list = if case.is_named {
+                        &mut self.lost
+                    } else {
+                        &mut self.kept
+                    };
+                    list.push(format!(
                         "{label}: it exists again, and differs; --to would overwrite it"
                     ));
                 }

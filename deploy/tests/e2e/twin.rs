@@ -7,7 +7,7 @@ apiVersion: trireme.io/v1
 kind: Cluster
 servers: {virtual-ip: 192.0.2.9, default-not-ready-toleration-seconds: 77}
 machines:
-- {name: m1, role: server, address: 192.0.2.1, max-pods: 40}
+- {name: m1, role: server, address: 192.0.2.1, max-pods: 40, zone: a, register-with-taints: [db=yes:PreferNoSchedule]}
 release: {from: /absent, sha256: '0000000000000000000000000000000000000000000000000000000000000000'}
 ";
 
@@ -20,6 +20,8 @@ fn a_twin_has_the_settings_of_the_file_and_none_of_its_addresses() {
     world.kubectl_until(&["get", "nodes", "-o", "jsonpath={..capacity.pods}"], |pods| {
         pods == "40"
     });
+    let registered = r#"jsonpath={..labels.topology\.kubernetes\.io/zone} {..taints[?(@.key=="db")].value}"#;
+    assert_eq!(world.kubectl(&["get", "nodes", "-o", registered]), "a yes");
     let run = [
         "run",
         "p",

@@ -1,11 +1,12 @@
 //! A cluster from one file: its machines boot together, and follow the changes of that file.
 
-use crate::founding::{lan, status_says};
+use crate::founding::{init, lan, status_says};
 use std::fs::{read_to_string, write};
 use std::sync::atomic::{AtomicBool, Ordering};
 use test_machines::Machine;
 
 const FILE: &str = "/var/backups/cluster.yaml";
+const KEYS: &str = "/var/backups/encryption.yaml";
 const POLICY: &str = "/var/backups/policy.yaml";
 const SERVICE: &str = "/var/backups/service.json";
 
@@ -89,6 +90,51 @@ fn machines_boot_together_from_one_file_and_follow_its_changes() {
     status_says(server, &[], 0, &["was undone", "problems: none"]);
     all_refuse();
     assert!(server.trireme(&apply).contains("nothing to change"));
+}
+
+#[test]
+fn settings_that_would_lock_the_cluster_out_do_not_stay() {
+    let lan = lan();
+    let mut server = lan.machine(1);
+    init(&mut server, "--no-node");
+    let apply = |servers: &str, providers: &[&str]| {
+        let key = |name: &&str| match *name {
+            "identity" => "{identity: {}}".to_owned(),
+            name => format!(
+                "{{aescbc: {{keys: [{{name: {name}, secret: {}}}]}}}}",
+                name.repeat(32)
+            ),
+        };
+        let providers = Vec::from_iter(providers.iter().map(key)).join(", ");
+        let head = "apiVersion: apiserver.config.k8s.io/v1\nkind: EncryptionConfiguration";
+        let text = format!("{head}\nresources: [{{resources: [secrets], providers: [{providers}]}}]");
+        write(server.path(KEYS), text).expect("written");
+        let text = format!("apiVersion: trireme.io/v1\nkind: Cluster\nservers: {{{servers}}}");
+        write(server.path(FILE), text).expect("written");
+        format!("apply -f {FILE}")
+    };
+    let encrypted = &format!("encryption-provider-config: {KEYS}");
+    server.trireme(&apply(encrypted, &["a"]));
+    let said = server.refuses(&apply("", &["a"]));
+    assert!(said.contains("write now would be gone"), "{said}");
+    server.kubectl("create secret generic precious --from-literal=a=b");
+    server.trireme(&apply(encrypted, &["b", "a"]));
+    let said = server.refuses(&apply(encrypted, &["b"]));
+    assert!(said.contains("no key would decrypt"), "{said}");
+
+    let said = server.refuses(&apply(
+        &format!("{encrypted}, authorization-mode: [Node]"),
+        &["b", "a"],
+    ));
+    assert!(
+        said.contains("was undone") && said.contains("scheduler"),
+        "{said}"
+    );
+    assert_eq!(
+        server.kubectl("get secret precious -o jsonpath={.data.a}"),
+        "Yg=="
+    );
+    status_says(&server, &[], 0, &["was undone"]);
 }
 
 /// Runs `change` on the first server, while the last machine writes through a balancer. No write may fail.

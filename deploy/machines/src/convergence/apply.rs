@@ -186,9 +186,7 @@ async fn apply_settings(
     }
     let absent = absent(access, &before, &nodes).await;
     if !changes {
-        return wait(access, record, state, &absent)
-            .await
-            .map(|()| backups_change);
+        return wait(access, record, state, &absent).await.map(|_| backups_change);
     }
     if changes_virtual_ip(&wanted, state) {
         trireme_roles::virtual_ip::check(settings::server_with(&file.servers)?.virtual_ip)?;
@@ -197,8 +195,13 @@ async fn apply_settings(
     let next = wanted.write(record, &stored, renews_nodes).await?;
     let next = next.context("the cluster's settings have just changed; run the command again")?;
     let steps = Steps::begin(&format!("rolling out revision {}:", next.revision));
-    wait(access, record, &next, &absent).await?;
-    steps.finish(&format!("the cluster runs with revision {}", next.revision));
+    steps.finish(&match wait(access, record, &next, &absent).await? {
+        0 => format!("the cluster runs with revision {}", next.revision),
+        behind => format!(
+            "revision {} is stored; {behind} of the servers and nodes get it when they are back",
+            next.revision
+        ),
+    });
     Ok(true)
 }
 
@@ -248,8 +251,11 @@ fn note_machines(file: &ClusterFile, rollout: &Rollout) {
 /// Returns the titles of the machines that are down, which get the settings when they return.
 async fn absent(access: &Access, rollout: &Rollout, nodes: &[Node]) -> BTreeSet<String> {
     let (overview, _) = Overview::of_control_plane(access).await;
+    // Some server has just answered. If none is well, the new settings may be what repairs them.
+    let is_any_well = (rollout.machines.iter())
+        .any(|machine| machine.part == Part::Server && overview.is_well(&machine.address).is_ok());
     let is_down = |machine: &&Progress| match machine.part {
-        Part::Server => overview.is_well(&machine.address).is_err(),
+        Part::Server => is_any_well && overview.is_well(&machine.address).is_err(),
         // A node that isn't ready may still report, for example while it lacks a network plugin.
         Part::Node => nodes.iter().any(|node| {
             let mut conditions = node
@@ -268,13 +274,13 @@ async fn absent(access: &Access, rollout: &Rollout, nodes: &[Node]) -> BTreeSet<
         .collect()
 }
 
-/// Waits until the machines have taken `state` over, or have returned from it.
+/// Waits until the machines have taken `state` over, or have returned from it. Returns how many are still behind.
 async fn wait(
     access: &Access,
     record: &Record,
     state: &State,
     absent: &BTreeSet<String>,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<usize> {
     let mut waiting = Waiting::new(TURN);
     loop {
         // These requests fail while the server that gets them restarts.
@@ -305,7 +311,7 @@ pub(super) fn pending<'a>(rollout: &'a Rollout, absent: &BTreeSet<String>) -> Op
     })
 }
 
-pub(super) fn verdict(rollout: &Rollout, revision: u64) -> anyhow::Result<()> {
+pub(super) fn verdict(rollout: &Rollout, revision: u64) -> anyhow::Result<usize> {
     if let Some(failure) = rollout
         .undone
         .as_ref()
@@ -323,5 +329,6 @@ pub(super) fn verdict(rollout: &Rollout, revision: u64) -> anyhow::Result<()> {
         "not all machines run with revision {}",
         rollout.revision
     );
-    Ok(())
+    let is_behind = |machine: &&Progress| matches!(machine.standing, Standing::Behind(_));
+    Ok(rollout.machines.iter().filter(is_behind).count())
 }

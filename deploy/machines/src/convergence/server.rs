@@ -10,13 +10,16 @@ use crate::desired::state::{Failure, NodeSettings, State};
 use crate::restart::Restart;
 use crate::upgrade::{PATIENCE, Turn};
 use crate::{address, named_files};
+use anyhow::Context as _;
 use jiff::Timestamp;
+use kubeclient::Credentials;
 use std::time::Duration;
 use support::Env;
 use tokio::time::{Instant, sleep};
 use trireme_config::api;
 use trireme_config::flags::Server;
 use trireme_config::machine::Part;
+use trireme_config::pki::{Holder, Pki};
 use trireme_config::saved::server_of;
 use trireme_host::output::explain;
 
@@ -24,6 +27,8 @@ const LOOK: Duration = Duration::from_secs(2);
 /// A server must stay ready for this long before its settings count as working. Meanwhile, clients find it again, so
 /// the next server can stop.
 const STEADY: Duration = Duration::from_secs(5);
+/// A trial has failed once the server has refused a component for this long.
+const REFUSED: Duration = Duration::from_secs(15);
 /// How often the nodes' copy of their settings is checked, in case it was deleted or edited.
 const REPUBLISH: Duration = Duration::from_secs(60);
 
@@ -72,23 +77,50 @@ pub async fn follow(env: &Env, server: &Server) -> Restart {
 impl Follower<'_> {
     /// Waits until the server is ready, and ends its trial. Returns a restart if it has gone back.
     async fn await_readiness(&self) -> Option<Restart> {
-        let (start, mut ready_since) = (Instant::now(), None);
+        let (start, mut ready_since, mut refused_since) = (Instant::now(), None, None);
         let is_on_trial = self.local.load().is_ok_and(|memory| memory.trial.is_some());
         loop {
-            match async { api::ready(&api::of_server(self.env, self.server)?).await }.await {
+            let checking = async {
+                api::ready(&api::of_server(self.env, self.server)?).await?;
+                if is_on_trial {
+                    self.admits_components().await
+                } else {
+                    Ok(())
+                }
+            };
+            match checking.await {
                 Ok(()) if !is_on_trial => return None,
                 Ok(()) if ready_since.get_or_insert_with(Instant::now).elapsed() >= STEADY => return None,
-                Ok(()) => {}
-                Err(error) if is_on_trial && start.elapsed() >= PATIENCE => {
-                    let reason = format!("it didn't become ready: {}", explain(&error));
-                    if self.local.go_back(&reason).unwrap_or(false) {
+                Ok(()) => refused_since = None,
+                Err(error) => {
+                    let is_refused = api::is_status(&error, 401) || api::is_status(&error, 403);
+                    refused_since = is_refused.then(|| refused_since.unwrap_or_else(Instant::now));
+                    ready_since = None;
+                    let has_failed = start.elapsed() >= PATIENCE
+                        || refused_since.is_some_and(|since| since.elapsed() >= REFUSED);
+                    let reason = || format!("it didn't become ready: {}", explain(&error));
+                    if is_on_trial && has_failed && self.local.go_back(&reason()).unwrap_or(false) {
                         return Some(Restart);
                     }
                 }
-                Err(_) => ready_since = None,
             }
             sleep(LOOK / 4).await;
         }
+    }
+
+    /// Checks that the scheduler and the controllers may use this server. Its readiness doesn't depend on that.
+    async fn admits_components(&self) -> anyhow::Result<()> {
+        let pki = Pki::new(&self.server.keys.pki);
+        for (holder, name) in [
+            (Holder::Scheduler, "scheduler"),
+            (Holder::ControllerManager, "controllers"),
+        ] {
+            let credentials = Credentials::Certificate(pki.identity(holder)?);
+            let client = api::client(self.env, &[self.server.api_address()], &pki.ca()?, credentials)?;
+            let listed = api::get(&client, "/api/v1/namespaces?limit=1").await;
+            listed.with_context(|| format!("the {name} can't use it"))?;
+        }
+        Ok(())
     }
 
     async fn look(&mut self) -> anyhow::Result<Option<Restart>> {
