@@ -14,6 +14,8 @@ use trireme_config::pki::Pki;
 const SETTING: &str = "encryption-provider-config";
 /// Stands for the Secrets that are yet to be written.
 const ANY_SECRET: &str = "/registry/secrets/default/new";
+/// With AES-CBC, only the start of an object shows that the key was right.
+const OBJECT: &[u8] = br#"{"kind":"Secret"}"#;
 
 /// Returns the digest of the `EncryptionConfiguration` that the settings name.
 fn digest(settings: &Settings) -> Option<&String> {
@@ -54,7 +56,7 @@ pub(super) async fn check(
     let old = codec(pki, digest(present).and_then(|digest| former.get(digest))).ok();
     // Until its turn, a server goes on writing with its present key.
     let is_written_readably =
-        |key: &str| (old.as_ref()).is_none_or(|old| new.open(key.as_bytes(), &old.seal(key, b"{}")).is_ok());
+        |key: &str| (old.as_ref()).is_none_or(|old| new.open(key.as_bytes(), &old.seal(key, OBJECT)).is_ok());
     let (mut unreadable, mut example, mut keeps_writing_key) = (0, None, is_written_readably(ANY_SECRET));
     let mut visit = |key: &str, value: &bytes::Bytes| {
         if new.open(key.as_bytes(), value).is_err() {

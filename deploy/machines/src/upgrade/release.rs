@@ -35,7 +35,7 @@ impl Release {
         let digest = digest(&path).with_context(|| format!("failed to read {}", path.display()))?;
         ensure!(
             sha256.is_none_or(|expected| expected.eq_ignore_ascii_case(&digest)),
-            "{} has the SHA-256 digest {digest}, not the expected one; nothing was installed",
+            "{} has the SHA-256 digest {digest}, not the one that --sha256 or the cluster file names; nothing was installed",
             path.display()
         );
         let version = command::run(&path.to_string_lossy(), &["--version"])
