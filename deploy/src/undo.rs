@@ -17,7 +17,7 @@ mod writer;
 use crate::history::catalog::Catalog;
 use crate::history::{self, words};
 use crate::subject::{self, Subject};
-use aim::{Aim, Point};
+use aim::Aim;
 use anyhow::{anyhow, bail, ensure};
 use clap::Args;
 use jiff::Timestamp;
@@ -97,11 +97,10 @@ pub async fn run(options: &Undo) -> anyhow::Result<ExitCode> {
     let catalog = Catalog::of(&groups);
     let plan = survey::plan(&client, &catalog, &aim).await?;
     preview::lines(&plan)?.iter().for_each(|line| println!("{line}"));
-    let was_deleted =
-        matches!(aim.point, Point::Deletion(_)) || plan.steps.iter().any(|step| step.present.is_none());
-    let resources = aim
-        .of_custom_resources()
-        .filter(|_| was_deleted && plan.is_complete());
+    let mut resources = aim.of_custom_resources().filter(|_| plan.is_complete());
+    if resources.is_some() && !survey::was_deleted(&client, &aim).await? {
+        resources = None;
+    }
     let mut is_complete = plan.is_complete();
     if resources.is_some() && !plan.steps.is_empty() {
         println!("Its custom resources get a preview of their own, once it is served again.");

@@ -26,6 +26,7 @@ mod stored;
 use crate::access::Access;
 use crate::cli::Target;
 use crate::cli::operations::Save;
+use crate::desired::local::Local;
 use crate::quorum;
 use anyhow::{Context as _, bail, ensure};
 use archive::Contents;
@@ -42,6 +43,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use trireme_config::api;
+use trireme_config::machine::Part;
 use trireme_config::pki::Pki;
 use trireme_host::files;
 use trireme_host::steps::Steps;
@@ -137,6 +139,10 @@ pub async fn write(
             keys.display()
         );
     }
+    anyhow::ensure!(
+        staleness == Staleness::Allowed || !Local::new(keys, Part::Server).is_on_trial(),
+        "this server is trying new settings, with which a restored one might not start; try again when `trireme apply` has ended"
+    );
     let mut contents = Contents::of(keys)?;
     let unsealed = files::with_suffix(file, "store.part");
     let snapshot = files::nameless(&unsealed)?;

@@ -95,6 +95,13 @@ async fn changes(client: &kube::Client, aim: &Aim) -> anyhow::Result<Listing> {
     Ok(listing)
 }
 
+/// Whether the undo takes a deletion back, even if the object has been created again.
+pub async fn was_deleted(client: &kube::Client, aim: &Aim) -> anyhow::Result<bool> {
+    let all = changes(client, aim).await?.changes;
+    let is_deletion = |entry: &Entry| entry.change.r#type == ChangeType::Deleted;
+    Ok(!matches!(aim.point, Point::Update(_)) && all.iter().any(is_deletion))
+}
+
 /// Plans the return of one resource's objects, with a plan for each namespace.
 pub async fn plans(
     client: &kube::Client,

@@ -114,17 +114,38 @@ fn settings_that_would_lock_the_cluster_out_do_not_stay() {
         format!("apply -f {FILE}")
     };
     let encrypted = &format!("encryption-provider-config: {KEYS}");
-    server.trireme(&apply(encrypted, &["a"]));
-    let said = server.refuses(&apply("", &["a"]));
-    assert!(said.contains("write now would be gone"), "{said}");
+    let is_refused = |line: String, reason: &str| {
+        let said = server.refuses(&line);
+        assert!(said.contains(reason), "{said}");
+    };
+    is_refused(apply(encrypted, &["a"]), "not all servers can read");
+    server.trireme(&apply(encrypted, &["identity", "a", "b"]));
+    server.trireme(&apply(encrypted, &["a", "b"]));
+    is_refused(apply(encrypted, &["b"]), "Keep the former keys");
     server.kubectl("create secret generic precious --from-literal=a=b");
     server.trireme(&apply(encrypted, &["b", "a"]));
-    let said = server.refuses(&apply(encrypted, &["b"]));
-    assert!(said.contains("no key would decrypt"), "{said}");
+    is_refused(apply(encrypted, &["b"]), "no key would decrypt");
+    let keys = |file: &str| {
+        read_to_string(server.path(file))
+            .expect("a file")
+            .matches("aescbc")
+            .count()
+    };
+    assert_eq!((keys(KEYS), keys(&format!("{KEYS}.rejected"))), (2, 1));
+    is_refused(apply("", &["b"]), "no key would decrypt");
+    let kubectl = "kubectl --kubeconfig /etc/trireme/admin.conf";
+    server.run(
+        "sh",
+        &[
+            "-c",
+            &format!("{kubectl} get secrets -A -o json | {kubectl} replace -f -"),
+        ],
+    );
+    server.trireme(&apply(encrypted, &["b"]));
 
     let said = server.refuses(&apply(
         &format!("{encrypted}, authorization-mode: [Node]"),
-        &["b", "a"],
+        &["b"],
     ));
     assert!(
         said.contains("was undone") && said.contains("scheduler"),

@@ -35,6 +35,8 @@ pub(crate) struct Stored {
     pub mod_revision: i64,
     /// The ID of the lease that the key is attached to, or 0.
     pub lease: i64,
+    /// Whether the `EncryptionConfiguration` now asks for another key than the value has.
+    pub is_stale: bool,
 }
 
 /// A page of a range at one revision.

@@ -18,6 +18,8 @@ pub(super) const PREFIX: &[u8] = b"k8s:enc:aesgcm:v1:key1:";
 const KEY_NAME: &str = "key1";
 /// The prefixes of the store keys whose values are always encrypted.
 pub const SEALED_PREFIXES: &[&str] = &["/registry/secrets/", "/registry/trireme/keys/"];
+/// The Secret through which servers get their `EncryptionConfiguration`. A server that lacks a key must be able to read it.
+const SETTINGS_FILES: &str = "/registry/secrets/kube-system/trireme-settings-files";
 
 /// A value is encrypted with an unknown key, or is corrupt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -51,8 +53,7 @@ impl Codec {
 
     /// Returns what to store at `key`: the value, encrypted if its resource is.
     pub fn seal(&self, key: &str, value: &[u8]) -> Bytes {
-        let of_cluster = || self.cluster_keys.first().filter(|_| is_always_sealed(key));
-        self.encrypt(self.configured_key(key).or_else(of_cluster), key, value)
+        self.encrypt(self.writing(key), key, value)
     }
 
     /// Returns what kube-apiserver would store at `key` with the same `EncryptionConfiguration`.
@@ -89,12 +90,32 @@ impl Codec {
     /// Decrypts a value if possible, and otherwise returns it still encrypted. Such a value counts as one unreadable
     /// object, and doesn't fail the read of the whole range.
     pub(crate) fn read(&self, kv: KeyValue) -> Stored {
+        let current = (!self.providers.is_empty()).then(|| self.open_current(&kv));
+        let is_stale = matches!(current, Some(None));
+        let opened = current.flatten().or_else(|| self.open(&kv.key, &kv.value).ok());
         Stored {
-            value: self.open(&kv.key, &kv.value).unwrap_or(kv.value),
+            value: opened.unwrap_or(kv.value),
+            is_stale,
             key: kv.key,
             mod_revision: kv.mod_revision,
             lease: kv.lease,
         }
+    }
+
+    /// Decrypts a value if it is stored as it would be written now.
+    fn open_current(&self, kv: &KeyValue) -> Option<Bytes> {
+        match self.writing(&String::from_utf8_lossy(&kv.key)) {
+            Some(key) => key.decrypt(&kv.key, &kv.value).map(Bytes::from),
+            None => (!kv.value.starts_with(ENCRYPTED)).then(|| kv.value.clone()),
+        }
+    }
+
+    fn writing(&self, key: &str) -> Option<&Key> {
+        let of_cluster = || self.cluster_keys.first().filter(|_| is_always_sealed(key));
+        let of_settings = of_cluster().filter(|_| key == SETTINGS_FILES);
+        of_settings
+            .or_else(|| self.configured_key(key))
+            .or_else(of_cluster)
     }
 
     /// Whether the values at or below `key` are Secrets, or are encrypted like them.
@@ -134,7 +155,7 @@ fn is_always_sealed(key: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{Codec, EncryptionProviders, PREFIX};
+    use super::{Codec, EncryptionProviders, PREFIX, SETTINGS_FILES};
     use bytes::Bytes;
     use support::Random;
 
@@ -187,6 +208,23 @@ mod tests {
     }
 
     #[test]
+    fn a_value_is_stale_unless_it_has_the_key_that_writes_now() {
+        let own = codec(&[[7; 32]]);
+        // This key has the algorithm and the name of the cluster's own.
+        let configured = own.clone().with_providers(providers("*.*", "aesgcm"));
+        for key in [SECRET, "/registry/configmaps/a/b"] {
+            for (writer, is_stale) in [(&own, true), (&configured, false)] {
+                let stored = configured.read(super::KeyValue {
+                    key: key.into(),
+                    value: writer.seal(key, VALUE),
+                    ..Default::default()
+                });
+                assert_eq!((&stored.value[..], stored.is_stale), (VALUE, is_stale));
+            }
+        }
+    }
+
+    #[test]
     fn providers_encrypt_all_objects_but_leases() {
         for provider in ["aescbc", "aesgcm", "secretbox"] {
             let (own, all) = (codec(&[[7; 32]]), providers("*.*", provider));
@@ -208,6 +246,7 @@ mod tests {
                 assert_eq!(codec.seal(key, VALUE), VALUE);
             }
             assert!(opens(&codec, SECRET, &own.seal(SECRET, VALUE)));
+            assert!(opens(&own, SETTINGS_FILES, &codec.seal(SETTINGS_FILES, VALUE)));
         }
     }
 

@@ -175,6 +175,7 @@ mod tests {
     #[test]
     fn what_a_lost_answer_has_made_is_known_by_its_uid() {
         let stored = Stored {
+            is_stale: false,
             key: "/registry/pods/default/web-1".into(),
             value: json!({"metadata": {"name": "web-1", "uid": "u1"}, "spec": {"nodeName": "n"}})
                 .to_string()

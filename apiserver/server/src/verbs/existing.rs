@@ -6,7 +6,7 @@
 //! the store has confirmed that the cached object is current. Follows `GuaranteedUpdate` in etcd3/store.go (Kubernetes
 //! 1.36).
 
-use crate::objects::{fetch_for_update, parse, to_served_version};
+use crate::objects::{parse, to_served_version};
 use crate::state::State;
 use crate::store::Stored;
 use apiserver_core::{ApiError, Resource};
@@ -17,6 +17,8 @@ pub(super) struct Existing {
     pub value: Value,
     pub revision: i64,
     pub lease: i64,
+    /// Whether it must be written even if it doesn't change, to get the present encryption key. The cache doesn't know.
+    pub is_stale: bool,
     /// Whether the object was read from the store during this request, and not from the cache.
     is_confirmed: bool,
 }
@@ -27,6 +29,7 @@ impl Existing {
             value: to_served_version(state, parse(stored)?, resource).await?,
             revision: stored.mod_revision,
             lease: stored.lease,
+            is_stale: stored.is_stale,
             is_confirmed: true,
         })
     }
@@ -88,17 +91,15 @@ impl<'a, T> Attempts<'a, T> {
         if let Some(next) = self.next.take() {
             return Ok(Step::Start(Some(next)));
         }
-        let found = fetch_for_update(self.state, self.resource, self.namespace, self.name).await?;
-        let existing = found.map(|(value, revision, lease)| Existing {
-            value,
-            revision,
-            lease,
-            is_confirmed: true,
-        });
+        let key = self.resource.key(self.namespace, self.name);
+        let existing = match self.state.store.get(&key).await?.0 {
+            Some(stored) => Some(Existing::from_stored(self.state, self.resource, &stored).await?),
+            None => None,
+        };
         if let Some((revision, outcome)) = self.unconfirmed.take()
             && existing
                 .as_ref()
-                .is_some_and(|existing| existing.revision == revision)
+                .is_some_and(|existing| existing.revision == revision && !existing.is_stale)
         {
             return Ok(Step::Done(outcome));
         }
@@ -150,6 +151,7 @@ async fn cached(
         value: to_served_version(state, entry.value(), resource).await?,
         revision: entry.revision,
         lease: 0,
+        is_stale: false,
         is_confirmed: false,
     }))
 }

@@ -171,7 +171,7 @@ async fn change_from(
             Err(error) => Attempt::Failed(error.into()),
         });
     }
-    if metadata::is_same(&new, old) {
+    if !existing.is_stale && metadata::is_same(&new, old) {
         return Ok(Attempt::Nothing(Ok(Changed::updated(existing.value.take()))));
     }
     set_resource_version(&mut new, revision);

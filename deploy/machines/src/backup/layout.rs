@@ -5,8 +5,8 @@
 //! changes/CLUSTER-KEYS/TO-FROM-TIME.changes  the revisions after FROM up to TO, the first of them seen at TIME
 //! ```
 //!
-//! `CLUSTER` is the store's id, which each recovery replaces. `KEYS` is a fingerprint of the cluster's keys and the
-//! passphrase, so changes are never applied to a backup that couldn't read them.
+//! `CLUSTER` is the store's id, which each recovery replaces. `KEYS` is a fingerprint of the cluster's keys, its settings
+//! and the passphrase, so changes are never applied to a backup that couldn't read them.
 
 use jiff::Timestamp;
 use jiff::civil::DateTime;

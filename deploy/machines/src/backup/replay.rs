@@ -101,7 +101,7 @@ async fn find(bucket: &Bucket, wanted: Wanted) -> anyhow::Result<Candidate> {
     choose(candidates)
 }
 
-/// Returns the time of the cluster's first backup after `backup` that has another passphrase or other keys.
+/// Returns the time of the cluster's first backup after `backup` that has another passphrase, other keys or other settings.
 fn rekeyed(all: &[Backup], backup: &Backup) -> Option<Timestamp> {
     let later = all
         .iter()
@@ -145,8 +145,8 @@ pub async fn fetch(
     })?;
     if let Some(time) = rekeyed {
         eprintln!(
-            "WARNING: the passphrase or the cluster's keys were replaced at {time}. The restored cluster has the former ones, \
-             also for its backups, so replace them again"
+            "WARNING: the passphrase, the cluster's keys or the servers' settings were changed at {time}. The restored cluster \
+             has the former ones, also for its backups"
         );
     }
 

@@ -7,6 +7,7 @@ use super::settings::{Origin, Settings};
 use super::stored::{IfDamaged, Stored};
 use super::{folder, key_copy, shipping};
 use crate::cli::LOCAL_CLUSTER;
+use crate::desired::local::Local;
 use jiff::Timestamp;
 use std::path::Path;
 use std::time::Duration;
@@ -14,6 +15,7 @@ use support::Env;
 use tokio::sync::watch;
 use tokio::time::sleep;
 use trireme_config::flags::Server;
+use trireme_config::machine::Part;
 use trireme_host::files;
 
 pub use super::progress::metrics;
@@ -22,6 +24,10 @@ const LOOK: Duration = Duration::from_secs(5);
 
 /// Saves backups according to the cluster's settings, until dropped.
 pub async fn follow(client: &kube::Client, server: &Server) {
+    // A backup has the server's settings, so these must have worked.
+    while Local::new(&server.keys.pki, Part::Server).is_on_trial() {
+        sleep(LOOK / 5).await;
+    }
     let (wanted, mut changes) = watch::channel(None::<Settings>);
     let looking = async {
         let (mut complaint, mut connection) = (String::new(), None);

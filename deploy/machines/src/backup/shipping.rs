@@ -12,6 +12,7 @@ use super::progress::{self, Work};
 use super::settings::Settings;
 use super::{current, ensure_room, fetch, path_of, remember};
 use crate::access::Access;
+use crate::desired::files::settings_of;
 use anyhow::{Context as _, bail, ensure};
 use jiff::Timestamp;
 use sha2::{Digest as _, Sha256};
@@ -38,6 +39,8 @@ struct Shipper<'a> {
     settings: &'a Settings,
     bucket: Bucket,
     cluster: u64,
+    /// The passphrase, and the settings with which this server runs.
+    secrets: Vec<u8>,
     keys: u64,
     /// The revision of the newest snapshot, or 0.
     snapshot: AtomicI64,
@@ -63,9 +66,10 @@ pub async fn follow(client: &kube::Client, server: &Server, settings: &Settings)
     }
 }
 
-/// Returns a fingerprint of what is needed to read the store's values and the bucket's objects.
-fn fingerprint(contents: &Contents, passphrase: &[u8]) -> u64 {
-    let mut digest = Sha256::new_with_prefix(passphrase);
+/// Returns a fingerprint of what is needed to read the store's values and the bucket's objects. It covers the
+/// servers' settings, which only a full backup has. `secrets` are those, and the passphrase.
+fn fingerprint(contents: &Contents, secrets: &[u8]) -> u64 {
+    let mut digest = Sha256::new_with_prefix(secrets);
     contents.keys.values().for_each(|key| digest.update(key));
     digest
         .finalize()
@@ -92,13 +96,15 @@ async fn ship(client: &kube::Client, server: &Server, settings: &Settings) -> an
     };
     let pki = &server.keys.pki;
     let access = Access::by_kubeconfig(&pki.join("admin.conf"))?;
+    let secrets = [settings.key.clone(), serde_json::to_vec(&settings_of(server)?.0)?].concat();
     let shipper = Shipper {
         client,
         server,
         settings,
         bucket: Bucket::new(s3, connection)?,
         cluster: cluster_id(&access, pki).await?,
-        keys: fingerprint(&Contents::of(pki)?, &settings.key),
+        keys: fingerprint(&Contents::of(pki)?, &secrets),
+        secrets,
         snapshot: AtomicI64::new(0),
         needs_full: AtomicBool::new(false),
     };
@@ -185,7 +191,7 @@ impl Shipper<'_> {
         super::folder::create(data)?;
         ensure_room(&access, data).await?;
         let contents = Contents::of(pki)?;
-        let is_same = fingerprint(&contents, &self.settings.key) == self.keys;
+        let is_same = fingerprint(&contents, &self.secrets) == self.keys;
         ensure!(
             is_same && cluster_id(&access, pki).await? == self.cluster,
             "the keys or the store have changed"

@@ -1,5 +1,6 @@
 //! `trireme apply`: compares a cluster file with the desired state, writes a new revision, and waits for the machines.
 
+use super::encryption;
 use crate::access::Access;
 use crate::backup;
 use crate::desired::files::{self, Contents};
@@ -150,14 +151,35 @@ async fn apply_settings(
         stored.context("no server of the cluster follows a desired state yet; upgrade the servers first")?;
     let state = &stored.state;
     let wanted = Wanted::new(file, state, &server.keys.pki)?;
-    super::encryption::check(
+    let checked = encryption::check(
         record,
         &server.keys.pki,
         &state.servers,
         &wanted.servers,
         &wanted.contents,
     )
-    .await?;
+    .await;
+    // The servers of a local cluster have copies of the host's file.
+    let is_here = access
+        .own_server()?
+        .is_some_and(|own| own.keys.pki == server.keys.pki);
+    if is_here
+        && checked
+            .as_ref()
+            .is_err_and(|error| error.is::<encryption::Refused>())
+    {
+        if is_dry_run {
+            eprintln!(
+                "warning: if you have edited the file that this server runs with, change it back before the server restarts"
+            );
+        } else if let Err(error) = encryption::take_back(record, &state.servers).await {
+            eprintln!(
+                "warning: change the file back before this server restarts: {}",
+                explain(&error)
+            );
+        }
+    }
+    checked?;
     let backups_change = backup::declared::apply(access, file, is_dry_run).await?;
     let nodes = nodes(access).await?;
     let before = Rollout::of(record, state, &nodes).await?;

@@ -5,23 +5,36 @@
 use crate::desired::files::Contents;
 use crate::desired::record::Record;
 use crate::desired::settings::Settings;
-use anyhow::{Context as _, ensure};
+use anyhow::Context as _;
 use apiserver_server::{Codec, EncryptionProviders};
+use std::collections::BTreeSet;
 use std::path::Path;
 use support::Random;
 use trireme_config::pki::Pki;
+use trireme_host::files;
 
 const SETTING: &str = "encryption-provider-config";
 /// Stands for the Secrets that are yet to be written.
 const ANY_SECRET: &str = "/registry/secrets/default/new";
 /// With AES-CBC, only the start of an object shows that the key was right.
 const OBJECT: &[u8] = br#"{"kind":"Secret"}"#;
+const KEEP: &str = "Keep the former keys in the file, behind the new one or `identity`, until all objects have been written \
+                    again, as by `kubectl get secrets -A -o json | kubectl replace -f -`";
+const PREMATURE: &str = "not all servers can read the new key yet. First apply it behind the present one or `identity`, and \
+                         then move it to the front";
+
+/// A change that isn't safe.
+#[derive(Debug, thiserror::Error)]
+#[error("servers: {SETTING} is refused, and the cluster is unchanged: {0}")]
+pub(super) struct Refused(String);
+
+fn file(settings: &Settings) -> Option<&Path> {
+    settings.values.get(SETTING)?.as_str().map(Path::new)
+}
 
 /// Returns the digest of the `EncryptionConfiguration` that the settings name.
 fn digest(settings: &Settings) -> Option<&String> {
-    settings
-        .files
-        .get(Path::new(settings.values.get(SETTING)?.as_str()?))
+    settings.files.get(file(settings)?)
 }
 
 fn codec(pki: &Path, content: Option<&[u8]>) -> anyhow::Result<Codec> {
@@ -30,6 +43,26 @@ fn codec(pki: &Path, content: Option<&[u8]>) -> anyhow::Result<Codec> {
         None => EncryptionProviders::default(),
     };
     Ok(Codec::new(&Pki::new(pki).encryption_keys()?, Random::from_os()).with_providers(providers))
+}
+
+/// Puts the cluster's version of a refused file back, because this server would start with the edited one. That is kept.
+pub(super) async fn take_back(record: &Record, present: &Settings) -> anyhow::Result<()> {
+    let Some((path, digest)) = file(present).zip(digest(present)) else {
+        return Ok(());
+    };
+    let former = Contents::fetch(&record.admin).await?;
+    let former = former.require(path, digest)?;
+    if let Some(edited) = files::read_if_present(path)?.filter(|edited| edited != former) {
+        let kept = files::with_suffix(path, "rejected");
+        files::write(&kept, &edited, files::SECRET)?;
+        files::write_theirs(path, former)?;
+        eprintln!(
+            "{} has the cluster's keys again; your version is {}",
+            path.display(),
+            kept.display()
+        );
+    }
+    Ok(())
 }
 
 /// Checks `wanted`, whose files have `contents`, against the store. Reads it only if the encryption changes on some server.
@@ -44,37 +77,41 @@ pub(super) async fn check(
     let running = servers
         .iter()
         .filter_map(|server| server.report.as_ref()?.running.as_ref());
-    if running
-        .chain([present])
-        .all(|settings| digest(settings) == digest(wanted))
-    {
+    let mut others = BTreeSet::from_iter(running.chain([present]).map(digest));
+    others.remove(&digest(wanted));
+    if others.is_empty() {
         return Ok(());
     }
     let new = codec(pki, digest(wanted).and_then(|digest| contents.get(digest)))?;
     let former = Contents::fetch(&record.admin).await?;
-    // A present file that no server could start with has written nothing.
-    let old = codec(pki, digest(present).and_then(|digest| former.get(digest))).ok();
-    // Until its turn, a server goes on writing with its present key.
-    let is_written_readably =
-        |key: &str| (old.as_ref()).is_none_or(|old| new.open(key.as_bytes(), &old.seal(key, OBJECT)).is_ok());
-    let (mut unreadable, mut example, mut keeps_writing_key) = (0, None, is_written_readably(ANY_SECRET));
+    // The cluster lacks a file that was edited on one server. One that no server could start with has written nothing.
+    let old = Vec::from_iter(others.into_iter().filter_map(|digest| match digest {
+        Some(digest) => codec(pki, Some(former.get(digest)?)).ok(),
+        None => codec(pki, None).ok(),
+    }));
+    // Until its turn, a server goes on with its present keys. After a failed trial, it returns to them.
+    let (mut loses_key, mut is_premature) = (false, false);
+    let mut compare = |key: &str| {
+        let follows =
+            |reader: &Codec, writer: &Codec| reader.open(key.as_bytes(), &writer.seal(key, OBJECT)).is_ok();
+        loses_key |= !old.iter().all(|old| follows(&new, old));
+        is_premature |= !old.iter().all(|old| follows(old, &new));
+    };
+    compare(ANY_SECRET);
+    let (mut unreadable, mut example) = (0, None);
     let mut visit = |key: &str, value: &bytes::Bytes| {
         if new.open(key.as_bytes(), value).is_err() {
             unreadable += 1;
             example.get_or_insert_with(|| key.to_owned());
         }
-        keeps_writing_key = keeps_writing_key && is_written_readably(key);
+        compare(key);
     };
     record.notes.visit("/registry/", &mut visit).await?;
-    let remedy = "Keep the former keys in the file, behind the new one or `identity`, until all objects have been written again";
-    ensure!(
-        example.is_none(),
-        "servers: {SETTING}: no key would decrypt {unreadable} of the stored values, such as {}; nothing was changed. {remedy}",
-        example.unwrap_or_default()
-    );
-    ensure!(
-        keeps_writing_key,
-        "servers: {SETTING}: the key with which the servers write now would be gone; nothing was changed. {remedy}"
-    );
-    Ok(())
+    let reason = match example {
+        Some(key) => format!("no key would decrypt {unreadable} of the stored values, such as {key}. {KEEP}"),
+        None if loses_key => format!("the key with which the servers write now would be gone. {KEEP}"),
+        None if is_premature => PREMATURE.to_owned(),
+        None => return Ok(()),
+    };
+    Err(Refused(reason).into())
 }

@@ -82,7 +82,7 @@ pub async fn follow(env: &Env, agent: &Agent, since: Timestamp) -> anyhow::Error
     let Some(local) = local(agent) else {
         return std::future::pending().await;
     };
-    if local.load().is_ok_and(|memory| memory.trial.is_some())
+    if local.is_on_trial()
         && let Err(error) = node_reports(env, agent, since, None).await
         && local
             .go_back(&format!("its node didn't become ready: {}", explain(&error)))

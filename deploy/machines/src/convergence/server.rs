@@ -78,7 +78,7 @@ impl Follower<'_> {
     /// Waits until the server is ready, and ends its trial. Returns a restart if it has gone back.
     async fn await_readiness(&self) -> Option<Restart> {
         let (start, mut ready_since, mut refused_since) = (Instant::now(), None, None);
-        let is_on_trial = self.local.load().is_ok_and(|memory| memory.trial.is_some());
+        let is_on_trial = self.local.is_on_trial();
         loop {
             let checking = async {
                 api::ready(&api::of_server(self.env, self.server)?).await?;

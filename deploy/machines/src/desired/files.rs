@@ -19,6 +19,7 @@ use trireme_config::api::patiently;
 use trireme_config::flags::Server;
 use trireme_config::pki;
 
+/// The API server knows this name too, and always encrypts it with the cluster's own key.
 const SECRET: &str = "trireme-settings-files";
 
 /// Contents by their digests.

@@ -220,6 +220,11 @@ impl Local {
         self.save(&memory)
     }
 
+    /// Whether the configuration has yet to prove that it works.
+    pub fn is_on_trial(&self) -> bool {
+        matches!(self.checkpoint().load(), Ok(Some(Memory { trial: Some(_), .. })))
+    }
+
     /// Whether the process last started with the configuration and the files that are there now.
     pub fn is_unchanged(&self) -> bool {
         let started_with = self.checkpoint().load().ok().flatten();

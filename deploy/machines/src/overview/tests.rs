@@ -113,7 +113,9 @@ fn no_machine_is_stopped_while_the_others_need_it() {
     assert!(spare(&[true], &[true]));
     assert!(spare(&[true, true], &[true]));
     // An API server without a store member.
-    assert!(!spare(&[], &[true, false]));
+    assert!(!spare(&[], &[true, false]) && !spare(&[], &[false, false]));
+    let restarts = |servers: &[bool]| cluster(&[true; 3], servers).can_restart("10.0.0.0").is_ok();
+    assert!(restarts(&[false; 3]) && !restarts(&[true, false, false]));
     let mut with_learner = cluster(&[true, true, false, true], &[true; 2]);
     with_learner.store[3].learner = true;
     assert!(with_learner.can_spare("10.0.0.0").is_err());

@@ -4,6 +4,8 @@ use super::{Overview, Section, StoreMember};
 use crate::diagnosis::fails_cluster;
 use apiserver_server::store_health::{host, majority};
 
+const NO_OTHER: &str = "no other API server is ready";
+
 impl Overview {
     /// Whether all components are known to be healthy, and the diagnosis finds no failure of the cluster.
     ///
@@ -50,6 +52,15 @@ impl Overview {
     /// # Errors
     /// Returns the reason why the machine is needed.
     pub fn can_spare(&self, address: &str) -> Result<(), String> {
+        self.can_restart(address)?;
+        if self.servers.len() > 1 && !self.servers.iter().any(|server| server.healthy) {
+            return Err(NO_OTHER.to_owned());
+        }
+        Ok(())
+    }
+
+    /// Like [`Self::can_spare`], but also succeeds if no API server is ready. The restart may be what repairs them.
+    pub fn can_restart(&self, address: &str) -> Result<(), String> {
         if let Some(reason) = self.unknown.get(&Section::Servers) {
             return Err(format!("no API server answers: {reason}"));
         }
@@ -71,9 +82,12 @@ impl Overview {
                 voters - 1
             ));
         }
-        let mut serving = self.servers.iter().filter(|server| server.healthy);
-        if self.servers.len() > 1 && serving.all(|server| host(&server.name) == address) {
-            return Err("no other API server is ready".to_owned());
+        let mut serving = self.servers.iter().filter(|server| server.healthy).peekable();
+        if self.servers.len() > 1
+            && serving.peek().is_some()
+            && serving.all(|server| host(&server.name) == address)
+        {
+            return Err(NO_OTHER.to_owned());
         }
         Ok(())
     }

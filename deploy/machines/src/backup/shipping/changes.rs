@@ -169,7 +169,7 @@ async fn upload(shipper: &Shipper<'_>, buffer: &Mutex<Buffer>) -> anyhow::Result
             std::mem::replace(&mut *buffer, empty)
         };
         taken_at = Instant::now();
-        if fingerprint(&Contents::of(&shipper.server.keys.pki)?, &shipper.settings.key) != shipper.keys {
+        if fingerprint(&Contents::of(&shipper.server.keys.pki)?, &shipper.secrets) != shipper.keys {
             return Ok(());
         }
         let time = |batch: Option<&Batch>| layout::second_of(batch.map_or(0, |batch| batch.millisecond));
