@@ -68,6 +68,7 @@ pub fn bucket(inputs: &Inputs, report: &mut Report) -> anyhow::Result<()> {
             warned.and_then(|_| ships(m1))
         });
     }
+    report.step("Secrets get a new key", || encrypt(m1, s3));
     report.step("all servers are destroyed under load", || {
         destroy(servers, new, s3)
     });
@@ -88,6 +89,29 @@ fn ships(server: &Machine) -> anyhow::Result<()> {
         );
         Ok(())
     })
+}
+
+/// Changes the servers' settings in a way that the first full backup can't follow.
+fn encrypt(server: &Machine, client: &Machine) -> anyhow::Result<()> {
+    let key = format!("{{aescbc: {{keys: [{{name: a, secret: {}}}]}}}}", "a".repeat(32));
+    describe(
+        server,
+        &format!("{POLICY}\nservers: {{encryption-provider-config: /etc/keys.yaml}}"),
+    )?;
+    while_writing(server, client, || {
+        for providers in [format!("{{identity: {{}}}}, {key}"), key.clone()] {
+            let head = "apiVersion: apiserver.config.k8s.io/v1\nkind: EncryptionConfiguration";
+            let text = format!("{head}\nresources: [{{resources: [secrets], providers: [{providers}]}}]\n");
+            server.run_with_input(
+                "sudo tee /etc/keys.yaml > /dev/null; sudo trireme apply -f cluster.yaml",
+                &text,
+            )?;
+        }
+        server.run(&format!(
+            "{KUBECTL} create secret generic late --from-literal a=b"
+        ))
+    })?;
+    ships(server)
 }
 
 /// Returns a whole second that is after all changes so far, and before all later ones.
@@ -123,5 +147,8 @@ fn destroy(servers: &mut [Machine], new: &Machine, s3: &Machine) -> anyhow::Resu
             .map_or(reached, |write| write.ended)
             .saturating_sub(reached)
     );
-    new.run(&format!("! {KUBECTL} get secret doomed")).map(drop)
+    new.run(&format!(
+        "{KUBECTL} get secret late; ! {KUBECTL} get secret doomed"
+    ))
+    .map(drop)
 }
