@@ -141,7 +141,7 @@ pub struct Init {
     #[command(flatten)]
     pub machine: Machine,
     /// Additional name or address of the API servers, such as that of a load balancer; repeatable
-    #[arg(long = "endpoint", value_name = "NAME-OR-IP", value_parser = trireme_config::flags::endpoint_host)]
+    #[arg(long = "endpoint", value_name = "NAME-OR-IP", value_parser = trireme_config::flags::saved_endpoint)]
     pub endpoints: Vec<String>,
     #[command(flatten)]
     pub virtual_ip: VirtualIp,

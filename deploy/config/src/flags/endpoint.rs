@@ -21,8 +21,8 @@ pub fn endpoint_host(text: &str) -> Result<String, String> {
     Ok(host.to_owned())
 }
 
-/// A server must start with any value that an earlier release has saved.
-pub(super) fn saved_endpoint(text: &str) -> Result<String, Infallible> {
+/// Like [`endpoint_host`], but keeps any other value, because earlier releases have accepted and saved it.
+pub fn saved_endpoint(text: &str) -> Result<String, Infallible> {
     endpoint_host(text).or_else(|_| Ok(text.to_owned()))
 }
 

@@ -43,6 +43,11 @@ pub async fn init(options: &Init, cancel: CancellationToken) -> anyhow::Result<(
     let machine = &options.machine;
     sudo::require_root()?;
     options.api.check()?;
+    for endpoint in &options.endpoints {
+        if let Err(reason) = trireme_config::flags::endpoint_host(endpoint) {
+            eprintln!("warning: no client can use --endpoint {endpoint}: {reason}");
+        }
+    }
     if let Some(file) = &options.scheduling.scheduler_config {
         ensure!(
             file.is_absolute(),
