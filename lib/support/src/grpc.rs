@@ -12,6 +12,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncWrite, BufReader, ReadBuf};
 use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
 use tonic::transport::server::Connected;
 use tonic::transport::{Channel, Endpoint, Uri};
 use tower::Service;
@@ -204,19 +205,22 @@ pub fn incoming(
     listener: Box<dyn Listener>,
     security: impl Into<Security>,
 ) -> mpsc::Receiver<io::Result<Incoming>> {
-    incoming_within(listener, security, MAX_HANDSHAKES)
+    incoming_within(listener, security, None, CancellationToken::new())
 }
 
 /// Like [`incoming`], with another limit on the handshakes in progress. Beyond it, the oldest is ended.
+/// `stop` closes the listener. The receiver then ends after the handshakes in progress.
 pub fn incoming_within(
     listener: Box<dyn Listener>,
     security: impl Into<Security>,
-    max_handshakes: usize,
+    max_handshakes: Option<usize>,
+    stop: CancellationToken,
 ) -> mpsc::Receiver<io::Result<Incoming>> {
     accept(
         listener,
         security.into(),
-        max_handshakes,
+        max_handshakes.unwrap_or(MAX_HANDSHAKES),
+        stop,
         |remote, error| tracing::debug!(%remote, %error, "failed to complete a client's TLS handshake"),
     )
 }
@@ -227,13 +231,20 @@ pub fn incoming_with(
     security: impl Into<Security>,
     rejected: impl Fn(SocketAddr, &io::Error) + Clone + Send + 'static,
 ) -> mpsc::Receiver<io::Result<Incoming>> {
-    accept(listener, security.into(), MAX_HANDSHAKES, rejected)
+    accept(
+        listener,
+        security.into(),
+        MAX_HANDSHAKES,
+        CancellationToken::new(),
+        rejected,
+    )
 }
 
 fn accept(
     listener: Box<dyn Listener>,
     security: Security,
     max_handshakes: usize,
+    stop: CancellationToken,
     rejected: impl Fn(SocketAddr, &io::Error) + Clone + Send + 'static,
 ) -> mpsc::Receiver<io::Result<Incoming>> {
     let mut handshakes = Handshakes::new(max_handshakes);
@@ -243,6 +254,7 @@ fn accept(
             let accepted = tokio::select! {
                 biased;
                 () = sender.closed() => return,
+                () = stop.cancelled() => return,
                 accepted = listener.accept() => accepted,
             };
             let (stream, remote) = match accepted {

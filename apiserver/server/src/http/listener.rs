@@ -27,6 +27,9 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(30);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long running requests may take after the stop signal. Watches end at the signal.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a stopping server waits for a new connection's first request, as Go's does. Until the protocol is known, it
+/// can only close the connection, and the client can't tell whether its request was seen.
+const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The client of the connection.
 #[derive(Clone)]
@@ -64,10 +67,12 @@ pub(crate) async fn serve<H: Handler>(
     clock: Arc<dyn WallClock>,
     cancel: CancellationToken,
 ) {
-    let mut incoming = match &clients {
-        Some(clients) => support::incoming_within(listener, tls, clients.max_handshakes()),
-        None => support::incoming(listener, tls),
-    };
+    let max_handshakes = clients.as_ref().map(|clients| clients.max_handshakes());
+    let mut incoming = support::incoming_within(listener, tls, max_handshakes, cancel.clone());
+    let mut handshakes_are_overdue = pin!(async {
+        cancel.cancelled().await;
+        tokio::time::sleep(FIRST_REQUEST_TIMEOUT).await;
+    });
     let connections = TaskTracker::new();
     let mut builder = Builder::new(panics::Executor("HTTP/2 stream"));
     builder
@@ -89,7 +94,7 @@ pub(crate) async fn serve<H: Handler>(
     loop {
         let accepted = tokio::select! {
             biased;
-            () = cancel.cancelled() => break,
+            () = &mut handshakes_are_overdue => break,
             accepted = incoming.recv() => accepted,
         };
         let connection = match accepted {
@@ -112,9 +117,19 @@ pub(crate) async fn serve<H: Handler>(
             identity: connection.info().identity.clone(),
         };
         let ends = last_request(&*clock, peer.identity.as_deref(), peer.retire.clone());
+        let (has_request, deadline) = (
+            CancellationToken::new(),
+            peer.connected_at + FIRST_REQUEST_TIMEOUT,
+        );
+        let first_request = has_request.clone().cancelled_owned();
+        let ends = async move {
+            ends.await;
+            let _is_silent = tokio::time::timeout_at(deadline, first_request).await;
+        };
         let socket = Socket::new(connection, peer.connection.clone(), &peer.closed);
         let (handler, requests) = (Arc::clone(&handler), connections.clone());
         let service = service_fn(move |request: Request<IncomingBody>| {
+            has_request.cancel();
             let (handler, peer, requests) = (Arc::clone(&handler), peer.clone(), requests.clone());
             async move {
                 // hyper drops a request whose HTTP/1 client has left. A write must still reach the audit log.

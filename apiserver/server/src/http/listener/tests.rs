@@ -68,3 +68,31 @@ async fn a_panic_in_a_body_ends_only_its_stream_and_is_counted() {
         );
     }
 }
+
+#[tokio::test]
+#[allow(clippy::disallowed_methods, reason = "the test controls the connection")]
+async fn a_connection_from_before_the_stop_gets_its_first_response() {
+    let (env, stop) = (Env::production(), CancellationToken::new());
+    let listener = env.net.listen("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let clock = Arc::clone(&env.clock);
+    let serving = tokio::spawn(serve(listener, None, Arc::new(Faulty), None, clock, stop.clone()));
+    let connect = async || TokioIo::new(env.net.connect(&address).await.unwrap());
+    let get = || {
+        Request::get(format!("http://{address}/"))
+            .body(Empty::<Bytes>::new())
+            .unwrap()
+    };
+    let slow = connect().await;
+    // Connections are accepted in their order, so the server has the slow one once it responds on this one.
+    let (mut client, idle) = http1::handshake(connect().await).await.unwrap();
+    let idle = tokio::spawn(idle);
+    assert!(is_complete(client.send_request(get()).await).await);
+    stop.cancel();
+    idle.await.unwrap().unwrap();
+
+    let (mut client, connection) = http2::handshake(TokioExecutor::new(), slow).await.unwrap();
+    tokio::spawn(connection);
+    assert!(is_complete(client.send_request(get()).await).await);
+    serving.await.unwrap();
+}

@@ -131,7 +131,12 @@ async fn a_client_that_never_begins_its_handshake_is_disconnected() {
 #[tokio::test(start_paused = true)]
 async fn a_handshake_beyond_the_limit_displaces_the_oldest() {
     let (listener, mut clients) = Pipes::new::<3>();
-    let _incoming = support::incoming_within(Box::new(listener), Some(server_tls()), 2);
+    let _incoming = support::incoming_within(
+        Box::new(listener),
+        Some(server_tls()),
+        Some(2),
+        Default::default(),
+    );
     for (client, is_closed) in clients.iter_mut().rev().zip([true, false, false]) {
         let end = timeout(Duration::from_secs(1), client.read_u8()).await;
         assert_eq!(end.is_ok(), is_closed);
