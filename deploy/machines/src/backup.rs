@@ -50,6 +50,8 @@ use trireme_host::steps::Steps;
 
 /// How long to wait for a quorum. This is long enough for an election.
 const ELECTION: Duration = Duration::from_secs(10);
+/// How long to wait for a trial of new settings. This covers the server's restart, and its wait for readiness.
+const TRIAL: Duration = crate::upgrade::PATIENCE.saturating_add(Duration::from_secs(60));
 const PAUSE: Duration = Duration::from_millis(500);
 /// What a backup leaves free on the store's disk.
 const MARGIN_BYTES: u64 = 512 << 20;
@@ -139,11 +141,10 @@ pub async fn write(
             keys.display()
         );
     }
-    anyhow::ensure!(
-        staleness == Staleness::Allowed || !Local::new(keys, Part::Server).is_on_trial(),
-        "this server is trying new settings, with which a restored one might not start; try again when `trireme apply` has ended"
-    );
-    let mut contents = Contents::of(keys)?;
+    let mut contents = match staleness {
+        Staleness::Allowed => Contents::of(keys)?,
+        Staleness::Refused => proven_contents(access, keys).await?,
+    };
     let unsealed = files::with_suffix(file, "store.part");
     let snapshot = files::nameless(&unsealed)?;
     let endpoint = match (current(access, keys).await?, staleness) {
@@ -180,6 +181,32 @@ pub async fn write(
         bytes: bytes?,
         contents,
     })
+}
+
+/// Reads the server's keys and settings, but waits for the end of a trial. A restored server might not start with settings
+/// that are being tried.
+async fn proven_contents(access: &Access, keys: &Path) -> anyhow::Result<Contents> {
+    let (local, deadline) = (Local::new(keys, Part::Server), Instant::now() + TRIAL);
+    let mut has_waited = false;
+    loop {
+        let is_late = Instant::now() >= deadline;
+        if local.is_on_trial() {
+            ensure!(
+                !is_late,
+                "this server hasn't finished its trial of new settings, with which a restored one might not start. Start \
+                 it if it is stopped, try another server, or use --allow-stale to save these settings"
+            );
+            has_waited = true;
+        // After a failed trial, the server restarts once more.
+        } else if !has_waited || is_late || (local.is_unchanged() && current(access, keys).await?.is_some()) {
+            let contents = Contents::of(keys);
+            // A trial is recorded before it changes a file, so this notices one that has begun meanwhile.
+            if !local.is_on_trial() {
+                return contents;
+            }
+        }
+        sleep(PAUSE).await;
+    }
 }
 
 /// Checks that a snapshot and a backup fit into `directory`, without taking the room that the store needs.

@@ -143,10 +143,12 @@ fn settings_that_would_lock_the_cluster_out_do_not_stay() {
     );
     server.trireme(&apply(encrypted, &["b"]));
 
-    let said = server.refuses(&apply(
-        &format!("{encrypted}, authorization-mode: [Node]"),
-        &["b"],
-    ));
+    let locking_out = apply(&format!("{encrypted}, authorization-mode: [Node]"), &["b"]);
+    let said = std::thread::scope(|scope| {
+        let applying = scope.spawn(|| server.refuses(&locking_out));
+        a_backup_waits_for_the_trial(&server, "authorization-mode");
+        applying.join().expect("a refusal")
+    });
     assert!(
         said.contains("was undone") && said.contains("scheduler"),
         "{said}"
@@ -156,6 +158,18 @@ fn settings_that_would_lock_the_cluster_out_do_not_stay() {
         "Yg=="
     );
     status_says(&server, &[], 0, &["was undone"]);
+}
+
+/// Starts a backup while the server tries `setting`, which must not last.
+fn a_backup_waits_for_the_trial(server: &Machine, setting: &str) {
+    let settings = || read_to_string(server.path("/etc/trireme/server.yaml")).expect("a file");
+    write(server.path("/var/backups/key"), "a passphrase").expect("written");
+    test_machines::wait("the trial", || {
+        let text = settings();
+        text.contains(setting).then_some(()).ok_or(text)
+    });
+    server.trireme("backup save /var/backups/during-trial --key-file /var/backups/key");
+    assert!(!settings().contains(setting), "{}", settings());
 }
 
 /// Runs `change` on the first server, while the last machine writes through a balancer. No write may fail.
