@@ -40,7 +40,11 @@ impl Api {
             }),
             user_agent: "sweep".to_owned(),
         };
-        Self(kubeclient::client(&support::Env::production(), &config).expect("a client"))
+        let (client, handle) =
+            kubeclient::replaceable_client(&support::Env::production(), &config).expect("a client");
+        // The sweep keeps the server busy. Wait for a ping as long as client-go does, not as a leader that can fail over.
+        handle.set_one_of_many(true);
+        Self(client)
     }
 
     /// # Panics
