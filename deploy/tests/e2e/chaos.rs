@@ -22,8 +22,14 @@ faults:
 - {fault: cut, target: region, for: 8s}
 ";
 
-#[test]
-fn a_chaos_test_passes_with_three_replicas_and_names_the_fault_that_breaks_one() {
+mod long {
+    #[test]
+    fn a_chaos_test_passes_with_three_replicas_and_names_the_fault_that_breaks_one() {
+        super::in_three_regions();
+    }
+}
+
+fn in_three_regions() {
     let round_trip = format!("{ROUND_TRIP_MS}ms");
     let layout = [
         "--regions",

@@ -17,6 +17,21 @@ fn a_visitor_follows_a_rollout_goes_back_in_time_opens_a_terminal_and_sees_a_lea
     namespaces::empty(visit);
 }
 
+mod long {
+    use super::{Browser, World, namespaces, script};
+
+    #[test]
+    fn the_console_writes_what_kubectl_writes() {
+        namespaces::empty(|| {
+            let world = World::up("writes", 1);
+            let browser = Browser::start();
+            browser.open(world.trireme(&["dashboard", "--url"]).trim());
+            browser.until("document.querySelector('.members .leader')");
+            script(&world, &browser, "writes");
+        });
+    }
+}
+
 fn visit() {
     let world = World::topology("console", "ha-stacked", &["--nodes", "1"]);
     world.kubectl(&[
@@ -39,7 +54,6 @@ fn visit() {
     is_told_about_a_mistake(&browser);
     script(&world, &browser, "failures");
     why::explains_broken_workloads(&world);
-    script(&world, &browser, "writes");
     opens_a_link_in_a_new_tab(&browser);
     leaves_nothing_to_the_next_user(&world, &browser);
     why::explains_a_closed_port(&world);

@@ -14,9 +14,13 @@ fn check(report: &Report) {
     assert!(report.is_good(), "see above");
 }
 
-#[test]
-fn planned_work_fails_no_write_and_nothing_is_lost() {
-    check(&day_two(Path::new(TRIREME), PAUSE));
+mod long {
+    use super::{PAUSE, Path, TRIREME, check, day_two};
+
+    #[test]
+    fn planned_work_fails_no_write_and_nothing_is_lost() {
+        check(&day_two(Path::new(TRIREME), PAUSE));
+    }
 }
 
 #[test]

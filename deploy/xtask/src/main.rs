@@ -42,6 +42,7 @@ tasks:
   verify [STEP...] install missing packages, then check format, crate edges, console, lints, tests, docs and
                    dependencies; the tests need root, and start clusters on this machine
   test [--quick]   run the tests; the quick ones need no root
+  test --long [TEST...]  run the end-to-end tests that are too long for `verify`; needs root
   prove            inject every known bug into the simulations, which must find it
   sweep [--seed N] send boundary values for every field and parameter to the release binary; needs root
   scale --binary FILE  measure a cluster with simulated nodes under churn and faults; needs root;
@@ -60,6 +61,7 @@ tasks:
   bench            measure the time, memory and CPU that a cluster takes; [--release]; needs root
   bench store|api|scheduler|cluster|footprint --binary FILE  compare a build with etcd, Kubernetes or another build;
                    --help lists the options; needs root
+  bench instructions --binary FILE  hold the API server to its budgets of instructions; needs root and valgrind
   tables           generate the tables of the README and the manual from docs/results
   package          build a Debian package, an archive with an installer, a bill of materials and a container image;
                    [--debug] [--target TARGET] [--no-image]
@@ -91,6 +93,7 @@ fn run() -> anyhow::Result<()> {
         ["verify", rest @ ..] => verify::run(root, rest),
         ["test"] => verify::run(root, &["packages", "rocksdb", "test"]),
         ["test", "--quick"] => test::quick(root),
+        ["test", "--long", names @ ..] => test::long(root, names),
         ["prove"] => test::prove(root),
         ["sweep"] => sweep::run(root, "1"),
         ["sweep", "--seed", seed] => sweep::run(root, seed),

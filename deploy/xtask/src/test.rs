@@ -1,6 +1,6 @@
 //! Runs the tests. `.config/nextest.toml` has their time limits and the selection of the quick ones.
 
-use crate::{rocksdb, shell, tools};
+use crate::{rocksdb, setup, shell, tools};
 use anyhow::{bail, ensure};
 use std::path::Path;
 use std::process::Command;
@@ -85,6 +85,17 @@ fn require_disk_space() -> anyhow::Result<()> {
 pub fn quick(root: &Path) -> anyhow::Result<()> {
     rocksdb::ensure(root)?;
     nextest(root, &["--no-fail-fast", "--profile", "quick"])
+}
+
+/// Runs the long tests whose names contain one of `names`, or all. They need root.
+///
+/// # Errors
+/// When a test fails.
+pub fn long(root: &Path, names: &[&str]) -> anyhow::Result<()> {
+    setup::run(true)?;
+    rocksdb::ensure(root)?;
+    require_disk_space()?;
+    nextest(root, &[&["--no-fail-fast", "--profile", "long"], names].concat())
 }
 
 /// Runs the tests with nextest. It gives each test its own process, so it can kill a test at its time limit.
