@@ -9,7 +9,7 @@ from . import cluster, compare, recording, report, scenario
 from .job import Job
 
 TASKS = """compare: run the scenarios; check: run CI's sample, and fail on an open difference;
-cost: measure 100 pods; report: compare again what earlier runs have observed"""
+cost: measure 100 pods, or Services; report: compare again what earlier runs have observed"""
 
 
 def main() -> None:
@@ -22,12 +22,13 @@ def main() -> None:
     parser.add_argument("--record", action="store_true", help="replace the kubelet's recorded results")
     parser.add_argument("--nodes", type=int, default=6, help="how many nodes run at once")
     parser.add_argument("--rounds", type=int, default=3, help="how often the cost is measured")
+    parser.add_argument("--services", type=int, default=0, help="measure the cost of this many Services")
     options = parser.parse_args()
     if not options.binary and options.task != "report":
         parser.error("--binary is required")
     if not (batches := scenario.load(options.only)):
         parser.error("--only matches no scenario")
-    agent = Job(options.binary, str(options.logs[-1]), {}, {})
+    agent = Job(options.binary, str(options.logs[-1]), {}, {}, services=options.services)
     kubelet = dataclasses.replace(agent, kubelet=options.kubelet, kube_proxy=options.kube_proxy)
     sides = [agent, kubelet] if options.kubelet else [agent]
     if options.task == "cost":
@@ -49,7 +50,8 @@ def _cost(jobs: list[Job]) -> None:
     rounds = []
     for job in jobs:
         figures = json.loads((job.directory / "observed.json").read_text())
-        rounds.append({"row": "100 pods", "side": int(bool(job.kubelet)), "figures": figures})
+        row = "Services" if job.services else "100 pods"
+        rounds.append({"row": row, "side": int(bool(job.kubelet)), "figures": figures})
         print(job.side, figures)
     Path(jobs[0].out, "rounds.json").write_text(json.dumps(rounds))
 

@@ -14,8 +14,9 @@ GROUPS = {
     "VolumeAttachment": "storage.k8s.io/v1",
     "PriorityClass": "scheduling.k8s.io/v1",
     "RuntimeClass": "node.k8s.io/v1",
+    "EndpointSlice": "discovery.k8s.io/v1",
 }
-WITHOUT_NAMESPACE = {*GROUPS, "Namespace", "Node", "PersistentVolume"}
+WITHOUT_NAMESPACE = {*GROUPS, "Namespace", "Node", "PersistentVolume"} - {"EndpointSlice"}
 
 
 class Refused(Exception):

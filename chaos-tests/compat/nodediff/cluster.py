@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+from . import services
 from .api import Api, wait
 from .job import SERVER, Job
 
@@ -29,6 +30,8 @@ def run(jobs: list[Job], at_once: int) -> None:
         job.number = number
     _enter_network()
     with _control_plane(jobs[0].binary, out), ThreadPoolExecutor(at_once) as pool:
+        if jobs[0].services:
+            services.create(str(out / "pki/admin.conf"), jobs[0].services)
         succeeded = list(pool.map(_run_node, jobs))
     if not all(succeeded):
         sys.exit(f"failed to run {succeeded.count(False)} nodes")

@@ -15,6 +15,7 @@ class Job:
     scenarios: dict[str, list[Json]]  # without any, the node measures its cost
     kubelet: str | None = None  # without one, the node runs the agent
     kube_proxy: str | None = None
+    services: int = 0  # with any, the node measures their cost instead of that of pods
     restarts: bool = False
     awaits_recording: bool = False
     number: int = 0

@@ -5,6 +5,7 @@ use anyhow::{Context as _, ensure};
 use clap::Args;
 use results::{Results, Side, version_of};
 use serde_json::json;
+use std::num::NonZeroU16;
 use std::path::PathBuf;
 use tokio::process::Command;
 
@@ -27,13 +28,16 @@ pub struct Options {
     /// Run no scenarios, but measure the time, CPU and memory that 100 pods take
     #[arg(long, requires = "kubelet", conflicts_with_all = ["only", "record"])]
     cost: bool,
+    /// Instead of pods, measure the first sync and a change with this many Services of 15 endpoints
+    #[arg(long, value_name = "COUNT", requires = "cost")]
+    services: Option<NonZeroU16>,
 }
 
 pub async fn run(options: &Options) -> anyhow::Result<()> {
-    let (task, name) = if options.cost {
-        ("cost", "nodediff-cost")
-    } else {
-        ("compare", "nodediff")
+    let (task, name) = match (options.cost, options.services) {
+        (false, _) => ("compare", "nodediff"),
+        (true, None) => ("cost", "nodediff-cost"),
+        (true, Some(_)) => ("cost", "nodediff-services"),
     };
     let directory = options.run.create_directory(name)?;
     let mut sides = vec![Side::trireme(&options.run.binary)?];
@@ -45,6 +49,7 @@ pub async fn run(options: &Options) -> anyhow::Result<()> {
         .args([&options.run.binary, &directory])
         .args(options.only.as_ref().map(|only| format!("--only={only}")))
         .args(options.record.then_some("--record"))
+        .args(options.services.map(|count| format!("--services={count}")))
         .kill_on_drop(true);
     if let (Some(kubelet), Some(proxy)) = (&options.kubelet, &options.kube_proxy) {
         python.arg("--kubelet").arg(kubelet);
@@ -54,7 +59,7 @@ pub async fn run(options: &Options) -> anyhow::Result<()> {
             version: format!("{} with kube-proxy {}", version_of(kubelet)?, version_of(proxy)?),
         });
     }
-    let mut results = Results::begin(sides, json!({"only": options.only}))?;
+    let mut results = Results::begin(sides, json!({"only": options.only, "services": options.services}))?;
     let status = python.status().await.context("failed to start python3")?;
     ensure!(status.success(), "the comparison failed: {status}");
     results.rounds = serde_json::from_slice(&std::fs::read(directory.join("rounds.json"))?)?;

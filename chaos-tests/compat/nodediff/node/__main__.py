@@ -6,7 +6,7 @@ import traceback
 from pathlib import Path
 
 from ..job import Job
-from . import cost, lock_step
+from . import cost, lock_step, service_cost
 from .programs import Node
 
 
@@ -15,8 +15,10 @@ def main() -> int:
     if os.getppid() != 1 or os.uname().nodename != job.node:
         sys.exit("this program changes the machine's files, so only machine.sh may run it")
     try:
-        node = Node(job)
-        observed = lock_step.run(node) if job.scenarios else cost.run(node)
+        if job.scenarios:
+            observed = lock_step.run(Node(job))
+        else:
+            observed = service_cost.run(job) if job.services else cost.run(Node(job))
         (job.directory / "observed.json").write_text(json.dumps(observed))
     except Exception:
         traceback.print_exc()

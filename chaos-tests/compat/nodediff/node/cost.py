@@ -1,13 +1,11 @@
 """Measures how long 100 pods take to be ready, and what the node's programs use while they idle."""
-import os
-import re
 import time
-from pathlib import Path
 
 from ..api import is_ready, wait
 from . import manifests
 from .journal import Journal
 from .programs import Node
+from .usage import cpu_seconds, mebibytes
 
 PODS = 100
 SETTLING_SECONDS = 30
@@ -31,30 +29,19 @@ def run(node: Node) -> dict[str, float]:
     def all_ready() -> bool:
         return sum(map(is_ready, journal.pods.values())) == PODS
 
-    began, used = time.monotonic(), _cpu_seconds(own)
+    began, used = time.monotonic(), cpu_seconds(own)
     for number in range(PODS):
         node.api.create("Pod", namespace, f"p{number}", manifests.pod(POD, node.job.node))
     wait("the pods to be ready", all_ready, 600)
-    figures = {"ready_seconds": time.monotonic() - began, "start_cpu_seconds": _cpu_seconds(own) - used}
+    figures = {"ready_seconds": time.monotonic() - began, "start_cpu_seconds": cpu_seconds(own) - used}
     time.sleep(SETTLING_SECONDS)
-    used, used_by_runtime = _cpu_seconds(own), _cpu_seconds(runtime)
+    used, used_by_runtime = cpu_seconds(own), cpu_seconds(runtime)
     time.sleep(IDLE_SECONDS)
     node.check_programs()
     wait("the pods to stay ready", all_ready, 0)
     return figures | {
-        "idle_millicores": 1000 * (_cpu_seconds(own) - used) / IDLE_SECONDS,
-        "containerd_idle_millicores": 1000 * (_cpu_seconds(runtime) - used_by_runtime) / IDLE_SECONDS,
-        "resident_mib": _mebibytes(own, "VmRSS"),
-        "anonymous_mib": _mebibytes(own, "RssAnon"),
+        "idle_millicores": 1000 * (cpu_seconds(own) - used) / IDLE_SECONDS,
+        "containerd_idle_millicores": 1000 * (cpu_seconds(runtime) - used_by_runtime) / IDLE_SECONDS,
+        "resident_mib": mebibytes(own, "VmRSS"),
+        "anonymous_mib": mebibytes(own, "RssAnon"),
     }
-
-
-def _cpu_seconds(pids: list[int]) -> float:
-    """Includes the children that have ended."""
-    fields = [Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split() for pid in pids]
-    return sum(int(ticks) for process in fields for ticks in process[11:15]) / os.sysconf("SC_CLK_TCK")
-
-
-def _mebibytes(pids: list[int], field: str) -> float:
-    text = "".join(Path(f"/proc/{pid}/status").read_text() for pid in pids)
-    return sum(map(int, re.findall(field + r":\s+(\d+)", text))) / 1024

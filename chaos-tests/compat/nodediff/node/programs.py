@@ -25,6 +25,7 @@ class Node:
         self.journals: dict[str, Journal] = {}
         self.events: list[Json] = []
         self.processes: dict[str, subprocess.Popen[bytes]] = {}
+        self.started_at: dict[str, float] = {}
         self.is_shut_down = False
         web.serve_http(self.journals)
         self.health = web.serve_health()
@@ -90,6 +91,7 @@ class Node:
 
     def _spawn(self, name: str, command: list[str]) -> None:
         own = {"PATH": "/run/bin:" + os.environ["PATH"], "DBUS_SYSTEM_BUS_ADDRESS": "unix:path=" + logind.BUS}
+        self.started_at[name] = time.monotonic()
         with open(self.job.directory / f"{name}.log", "a") as log:
             self.processes[name] = subprocess.Popen(command, stdout=log, stderr=log, env=os.environ | own)
 
