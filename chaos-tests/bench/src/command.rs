@@ -2,7 +2,7 @@
 
 use crate::load::Rows;
 use crate::servers::{Programs, Setup};
-use crate::{api, cluster, footprint, scheduler, store};
+use crate::{api, cluster, footprint, instructions, scheduler, store};
 use anyhow::{Context as _, bail, ensure};
 use clap::{Parser, Subcommand};
 use results::{Results, Round};
@@ -49,6 +49,8 @@ enum Benchmark {
     CatchUp(store::catch_up::Options),
     /// Requests to an API server without controllers.
     Api(api::Options),
+    /// The instructions of such an API server for single requests. Fails above their budgets. Needs valgrind.
+    Instructions(instructions::Options),
     /// Pods that are created and bound.
     Scheduler(scheduler::Options),
     /// A whole control plane as it grows. The client plays the nodes.
@@ -68,7 +70,11 @@ impl Options {
             _ = terminate.recv() => bail!("terminated"),
         };
         print_summary(&results);
-        self.results.iter().try_for_each(|path| results.write(path))
+        self.results.iter().try_for_each(|path| results.write(path))?;
+        match self.benchmark {
+            Benchmark::Instructions(_) => instructions::check_budgets(&results.rounds),
+            _ => Ok(()),
+        }
     }
 
     async fn measure(&self) -> anyhow::Result<Results> {
@@ -121,6 +127,7 @@ impl Options {
             // etcd's followers fetch entries over connections of their own, which the narrow link would miss.
             Benchmark::CatchUp(_) => bail!("the peer of `catch-up` can only be a --baseline"),
             Benchmark::Footprint(_) => bail!("the peer of `footprint` can only be a --baseline"),
+            Benchmark::Instructions(_) => bail!("the peer of `instructions` can only be a --baseline"),
             _ => Some(
                 self.kube_apiserver
                     .clone()
@@ -137,6 +144,7 @@ impl Benchmark {
             Self::Store(options) => store::round(setup, options).await,
             Self::CatchUp(options) => store::catch_up::round(setup, options).await,
             Self::Api(options) => api::round(setup, options).await,
+            Self::Instructions(options) => instructions::round(setup, options).await,
             Self::Scheduler(options) => scheduler::round(setup, options).await,
             Self::Cluster(options) => cluster::round(setup, options).await,
             Self::Footprint(options) => footprint::round(setup, options).await,

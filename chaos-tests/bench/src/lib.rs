@@ -10,6 +10,7 @@ mod client;
 mod cluster;
 mod command;
 mod footprint;
+mod instructions;
 mod isolation;
 mod load;
 mod objects;

@@ -30,6 +30,17 @@ impl Plane {
     /// Starts an API server with further `flags` at `port`, and waits until it is ready. The store takes the next two
     /// ports.
     pub async fn start(setup: &Setup<'_>, parts: Parts, port: u16, flags: &[&str]) -> anyhow::Result<Self> {
+        Self::start_under("", setup, parts, port, flags).await
+    }
+
+    /// Like [`Self::start`], but the command line `tool` runs Trireme's API server, unless it is empty.
+    pub(crate) async fn start_under(
+        tool: &str,
+        setup: &Setup<'_>,
+        parts: Parts,
+        port: u16,
+        flags: &[&str],
+    ) -> anyhow::Result<Self> {
         let servers = Servers::new(setup.directory)?;
         let pki = servers.directory().join("pki");
         let mut keys = tokio::process::Command::new(match setup.side {
@@ -47,7 +58,7 @@ impl Plane {
             plane.servers.spawn_store(setup.side, &[port + 1])?;
         }
         match setup.side {
-            Programs::Trireme(binary) => plane.start_trireme(binary, parts, flags).await?,
+            Programs::Trireme(binary) => plane.start_trireme(tool, binary, parts, flags).await?,
             Programs::Upstream { kube_apiserver, .. } => {
                 let server = kube_apiserver.as_ref().context("kube-apiserver wasn't given")?;
                 plane.start_upstream(server, parts, flags).await?;
@@ -110,7 +121,13 @@ impl Plane {
         Ok(client)
     }
 
-    async fn start_trireme(&mut self, binary: &Path, parts: Parts, flags: &[&str]) -> anyhow::Result<()> {
+    async fn start_trireme(
+        &mut self,
+        tool: &str,
+        binary: &Path,
+        parts: Parts,
+        flags: &[&str],
+    ) -> anyhow::Result<()> {
         let port = self.admin.port;
         let role = match parts {
             // The default range of pods has no room for 5,000 nodes.
@@ -118,7 +135,13 @@ impl Plane {
             _ => format!("apiserver --plain-store --store 127.0.0.1:{}", port + 1),
         };
         let line = format!("{role} --pki pki --listen 0.0.0.0:{port} --address {ADDRESS} --cni none");
-        self.start_api(command(binary, &line).args(flags)).await?;
+        let mut server = Command::new(binary);
+        if let Some((program, arguments)) = tool.split_once(' ') {
+            server = command(Path::new(program), arguments);
+            server.arg(binary);
+        }
+        self.start_api(server.args(line.split_whitespace()).args(flags))
+            .await?;
         if parts == Parts::ApiAndScheduler {
             let line = format!("scheduler --pki pki --server 127.0.0.1:{port}");
             self.servers.spawn("scheduler", &mut command(binary, &line))?;

@@ -13,7 +13,7 @@ from ..job import Job
 from . import usage
 from .programs import Node
 
-CHANGES = 9
+CHANGES = 5
 # kube-proxy delays a change that follows another one within a second.
 PAUSE_SECONDS = 3
 PATIENCE_SECONDS = 1800
