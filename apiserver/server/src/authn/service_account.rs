@@ -28,20 +28,20 @@ pub(super) async fn authenticate(
     token: &str,
     audiences: &[String],
 ) -> Result<Option<(UserInfo, Vec<String>)>, ApiError> {
-    if let Ok(claims) = state.tokens.verify_of_secret(token) {
-        // A legacy token has no audience, so it is valid only for this API server.
-        let own = state.tokens.own_among(audiences);
-        if own.is_empty() {
-            return Ok(None);
-        }
-        let user = super::secret_token::authenticate(state, token, &claims).await?;
-        return Ok(user.map(|user| (user, own)));
-    }
     let claims = match state.tokens.verify(token, state.now().as_second()) {
         Ok(claims) => claims,
         Err(error) => {
-            tracing::debug!(%error, "failed to verify a token as a service account token");
-            return Ok(None);
+            let Ok(claims) = state.tokens.verify_of_secret(token) else {
+                tracing::debug!(%error, "failed to verify a token as a service account token");
+                return Ok(None);
+            };
+            // A legacy token has no audience, so it is valid only for this API server.
+            let own = state.tokens.own_among(audiences);
+            if own.is_empty() {
+                return Ok(None);
+            }
+            let user = super::secret_token::authenticate(state, token, &claims).await?;
+            return Ok(user.map(|user| (user, own)));
         }
     };
     let common: Vec<String> = claims

@@ -6,11 +6,13 @@
 //! the store has confirmed that the cached object is current. Follows `GuaranteedUpdate` in etcd3/store.go (Kubernetes
 //! 1.36).
 
+use crate::cache::Entry;
 use crate::objects::{parse, to_served_version};
 use crate::state::State;
 use crate::store::Stored;
 use apiserver_core::{ApiError, Resource};
 use serde_json::Value;
+use std::sync::Arc;
 
 /// A stored object, converted to the requested version.
 pub(super) struct Existing {
@@ -136,15 +138,7 @@ async fn cached(
     if resource.custom || resource.is_events() {
         return Ok(None);
     }
-    let Some(cache) = state.caches.running(&resource.key_prefix("")) else {
-        return Ok(None);
-    };
-    let key = if resource.namespaced {
-        format!("{namespace}/{name}")
-    } else {
-        name.to_owned()
-    };
-    let Some(entry) = cache.get(&key) else {
+    let Some(entry) = cached_entry(state, resource, namespace, name) else {
         return Ok(None);
     };
     Ok(Some(Existing {
@@ -154,4 +148,19 @@ async fn cached(
         is_stale: false,
         is_confirmed: false,
     }))
+}
+
+/// Returns what the watch cache holds for an object, if that cache runs. It may be outdated.
+pub(super) fn cached_entry(
+    state: &State,
+    resource: &Resource,
+    namespace: &str,
+    name: &str,
+) -> Option<Arc<Entry>> {
+    let cache = state.caches.running(&resource.key_prefix(""))?;
+    if resource.namespaced {
+        cache.get(&format!("{namespace}/{name}"))
+    } else {
+        cache.get(name)
+    }
 }

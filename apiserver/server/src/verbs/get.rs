@@ -30,7 +30,11 @@ pub(crate) async fn get(state: &State, resource: &Resource, call: &Call) -> Resu
             let (stored, _) = state.store.get(&resource.key(namespace, name)).await?;
             let stored = stored.ok_or_else(missing)?;
             if is_plain(call, resource) && !resource.custom {
-                check_object(&stored.value).map_err(|defect| defect.at(&stored.key))?;
+                // The cache has checked every version that it holds.
+                let cached = super::existing::cached_entry(state, resource, namespace, name);
+                if cached.is_none_or(|entry| entry.revision != stored.mod_revision) {
+                    check_object(&stored.value).map_err(|defect| defect.at(&stored.key))?;
+                }
                 let json = crate::cache::with_resource_version(&stored.value, stored.mod_revision);
                 return Ok(bytes_response(StatusCode::OK, Encoding::Json.media_type(), json));
             }
