@@ -54,14 +54,14 @@ enum Request {
 }
 
 /// Each pod gets the requests in this order. Each has its row, and its budget in millions of instructions for the package
-/// on x86-64. A budget is a twentieth above the last measurement: lower it after a gain.
+/// on x86-64. A budget is about a tenth above the last measurement: lower it after a gain.
 const REQUESTS: [(Request, &str, f64); 6] = [
-    (Request::Create, "create", 9.0),
-    (Request::Bind, "bind", 9.0),
-    (Request::PatchStatus, "patch-status", 9.0),
-    (Request::AddLabel, "add-label", 9.0),
-    (Request::Get, "get", 9.0),
-    (Request::CreateEmpty, "create-empty", 9.0),
+    (Request::Create, "create", 2.8),
+    (Request::Bind, "bind", 1.85),
+    (Request::PatchStatus, "patch-status", 2.8),
+    (Request::AddLabel, "add-label", 3.75),
+    (Request::Get, "get", 0.45),
+    (Request::CreateEmpty, "create-empty", 0.58),
 ];
 
 pub async fn round(setup: &Setup<'_>, options: &Options) -> anyhow::Result<Rows> {
