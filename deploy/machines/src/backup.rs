@@ -26,7 +26,7 @@ mod stored;
 use crate::access::Access;
 use crate::cli::Target;
 use crate::cli::operations::Save;
-use crate::desired::local::Local;
+use crate::desired::local::{Local, TRIAL_PATIENCE};
 use crate::quorum;
 use anyhow::{Context as _, bail, ensure};
 use archive::Contents;
@@ -51,7 +51,7 @@ use trireme_host::steps::Steps;
 /// How long to wait for a quorum. This is long enough for an election.
 const ELECTION: Duration = Duration::from_secs(10);
 /// How long to wait for a trial of new settings. This covers the server's restart, and its wait for readiness.
-const TRIAL: Duration = crate::upgrade::PATIENCE.saturating_add(Duration::from_secs(60));
+const TRIAL: Duration = TRIAL_PATIENCE.saturating_add(Duration::from_secs(60));
 const PAUSE: Duration = Duration::from_millis(500);
 /// What a backup leaves free on the store's disk.
 const MARGIN_BYTES: u64 = 512 << 20;

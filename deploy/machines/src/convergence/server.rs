@@ -3,12 +3,12 @@
 use super::node;
 use super::release::{self, Order};
 use crate::desired::files::{self, Contents, digest};
-use crate::desired::local::{Applied, Edit, Local, Memory};
+use crate::desired::local::{Applied, Edit, Local, Memory, TRIAL_PATIENCE};
 use crate::desired::record::{Record, Stored};
 use crate::desired::settings::{self, Settings};
 use crate::desired::state::{Failure, NodeSettings, State};
 use crate::restart::Restart;
-use crate::upgrade::{PATIENCE, Turn};
+use crate::upgrade::Turn;
 use crate::{address, named_files};
 use anyhow::Context as _;
 use jiff::Timestamp;
@@ -96,7 +96,7 @@ impl Follower<'_> {
                     let is_refused = api::is_status(&error, 401) || api::is_status(&error, 403);
                     refused_since = is_refused.then(|| refused_since.unwrap_or_else(Instant::now));
                     ready_since = None;
-                    let has_failed = start.elapsed() >= PATIENCE
+                    let has_failed = start.elapsed() >= TRIAL_PATIENCE
                         || refused_since.is_some_and(|since| since.elapsed() >= REFUSED);
                     let reason = || format!("it didn't become ready: {}", explain(&error));
                     if is_on_trial && has_failed && self.local.go_back(&reason()).unwrap_or(false) {

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 use support::Random;
 use trireme_config::flags::ConfigFile;
 use trireme_config::machine::{Part, config};
@@ -24,6 +25,8 @@ use trireme_host::output::explain;
 const ID: &str = "machine-id";
 /// A trial has failed once this many starts have ended without a word. A single one may have been a power cut.
 const CRASHES: u32 = 2;
+/// A server's trial has also failed if the server isn't ready this long after its start.
+pub(crate) const TRIAL_PATIENCE: Duration = Duration::from_secs(180);
 
 /// A revision that a machine has taken over.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
