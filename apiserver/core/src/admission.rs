@@ -45,7 +45,7 @@ use crate::authorization::{Attributes, Subject};
 use crate::registry::Registry;
 use apiserver_objects_core::resource::Resource;
 use apiserver_objects_core::status::ApiError;
-use serde_json::Value;
+use jsontree::Value;
 use std::borrow::Cow;
 use std::sync::Arc;
 

@@ -24,19 +24,18 @@ mod updater;
 
 use apiserver_objects_core::field_error::quote;
 use apiserver_objects_core::field_validation::{
-    Decoded, Target, is_built_in, normalize, parse_yaml, report_problems,
+    Decoded, Target, is_built_in, normalize_change, parse_yaml, report_problems,
 };
 use apiserver_objects_core::options::FieldValidation;
 use apiserver_objects_core::status::ApiError;
 use apiserver_objects_core::{tree, zero_values};
+use jsontree::{Value, json};
 use kubeschema::{Scalar, Schema, Shape};
 use kubeview::meta_v1::ObjectMeta;
 use kubeview::{Object, View};
 use quantity::Quantity;
-use serde_json::{Value, json};
 
 pub use apiserver_objects_core::field_validation::Blanks;
-pub use field_set::{FieldSet, PathElement};
 use managed_fields::{ManagedFields, ManagerKey};
 pub use reset::reset_fields;
 pub use tracking::{track_request, track_update};
@@ -111,14 +110,13 @@ fn empty_object(of: &Value) -> Value {
     })
 }
 
-/// Returns a copy of `value` as Go writes it, because upstream compares that form. A new list item therefore has an
-/// owner for its `null` fields too, and a new object has none for its empty `spec`.
-fn filled(value: &Value, schema: Option<Schema<'_>>) -> Value {
-    let mut copy = value.clone();
-    if let Some(schema) = schema {
-        zero_values::add_written_fields(&mut copy, schema);
-    }
-    copy
+/// Returns two objects as Go writes them, because upstream compares that form. A new list item therefore has an owner
+/// for its `null` fields too, and a new object has none for its empty `spec`.
+fn filled(old: &Value, new: &Value, schema: Option<Schema<'_>>) -> [Value; 2] {
+    [(old, new), (new, old)].map(|(value, other)| match schema {
+        Some(schema) => zero_values::with_written_fields(value, other, schema),
+        None => value.clone(),
+    })
 }
 
 /// Parses the YAML or JSON body of an apply patch. The configuration isn't normalized.
@@ -171,13 +169,13 @@ pub fn apply(
     };
     let mut live_object = live.cloned().unwrap_or_else(|| empty_object(config));
     take_managed_fields(&mut live_object);
-    managed.reconcile(typed::Node::new(schema));
+    managed.reconcile(typed::Node::new(schema), None);
     if managed.is_empty() && live.is_some() {
         let before = Writer {
             manager: "before-first-apply",
             ..*writer
         };
-        let [empty, whole] = [&empty_object(&live_object), &live_object].map(|value| filled(value, schema));
+        let [empty, whole] = filled(&empty_object(&live_object), &live_object, schema);
         let changes = compare::compare(&empty, &whole, typed::Node::new(schema));
         updater::update(changes, &mut managed, &before);
     }
@@ -204,7 +202,7 @@ pub fn apply(
         if !is_built_in(schema) {
             remove_malformed_times(&mut object);
         }
-        normalize(&mut object, schema).map_err(|e| {
+        normalize_change(&mut object, &live_object, schema).map_err(|e| {
             ApiError::bad_request(format!(
                 "failed to convert new object ({}) to proper version: {e}",
                 describe(config)

@@ -9,11 +9,11 @@ use apiserver_objects_core::resource::Resource;
 use apiserver_objects_core::status::ApiError;
 use apiserver_objects_core::strategy::{DefaultPropagation, DeleteStyle};
 use apiserver_objects_core::tree;
+use jsontree::Value;
 use kuberules::status::is_terminal_phase;
 use kubeview::core_v1::{Namespace, NamespaceStatus, Pod};
 use kubeview::meta_v1::ObjectMeta;
 use kubeview::{Object, View};
-use serde_json::Value;
 
 /// Keeps an object until the garbage collector has orphaned its dependents.
 pub const ORPHAN_FINALIZER: &str = "orphan";
@@ -252,7 +252,7 @@ pub fn is_released(object: &Value, resource: &Resource) -> bool {
 mod tests {
     use super::*;
     use crate::registry::test_resource;
-    use serde_json::json;
+    use jsontree::json;
 
     fn now() -> jiff::Timestamp {
         "2026-01-01T00:00:00Z".parse().unwrap()

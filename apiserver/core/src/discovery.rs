@@ -20,7 +20,7 @@ use apiserver_objects_core::resource::Resource;
 use apiserver_objects_core::version_order::compare_versions;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use serde_json::{Value, json};
+use jsontree::{Value, json};
 use sha2::{Digest, Sha256};
 
 use crate::registry::Registry;

@@ -15,8 +15,8 @@ pub use frame::{Batch, Block, Damaged, Head, LENGTH_BYTES, Record, head_length, 
 pub use listing::{Entry, Listing, PATH, State, Subject, is_only_status};
 
 use apiserver_objects_core::tree;
+use jsontree::Value;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use std::borrow::Cow;
 use std::time::Duration;
 
@@ -94,7 +94,7 @@ fn elapsed(since: Moment, now: i64) -> Duration {
 /// object that mentions Secrets in embedded JSON is parsed.
 pub fn without_secret_copies(stored: &[u8]) -> Cow<'_, [u8]> {
     let mentions = std::str::from_utf8(stored).is_ok_and(|text| text.contains(r#"\"Secret\""#));
-    let parsed = mentions.then(|| kubeschema::json::parse(stored).ok()).flatten();
+    let parsed = mentions.then(|| jsontree::parse(stored).ok()).flatten();
     let Some(mut object) = parsed else {
         return Cow::Borrowed(stored);
     };
@@ -132,7 +132,7 @@ fn holds_secret(value: &Value) -> bool {
 #[cfg(test)]
 mod tests {
     use super::{Cow, Duration, Moment, Retention, without_secret_copies};
-    use serde_json::{Value, json};
+    use jsontree::{Value, json};
 
     #[test]
     fn the_history_gives_way_as_the_disk_fills() {

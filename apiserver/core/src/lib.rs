@@ -1,6 +1,6 @@
 //! The pure core of the Kubernetes API: plain functions over object trees.
 //!
-//! Objects are [`serde_json::Value`] trees with ordered maps, so that every response is the same in every run.
+//! Objects are [`jsontree::Value`] trees with ordered maps, so that every response is the same in every run.
 //! Nothing here reads a clock, generates random numbers or accesses the network: the time, random numbers and other
 //! objects are arguments.
 //!

@@ -2,8 +2,8 @@
 
 use apiserver_objects_core::field_error::{FieldError, FieldPath};
 use apiserver_objects_core::{ApiError, Resource, tree};
-use kubeschema::json::RESERVED_KEY;
-use serde_json::Value;
+use jsontree::RESERVED_KEY;
+use jsontree::Value;
 
 /// The maximum nesting depth of an object, including `managedFields`. Clients can decode 127 levels, and wrapping the
 /// object in a list or a review adds a few levels.
@@ -13,7 +13,7 @@ pub(crate) const MAX_BYTES: usize = 3 << 20;
 /// The maximum [`decoded_size`] of an object's metadata, of its status, and of the rest. That is about 200,000 nested
 /// objects. A CRD or an Endpoints object of `MAX_BYTES` has fewer.
 const MAX_DECODED_BYTES: usize = 128 << 20;
-/// The smallest allocation of a JSON map, and about the size of a struct in a list.
+/// The smallest allocation of a client's JSON map, and about the size of a struct in a list.
 const OBJECT_BYTES: usize = 640;
 
 /// Checks an object's size and depth before it is stored. An object that already exceeds a limit may be updated as long
@@ -22,6 +22,9 @@ const OBJECT_BYTES: usize = 640;
 /// # Errors
 /// Returns 413 if the object is too large, and 422 if clients couldn't decode it.
 pub fn check(new: &Value, old: Option<&Value>, resource: &Resource) -> Result<(), ApiError> {
+    if is_small(new) && !adds_reserved_key(new, old.unwrap_or_default()) {
+        return Ok(());
+    }
     let extent = Extent::measure(new);
     let before = || old.map(Extent::measure).unwrap_or_default();
     if extent.bytes > MAX_BYTES && extent.bytes > before().bytes {
@@ -46,8 +49,29 @@ pub fn check(new: &Value, old: Option<&Value>, resource: &Resource) -> Result<()
     Err(resource.invalid(tree::name(new), &[error]))
 }
 
+/// Whether an object is certainly within the limits of size and depth. This visits only what has been edited.
+fn is_small(object: &Value) -> bool {
+    let size = object.size();
+    let members = size.values * (size_of::<String>() + size_of::<Value>());
+    let most_decoded = size.bytes + members + size.objects * OBJECT_BYTES;
+    size.bytes <= MAX_BYTES && size.depth <= MAX_DEPTH && most_decoded <= MAX_DECODED_BYTES
+}
+
+fn adds_reserved_key(new: &Value, old: &Value) -> bool {
+    match new {
+        _ if new.shares(old) => false,
+        Value::Object(map) => {
+            (map.iter()).any(|(name, below)| name == RESERVED_KEY || adds_reserved_key(below, &old[name]))
+        }
+        Value::Array(list) => {
+            (list.iter().enumerate()).any(|(index, item)| adds_reserved_key(item, &old[index]))
+        }
+        _ => false,
+    }
+}
+
 /// Estimates the bytes that `value` takes in memory, as a JSON tree or as a client's structs.
-pub fn decoded_size(value: &Value) -> usize {
+fn decoded_size(value: &Value) -> usize {
     let allocated = match value {
         Value::Object(map) if !map.is_empty() => {
             let member = |(key, child): (&String, _)| size_of::<String>() + key.len() + decoded_size(child);
@@ -126,7 +150,7 @@ impl Extent {
 mod tests {
     use super::{MAX_BYTES, MAX_DEPTH, RESERVED_KEY, check};
     use crate::registry::test_resource;
-    use serde_json::json;
+    use jsontree::json;
 
     #[test]
     fn only_an_object_that_is_beyond_a_limit_may_stay_there() {

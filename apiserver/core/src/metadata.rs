@@ -11,9 +11,9 @@ use apiserver_objects_core::field_validation::cannot_be_handled;
 use apiserver_objects_core::resource::Resource;
 use apiserver_objects_core::status::ApiError;
 use apiserver_objects_core::{FieldError, FieldPath, names, tree};
+use jsontree::Value;
 use kubeview::meta_v1::{ManagedFieldsEntry, ObjectMeta};
 use kubeview::{Object, View};
-use serde_json::Value;
 
 pub use apiserver_objects_core::object_meta::{validate_annotations, validate_labels};
 pub use validation::{validate, validate_update};

@@ -26,7 +26,7 @@ use std::sync::{Arc, OnceLock};
 use flate2::Compression;
 use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
-use serde_json::{Map, Value, json};
+use jsontree::{Map, Value, json};
 use sha2::{Digest, Sha256};
 
 use crate::discovery::{Catalog, CatalogVersion, Document};
@@ -151,7 +151,7 @@ impl OpenApi {
     /// Returns the index document for `GET /openapi/v3`. A URL that `is_proxied` gets no hash, because the aggregated
     /// server would redirect to its own.
     pub fn v3_index(&self, is_proxied: &dyn Fn(&str) -> bool) -> Document {
-        let paths: Map<String, Value> = self
+        let paths: Map = self
             .entries
             .iter()
             .map(|(path, entry)| {

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use jsontree::Value;
 use kubeview::meta_v1::{ObjectMeta, OwnerReference};
 use kubeview::{Object, View};
-use serde_json::Value;
 
 /// Removes the owner references that equal an earlier one. Returns the warning for the client if there were any.
 pub fn deduplicate(object: &mut Value, after_admission: bool) -> Option<String> {
@@ -39,7 +39,7 @@ pub fn deduplicate(object: &mut Value, after_admission: bool) -> Option<String> 
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use jsontree::json;
 
     #[test]
     fn only_equal_references_are_removed() {

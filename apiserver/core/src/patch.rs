@@ -15,13 +15,13 @@ use std::fmt::{Display, Write as _};
 use apiserver_objects_core::custom::check_subschemas;
 use apiserver_objects_core::field_error::{FieldError, FieldPath};
 use apiserver_objects_core::field_validation::{
-    Blanks, Decoded, Target, normalize, parse_json, report_problems,
+    Blanks, Decoded, Target, normalize_change, parse_json, report_problems,
 };
 use apiserver_objects_core::resource::Resource;
 use apiserver_objects_core::status::{ApiError, Reason};
 use apiserver_objects_core::tree;
+use jsontree::{Map, Value};
 use kubeschema::{Schema, Shape};
-use serde_json::{Map, Value};
 
 /// The kind of a patch, from its content type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,7 +67,7 @@ fn unsupported(accepted: &[PatchType]) -> ApiError {
     ApiError::unsupported_media_type(&media_types)
 }
 
-/// Applies a patch to `current` and returns the normalized result.
+/// Applies a patch to `current`, which is in normal form, and returns the normalized result.
 ///
 /// # Errors
 /// 400 for a patch that does not parse or is malformed, 413 for too many operations, 415 for a strategic patch
@@ -80,16 +80,16 @@ pub fn patch(
 ) -> Result<Decoded, ApiError> {
     let (mut patched, mut problems) = merged(kind, patch, current, target)?;
     if let Some(schema) = target.schema {
-        unknown_fields(&patched, schema, &mut String::new(), &mut problems);
+        unknown_fields(&patched, current, schema, &mut String::new(), &mut problems);
     }
-    let blanks = Blanks::of(&patched, target.schema);
+    let blanks = Blanks::of(&patched, current, target.schema);
     // The error shows the object before it was normalized. Patching again costs less than a copy for every request.
     let invalid = |why: &dyn Display| match merged(kind, patch, current, target) {
         Ok((shown, _)) => not_valid(&shown, &why.to_string()),
         Err(error) => error,
     };
     if let Some(schema) = target.schema {
-        normalize(&mut patched, schema).map_err(|e| invalid(&e))?;
+        normalize_change(&mut patched, current, schema).map_err(|e| invalid(&e))?;
     }
     check_subschemas(&patched, Some(current)).map_err(|e| invalid(&e))?;
     let warnings = report_problems(&problems, target.validation).map_err(|e| invalid(&e))?;
@@ -212,17 +212,26 @@ fn unprocessable() -> ApiError {
     )
 }
 
-fn unknown_fields(value: &Value, schema: Schema<'_>, path: &mut String, problems: &mut Vec<String>) {
+/// Reports the unknown fields of `value`, except in what it shares with `old`.
+fn unknown_fields(
+    value: &Value,
+    old: &Value,
+    schema: Schema<'_>,
+    path: &mut String,
+    problems: &mut Vec<String>,
+) {
     let length = path.len();
     match (schema.shape(), value) {
+        _ if value.shares(old) => {}
         (Shape::Object(object), Value::Object(map)) => {
             for (key, value) in map {
                 let dot = if length == 0 { "" } else { "." };
                 match object.field(key) {
+                    Some(_) if !value.is_object() && !value.is_array() => {}
                     Some((_, schema)) => {
                         path.push_str(dot);
                         path.push_str(key);
-                        unknown_fields(value, schema, path, problems);
+                        unknown_fields(value, &old[key], schema, path, problems);
                         path.truncate(length);
                     }
                     None if object.def.preserve_unknown => {}
@@ -234,14 +243,14 @@ fn unknown_fields(value: &Value, schema: Schema<'_>, path: &mut String, problems
             for (key, value) in map {
                 path.push('.');
                 path.push_str(key);
-                unknown_fields(value, inner, path, problems);
+                unknown_fields(value, &old[key], inner, path, problems);
                 path.truncate(length);
             }
         }
         (Shape::List { item, .. }, Value::Array(list)) => {
             for (i, value) in list.iter().enumerate() {
                 let _ = write!(path, "[{i}]");
-                unknown_fields(value, item, path, problems);
+                unknown_fields(value, &old[i], item, path, problems);
                 path.truncate(length);
             }
         }
@@ -249,5 +258,7 @@ fn unknown_fields(value: &Value, schema: Schema<'_>, path: &mut String, problems
     }
 }
 
+#[cfg(test)]
+mod sharing_tests;
 #[cfg(test)]
 mod tests;

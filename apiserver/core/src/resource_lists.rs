@@ -3,10 +3,10 @@
 //! Follows `SetDefaults_ResourceList` in `pkg/apis/core/v1/defaults.go` (1.36).
 
 use apiserver_objects_core::Resource;
+use jsontree::Value;
 use kubeschema::{Scalar, Schema, Shape};
 use kubeview::{Object, View};
 use quantity::Quantity;
-use serde_json::Value;
 
 /// Rounds the resource lists of an object that is written.
 ///
@@ -18,7 +18,7 @@ pub fn round(new: &mut Value, old: Option<&Value>, resource: &Resource) {
     };
     let mut owners = Object::new(new).metadata().owner_references().iter();
     let is_copy = resource.kind == "ReplicaSet" && owners.any(|owner| owner.kind() == "Deployment");
-    if is_copy || !has_fine_text(new) {
+    if is_copy || !has_fine_text(new, old.unwrap_or_default()) {
         return;
     }
     if !old.is_some_and(|old| round_below(&mut old.clone(), schema, false)) {
@@ -26,17 +26,19 @@ pub fn round(new: &mut Value, old: Option<&Value>, resource: &Resource) {
     }
 }
 
-/// Whether any string looks like a canonical quantity that is finer than thousandths. This is cheap and rarely true.
-fn has_fine_text(value: &Value) -> bool {
+/// Whether any string that `value` doesn't share with `old` looks like a canonical quantity that is finer than
+/// thousandths. This is cheap and rarely true.
+fn has_fine_text(value: &Value, old: &Value) -> bool {
     match value {
+        _ if value.shares(old) => false,
         Value::String(text) => {
             text.starts_with(|c: char| c.is_ascii_digit() || c == '-')
                 && ["u", "n", "e-6", "e-9"]
                     .iter()
                     .any(|suffix| text.ends_with(suffix))
         }
-        Value::Array(list) => list.iter().any(has_fine_text),
-        Value::Object(map) => map.values().any(has_fine_text),
+        Value::Array(list) => (list.iter().enumerate()).any(|(index, item)| has_fine_text(item, &old[index])),
+        Value::Object(map) => map.iter().any(|(name, below)| has_fine_text(below, &old[name])),
         _ => false,
     }
 }
@@ -77,7 +79,7 @@ fn round_below(value: &mut Value, schema: Schema<'_>, in_core: bool) -> bool {
 mod tests {
     use super::round;
     use crate::registry::test_resource;
-    use serde_json::{Value, json};
+    use jsontree::{Value, json};
 
     fn workload(cpu: &str) -> Value {
         json!({"spec": {"template": {"spec": {"containers": [{"resources": {"limits": {"cpu": cpu}}}],

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 
 use apiserver_objects_core::tree;
 use jiff::{SignedDuration, Timestamp};
+use jsontree::{Value, json};
 use kubeview::{Object, View};
-use serde_json::{Value, json};
 
 pub const GROUP: &str = "metrics.k8s.io";
 pub const VERSION: &str = "v1beta1";

@@ -3,7 +3,7 @@
 //! That crate builds each definition with code, which takes megabytes. So the build script runs that code, and the
 //! binary has only its compressed results.
 
-use serde_json::{Map, Value};
+use jsontree::{Map, Value};
 
 /// What precedes a definition's name in a reference to it.
 pub const REF: &str = "#/components/schemas/";
@@ -11,7 +11,7 @@ pub const REF: &str = "#/components/schemas/";
 static TABLE: &[(&str, &[u8])] = include!(concat!(env!("OUT_DIR"), "/table.rs"));
 
 /// Returns the definitions with these names, and all that they reference. Names of other than built-in types are skipped.
-pub fn with_references(mut names: Vec<String>) -> Map<String, Value> {
+pub fn with_references(mut names: Vec<String>) -> Map {
     let mut definitions = Map::new();
     while let Some(name) = names.pop() {
         if !definitions.contains_key(&name)
@@ -27,7 +27,7 @@ pub fn with_references(mut names: Vec<String>) -> Map<String, Value> {
 fn definition(name: &str) -> Option<Value> {
     let index = TABLE.binary_search_by_key(&name, |(name, _)| name).ok()?;
     let json = lz4_flex::block::decompress_size_prepended(TABLE[index].1).expect("the table has LZ4 blocks");
-    Some(serde_json::from_slice(&json).expect("the table has JSON"))
+    Some(jsontree::parse(&json).expect("the table has JSON"))
 }
 
 fn add_references(value: &Value, names: &mut Vec<String>) {

@@ -4,12 +4,12 @@ use crate::kind::{self, Kind};
 use crate::report::Reference;
 use crate::source::{Lookup, Source};
 use jiff::Timestamp;
+use jsontree::Value;
 use kuberules::built_in::Part;
 use kuberules::selector::{Operator, Selector};
 use kubeview::core_v1::{self, Pod};
 use kubeview::meta_v1::{Condition, LabelSelector, ObjectMeta};
 use kubeview::{List, Object, Read, View};
-use serde_json::Value;
 
 /// The seconds after which a state that healthy objects pass through quickly is a problem.
 pub(crate) const PATIENCE: i64 = 30;

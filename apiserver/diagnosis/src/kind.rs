@@ -1,8 +1,8 @@
 //! The kinds that rules name.
 
 use crate::report::Reference;
+use jsontree::Value;
 use kubeview::{Object, View};
-use serde_json::Value;
 
 /// An `apiVersion` and a `kind`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -3,6 +3,7 @@
 use crate::context::{metadata, selector};
 use crate::kind::{self, Kind};
 use crate::report::Reference;
+use jsontree::Value;
 use kuberules::selector::Selector;
 use kubeview::admissionregistration_v1::{ValidatingAdmissionPolicyBinding, ValidatingWebhookConfiguration};
 use kubeview::apiextensions_v1::CustomResourceDefinition;
@@ -14,7 +15,6 @@ use kubeview::core_v1::{KeyToPath, Pod, PodSpec, PodTemplateSpec, Service};
 use kubeview::networking_v1::{Ingress, IngressServiceBackend};
 use kubeview::rbac_v1::RoleBinding;
 use kubeview::{List, View};
-use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Objects, each with the keys that it must have.

@@ -5,11 +5,11 @@ use crate::kind::{self, Kind};
 use crate::references::{claims, needs, pod_selector, template};
 use crate::report::Reference;
 use crate::rules::unreachable_pods;
+use jsontree::Value;
 use kubeview::View;
 use kubeview::core_v1::{Node, PersistentVolumeClaim, Pod};
 use kubeview::networking_v1::NetworkPolicy;
 use kubeview::policy_v1::PodDisruptionBudget;
-use serde_json::Value;
 
 /// The kinds among which the children of a custom resource are sought.
 const OWNED: [Kind<'_>; 8] = [

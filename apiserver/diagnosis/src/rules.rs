@@ -27,10 +27,10 @@ use crate::finding::Finding;
 use crate::kind::{self, Kind};
 use crate::references::needs;
 use crate::report::{Reference, Severity};
+use jsontree::Value;
 use kubeview::View;
 use kubeview::apps_v1::ReplicaSet;
 use kubeview::core_v1::Pod;
-use serde_json::Value;
 use std::collections::BTreeSet;
 
 /// Lists the rules whose findings about an object are intended.

@@ -3,9 +3,9 @@
 use crate::kind::Kind;
 use crate::report::Reference;
 use jiff::Timestamp;
+use jsontree::Value;
 use kuberules::built_in::Disabled;
 use kuberules::selector::Selector;
-use serde_json::Value;
 
 /// A cluster as one reader may see it.
 pub trait Source {

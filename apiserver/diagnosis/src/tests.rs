@@ -9,9 +9,9 @@ use crate::{
     Attempt, Context, Failures, Findings, Gap, Lookup, Reference, Source, Verdict, examine, is_settled, plane,
 };
 use jiff::Timestamp;
+use jsontree::{Value, json};
 use kuberules::built_in::Disabled;
 use kuberules::selector::Selector;
-use serde_json::{Value, json};
 
 const NOW: i64 = 1_800_000_000;
 
@@ -26,6 +26,7 @@ fn parse(text: &str) -> Value {
         .root
         .to_json()
         .unwrap()
+        .into()
 }
 
 fn items(list: &Value) -> impl Iterator<Item = &Value> {

@@ -1,6 +1,6 @@
 //! Pieces of sentences.
 
-use serde_json::Value;
+use jsontree::Value;
 
 /// The length of a sentence or of a line of evidence, in characters.
 const MAX_TEXT: usize = 700;

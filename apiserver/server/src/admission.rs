@@ -18,10 +18,10 @@ use crate::user::UserInfo;
 use crate::writer::Writer;
 use apiserver_core::{ApiError, GroupVersionKind, RequestInfo, Resource, tree};
 use hooks::ReinvocationOrder;
+use jsontree::{Value, json};
 use kubeview::meta_v1::ObjectMeta;
 use kubeview::{Object, View};
 use objects::prepare;
-use serde_json::{Value, json};
 use subject::Subject;
 
 pub(crate) use apiserver_core::admission::Operation;

@@ -18,11 +18,11 @@ use bytes::Bytes;
 use http::HeaderMap;
 use http_body_util::BodyExt as _;
 use jiff::{SignedDuration, Timestamp};
+use jsontree::{Value, json};
 use kubeview::meta_v1::ObjectMeta;
 use kubeview::{Object, View};
 use parking_lot::Mutex;
 use queue::{Queue, Receipt};
-use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions, Permissions};
 use std::io::Write as _;
@@ -422,7 +422,7 @@ impl Record {
         let mut object: Value = if kubeschema::protobuf::is_protobuf(body) {
             kubeschema::protobuf::decode(body).ok()?.1
         } else {
-            kubeschema::json::parse(body).ok()?
+            jsontree::parse(body).ok()?
         };
         if self.wanted.omit_managed_fields {
             Object::edit(&mut object)

@@ -19,7 +19,7 @@ use apiserver_core::{ApiError, GroupVersionKind, RequestInfo, Resource};
 use bytes::Bytes;
 use http::request::Parts;
 use jiff::Timestamp;
-use serde_json::Value;
+use jsontree::Value;
 use std::sync::Arc;
 
 pub(crate) struct Call {

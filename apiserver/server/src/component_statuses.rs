@@ -8,7 +8,7 @@ use crate::http::Response;
 use crate::leaders;
 use crate::state::State;
 use apiserver_core::{ApiError, Resource, tree};
-use serde_json::{Value, json};
+use jsontree::{Value, json};
 
 pub(crate) async fn handle(state: &State, resource: &Resource, call: &Call) -> Result<Response, ApiError> {
     let mut items = Vec::new();

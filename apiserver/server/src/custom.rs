@@ -14,7 +14,7 @@ use crate::writer::Writer;
 use apiserver_core::custom::conditions::{self, UsedNames};
 use apiserver_core::custom::{Crd, Source};
 use apiserver_core::{ApiError, RequestInfo, Resource};
-use serde_json::Value;
+use jsontree::Value;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

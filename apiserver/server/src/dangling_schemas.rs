@@ -8,9 +8,9 @@ use crate::verbs::{Ownership, change_existing_as};
 use crate::writer::Writer;
 use apiserver_core::custom::conditions::set_condition;
 use apiserver_core::{ApiError, tree};
+use jsontree::{Value, json};
 use kubeview::View;
 use kubeview::flowcontrol_v1::FlowSchema;
-use serde_json::{Value, json};
 use std::time::Duration;
 
 const GROUP: &str = "flowcontrol.apiserver.k8s.io";
@@ -88,7 +88,7 @@ fn with_condition(schema: &Value, level_exists: impl Fn(&str) -> bool, now: &str
 #[cfg(test)]
 mod tests {
     use super::with_condition;
-    use serde_json::json;
+    use jsontree::json;
 
     #[test]
     fn a_schema_dangles_until_its_level_exists_and_then_stays_as_it_is() {

@@ -6,7 +6,7 @@ use crate::state::State;
 use apiserver_core::ApiError;
 use apiserver_core::discovery::{AggregatedVersion, Catalog, Document};
 use http::StatusCode;
-use serde_json::{Value, json};
+use jsontree::{Value, json};
 use std::sync::Arc;
 
 pub(crate) async fn handle(state: &State, call: &Call) -> Result<Response, ApiError> {

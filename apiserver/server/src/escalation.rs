@@ -13,10 +13,10 @@ use apiserver_core::authorization::{
     ClaimStatusChange, Escalation, EscalationCheck, RoleRef, Rule, rules_of,
 };
 use apiserver_core::{ApiError, FieldError, FieldPath, Resource, tree};
+use jsontree::Value;
 use kubeview::View;
 use kubeview::meta_v1::TypeMeta;
 use kubeview::rbac_v1::ClusterRole;
-use serde_json::Value;
 
 const RBAC: &str = "rbac.authorization.k8s.io";
 const DEVICES: &str = "resource.k8s.io";

@@ -5,9 +5,9 @@
 
 use crate::state::State;
 use jiff::{SignedDuration, Timestamp};
+use jsontree::Value;
 use kubeview::View;
 use kubeview::coordination_v1::Lease;
-use serde_json::Value;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -84,7 +84,7 @@ fn check_lease(lease: &Value, now: Timestamp) -> Result<(), NotWorking> {
 #[cfg(test)]
 mod tests {
     use super::{DEGRADED_ANNOTATION, NotWorking, check_lease};
-    use serde_json::json;
+    use jsontree::json;
 
     #[test]
     fn a_leader_works_while_it_renews_its_lease_and_reports_no_trouble() {

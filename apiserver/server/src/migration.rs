@@ -17,11 +17,11 @@ use crate::store::layout::{self, REGISTRY};
 use crate::store::{Codec, Undecryptable};
 use apiserver_core::{GroupResource, GroupVersionKind, Registry, Resource, conversion, tree};
 use bytes::Bytes;
+use jsontree::Value;
 use kuberules::built_in::{DNS_MARK, DNS_NAME, NAMESPACE};
 use kubeschema::protobuf;
 use kubeview::core_v1::Service;
 use kubeview::{Object, View};
-use serde_json::Value;
 
 /// The key with which API servers agree on compactions. It is outside of their prefix.
 const COMPACTION_KEY: &[u8] = b"compact_rev_key";
@@ -229,8 +229,8 @@ mod tests {
     use crate::store::Codec;
     use apiserver_core::GroupVersionKind;
     use bytes::Bytes;
+    use jsontree::json;
     use kubeschema::protobuf;
-    use serde_json::json;
     use support::Random;
 
     fn migration(prefix: &str) -> Migration {
@@ -286,7 +286,7 @@ mod tests {
             assert_eq!(value.starts_with(b"k8s:enc:"), kind == "Secret");
             let (key, value) = object(migration.export(key.as_bytes(), &value));
             assert_eq!(key, theirs);
-            assert_eq!(kubeschema::json::parse(&value).expect("plain JSON")["kind"], kind);
+            assert_eq!(jsontree::parse(&value).expect("plain JSON")["kind"], kind);
         }
     }
 
@@ -322,7 +322,7 @@ mod tests {
             migration("/registry").import(b"/registry/servicecidrs/b", &value.into())
         };
         let (_, value) = object(stored_as("v1beta1"));
-        let read = kubeschema::json::parse(&value).expect("JSON");
+        let read = jsontree::parse(&value).expect("JSON");
         assert_eq!(
             (&read["apiVersion"], &read["spec"]),
             (&range["apiVersion"], &range["spec"])

@@ -4,11 +4,11 @@ mod conversion;
 
 pub(crate) use conversion::to_version;
 
-use crate::cache::{Outline, stored_bytes};
+use crate::cache::stored_bytes;
 use crate::state::State;
 use crate::store::{Stored, read_object};
 use apiserver_core::{ApiError, Resource};
-use serde_json::Value;
+use jsontree::Value;
 
 /// Parses a stored object and sets its resourceVersion.
 pub(crate) fn parse(stored: &Stored) -> Result<Value, ApiError> {
@@ -116,20 +116,19 @@ pub(crate) async fn fetch_core(
 }
 
 /// Whether an object of the core group exists and passes the check. A negative result from the cache is verified
-/// against the store. Of a cached object, `passes` sees only the parts that `outline` names.
+/// against the store.
 pub(crate) async fn exists_and_passes(
     state: &State,
     resource: &str,
     namespace: &str,
     name: &str,
-    outline: &Outline,
     passes: impl Fn(&Value) -> bool,
 ) -> Result<bool, ApiError> {
     let cache = state.filled("", resource).await?;
     let resource = state.built_in("", resource)?;
     let key = resource.key(namespace, name);
     if let Some(entry) = key.strip_prefix(&cache.prefix).and_then(|key| cache.get(key))
-        && passes(&entry.outlined(outline))
+        && passes(&entry.shared())
     {
         return Ok(true);
     }

@@ -4,7 +4,7 @@ use crate::writer::Writer;
 use apiserver_core::apply::{self, Blanks, decode_configuration, reset_fields, track_request};
 use apiserver_core::field_validation::Target;
 use apiserver_core::{ApiError, GroupVersionKind, Resource};
-use serde_json::Value;
+use jsontree::Value;
 
 /// The desired state of an object, and how to update its `managedFields`.
 pub(crate) struct Next {

@@ -7,7 +7,7 @@ use apiserver_core::options::WriteOptions;
 use apiserver_core::patch::{PatchType, patch};
 use apiserver_core::{ApiError, GroupVersionKind, Resource};
 use bytes::Bytes;
-use serde_json::Value;
+use jsontree::Value;
 
 /// A patch request. It can be applied again after each conflict.
 pub(crate) struct Patcher {

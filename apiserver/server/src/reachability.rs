@@ -1,7 +1,7 @@
 //! Tries whether this server can connect to the agents. A heartbeat shows only the other direction.
 
 use crate::backend::{AGENT_PORT, Backend, CONNECT_TIMEOUT};
-use crate::cache::{Entry, Filter, Outline};
+use crate::cache::{Entry, Filter};
 use crate::http::{Response, bytes_response};
 use crate::objects::fetch_core;
 use crate::state::State;
@@ -9,9 +9,9 @@ use crate::user::UserInfo;
 use apiserver_core::ApiError;
 use futures::future::join_all;
 use http::StatusCode;
+use jsontree::json;
 use kubeview::View as _;
 use kubeview::core_v1::Node;
-use serde_json::json;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -58,13 +58,7 @@ async fn probe(state: &State, name: &str, node: Option<Arc<Entry>>) {
 
 /// Returns the agent of a real node that is Ready and has reported a port.
 fn ready_agent(node: &Entry) -> Option<Backend> {
-    let node = node.outlined(&Outline::new([
-        "metadata.name",
-        "metadata.labels",
-        "status.addresses",
-        "status.conditions",
-        "status.daemonEndpoints",
-    ]));
+    let node = node.value();
     let status = Node::new(&node).status();
     let is_ready = status
         .conditions()

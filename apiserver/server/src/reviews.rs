@@ -11,6 +11,7 @@ use crate::user::{UserInfo, owned};
 use apiserver_core::authorization::RuleSet;
 use apiserver_core::options::{WriteKind, WriteOptions};
 use apiserver_core::{ApiError, Resource, metadata, validation};
+use jsontree::{Value, json};
 use kubeview::View;
 use kubeview::authentication_v1::TokenReview;
 use kubeview::authorization_v1::{
@@ -18,7 +19,6 @@ use kubeview::authorization_v1::{
     SubjectRulesReviewStatus,
 };
 use kubeview::meta_v1::ObjectMeta;
-use serde_json::{Value, json};
 
 pub(crate) async fn handle(
     state: &State,

@@ -2,11 +2,11 @@
 
 use apiserver_core::label_selector::LabelSelector;
 use apiserver_core::{ApiError, FieldError, FieldPath, Resource, tree};
+use jsontree::{Value, json};
 use kubeview::apps_v1::{ReplicaSet, ReplicaSetSpec};
 use kubeview::autoscaling_v1::{Scale, ScaleSpec, ScaleStatus};
 use kubeview::meta_v1::ObjectMeta;
 use kubeview::{Object, View};
-use serde_json::{Value, json};
 
 /// Builds the `Scale` of a workload.
 pub(crate) fn scale_of(object: &Value, resource: &Resource) -> Value {

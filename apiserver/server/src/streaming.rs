@@ -27,7 +27,7 @@ use http::header::{HOST, UPGRADE};
 use http::request::Parts;
 use http::{HeaderValue, Request};
 use hyper::body::Incoming;
-use serde_json::Value;
+use jsontree::Value;
 
 /// The destination of a proxied request: a backend and the path on it.
 struct Target {

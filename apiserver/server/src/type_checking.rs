@@ -8,9 +8,9 @@ use crate::verbs::change_existing;
 use crate::writer::Writer;
 use apiserver_core::admission::policy::type_checking::warnings;
 use apiserver_core::{ApiError, Resource, tree};
+use jsontree::{Value, json};
 use kubeview::admissionregistration_v1::{ValidatingAdmissionPolicy, ValidatingAdmissionPolicyStatus};
 use kubeview::{Object, View};
-use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -3,7 +3,7 @@
 //! Nodes are scraped on demand. The first request for a node takes a second, because CPU usage is the difference
 //! between two readings. An APIService for the group, such as that of metrics-server, takes precedence.
 
-use crate::cache::{Entry, Outline};
+use crate::cache::Entry;
 use crate::call::{Call, list_response, object_response};
 use crate::http::{Response, empty};
 use crate::state::{Pair, State};
@@ -16,7 +16,7 @@ use apiserver_core::{ApiError, Resource};
 use futures::StreamExt as _;
 use http::{Request, StatusCode};
 use jiff::SignedDuration;
-use serde_json::{Value, json};
+use jsontree::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -67,13 +67,12 @@ pub(crate) async fn handle(state: &State, resource: &Resource, call: &Call) -> R
         .collect();
     let nodes: BTreeSet<&str> = on_nodes.iter().map(|(node, _)| *node).collect();
     let readings = readings(state, nodes.into_iter()).await?;
-    let outline = Outline::new(["metadata.name", "metadata.namespace", "metadata.labels"]);
     let metrics = on_nodes.iter().filter_map(|(node, entry)| {
         let (last, before) = readings.get(*node)?;
         if of_nodes {
             last.of_node(before, &entry.value())
         } else {
-            last.of_pod(before, &entry.outlined(&outline))
+            last.of_pod(before, &entry.value())
         }
     });
     let items: Vec<Value> = metrics.collect();

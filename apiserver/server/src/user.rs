@@ -1,7 +1,7 @@
 //! The authenticated user of a request.
 
+use jsontree::{Value, json};
 use kubeview::{List, View, authentication_v1};
-use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

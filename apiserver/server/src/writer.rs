@@ -7,7 +7,7 @@ use crate::user::UserInfo;
 use apiserver_core::deletion;
 use apiserver_core::options::{FieldValidation, WriteOptions};
 use jiff::Timestamp;
-use serde_json::{Value, json};
+use jsontree::{Value, json};
 use std::sync::Arc;
 
 const LOOPBACK_USER: &str = "system:apiserver";

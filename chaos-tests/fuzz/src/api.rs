@@ -6,8 +6,8 @@ use apiserver_core::apply::{self, Writer};
 use apiserver_core::options::FieldValidation;
 use apiserver_core::patch::{PatchType, patch};
 use apiserver_core::{GroupVersionKind, field_selector, field_validation, label_selector};
+use jsontree::{Value, json};
 use kubeschema::protobuf;
-use serde_json::{Value, json};
 use std::sync::LazyLock;
 
 static POD: LazyLock<Value> = LazyLock::new(|| {

@@ -40,12 +40,13 @@ const TEST_EXCEPTIONS: &[(&str, &str)] = &[
 const ALLOWED: &[(&str, &[&str])] = &[
     ("proto", &[]),
     ("support", &["proto"]),
-    ("kubeschema", &["duration"]),
+    ("kubeschema", &["jsontree", "duration"]),
+    ("jsontree", &[]),
     ("kubekinds", &[]),
-    ("kubeview", &["kubeschema"]),
-    ("quantity", &[]),
+    ("kubeview", &["jsontree", "kubeschema"]),
+    ("quantity", &["jsontree"]),
     ("kuberules", &["quantity"]),
-    ("apiserver-definitions", &[]),
+    ("apiserver-definitions", &["jsontree"]),
     ("api-faults", &[]),
     ("delta", &[]),
     ("disk", &[]),
@@ -106,11 +107,15 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "kvstore-server",
         ],
     ),
-    ("apiserver-cel", &["duration", "quantity"]),
-    ("diagnosis-core", &["cron", "kuberules", "kubeview", "quantity"]),
+    ("apiserver-cel", &["jsontree", "duration", "quantity"]),
+    (
+        "diagnosis-core",
+        &["jsontree", "cron", "kuberules", "kubeview", "quantity"],
+    ),
     (
         "apiserver-objects-core",
         &[
+            "jsontree",
             "apiserver-cel",
             "kubeschema",
             "kubeview",
@@ -122,6 +127,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "apiserver-strategies-core",
         &[
+            "jsontree",
             "cron",
             "apiserver-cel",
             "apiserver-objects-core",
@@ -134,6 +140,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "apiserver-core",
         &[
+            "jsontree",
             "apiserver-cel",
             "apiserver-definitions",
             "apiserver-objects-core",
@@ -148,6 +155,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "apiserver-server",
         &[
+            "jsontree",
             "api-faults",
             "http-client",
             "kuberules",

@@ -5,7 +5,7 @@
 //! use apiserver_cel::{Env, Run, Type, Value};
 //! let env = Env::new().variable("object", Type::Dyn);
 //! let program = env.compile("object.spec.replicas <= 5").unwrap();
-//! let object = serde_json::json!({"spec": {"replicas": 3}});
+//! let object = jsontree::json!({"spec": {"replicas": 3}});
 //! let mut run = Run::new();
 //! run.set("object", Value::json(&object));
 //! assert!(matches!(run.evaluate(&program), Ok(Value::Bool(true))));

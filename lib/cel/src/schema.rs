@@ -5,7 +5,7 @@
 
 use crate::decl::{Decl, DeclKind, ListKind, MAX_REQUEST_BYTES, escape};
 use crate::types::Type;
-use serde_json::{Value, json};
+use jsontree::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -3,10 +3,10 @@
 mod expansion;
 
 use crate::{CostEstimate, Decl, Env, Run, Type, Value};
-use serde_json::json;
+use jsontree::json;
 
 /// Evaluates an expression over `self`, which has no declared type.
-fn evaluate(source: &str) -> Result<serde_json::Value, String> {
+fn evaluate(source: &str) -> Result<jsontree::Value, String> {
     let object = json!({"name": "a-b", "n": 3, "f": 1.5, "list": [1, 2, 3], "names": ["x", "y"], "map": {"k": "v", "l": "w"},
         "nested": [{"id": 1, "t": "a"}, {"id": 2, "t": "b"}], "none": null});
     let env = Env::new().variable("self", Type::Dyn);

@@ -74,13 +74,13 @@ impl Deref for Text<'_> {
 
 #[derive(Debug, Clone)]
 pub enum List<'a> {
-    Json(&'a [serde_json::Value], Option<&'a Decl>),
+    Json(&'a [jsontree::Value], Option<&'a Decl>),
     Owned(Arc<Vec<Value<'a>>>),
 }
 
 #[derive(Debug, Clone)]
 pub enum MapValue<'a> {
-    Json(&'a serde_json::Map<String, serde_json::Value>, Option<&'a Decl>),
+    Json(&'a jsontree::Map, Option<&'a Decl>),
     Owned(Arc<BTreeMap<Key<'a>, Value<'a>>>),
     /// A map of maps, in which a missing key reads as an empty map.
     Nested(Arc<BTreeMap<Key<'a>, Value<'a>>>),
@@ -186,7 +186,7 @@ impl<'a> MapValue<'a> {
             Self::Json(fields, Some(decl)) if matches!(decl.kind, DeclKind::Object { .. }) => {
                 let declared = decl.field(name)?;
                 // A declared field that is null counts as absent.
-                let field = fields.get(&*unescape(name)).filter(|field| !field.is_null())?;
+                let field = fields.get(&unescape(name)).filter(|field| !field.is_null())?;
                 Some(Value::read(field, Some(declared)))
             }
             _ => self.get(&Key::String(Text::Owned(name.into()))),
@@ -197,7 +197,7 @@ impl<'a> MapValue<'a> {
         match (self, key) {
             (Self::Json(fields, decl), Key::String(name)) => {
                 let of = decl.and_then(|decl| decl.field(name)).map(|of| &**of);
-                fields.get(&**name).map(|value| Value::read(value, of))
+                fields.get(name).map(|value| Value::read(value, of))
             }
             (Self::Json(..), _) => None,
             (Self::Owned(entries), key) => entries.get(key).cloned().map(Ok),

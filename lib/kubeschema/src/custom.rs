@@ -7,7 +7,7 @@
 use crate::schema::{
     AnyKind, Field, GroupVersionKind, ListKind, Name, Presence, Scalar, Table, Type, TypeDef,
 };
-use serde_json::{Map, Value};
+use jsontree::{Map, Value};
 use std::borrow::Cow;
 
 /// Parts of a schema that are nested deeper than this are treated as free-form.
@@ -26,22 +26,16 @@ pub fn table(kind: GroupVersionKind, schema: Option<&Value>) -> Table {
     table
 }
 
-fn flag(schema: &Map<String, Value>, name: &str) -> bool {
+fn flag(schema: &Map, name: &str) -> bool {
     schema.get(name).and_then(Value::as_bool).unwrap_or_default()
 }
 
-fn text<'s>(schema: &'s Map<String, Value>, name: &str) -> &'s str {
+fn text<'s>(schema: &'s Map, name: &str) -> &'s str {
     schema.get(name).and_then(Value::as_str).unwrap_or_default()
 }
 
 /// Builds an object type. `path` is the kind or the field's name; it names the type in error messages only.
-fn object_def(
-    table: &mut Table,
-    schema: &Map<String, Value>,
-    path: &str,
-    resource: bool,
-    depth: usize,
-) -> TypeDef {
+fn object_def(table: &mut Table, schema: &Map, path: &str, resource: bool, depth: usize) -> TypeDef {
     let mut fields = Vec::new();
     if let Some(properties) = schema.get("properties").and_then(Value::as_object) {
         for (name, property) in properties {
@@ -92,7 +86,7 @@ fn field_type(table: &mut Table, schema: &Value, path: &str, depth: usize) -> Ty
     }
 }
 
-fn list_type(table: &mut Table, schema: &Map<String, Value>, path: &str, depth: usize) -> Type {
+fn list_type(table: &mut Table, schema: &Map, path: &str, depth: usize) -> Type {
     let null = Value::Null;
     let item = field_type(table, schema.get("items").unwrap_or(&null), path, depth + 1);
     let keys = schema.get("x-kubernetes-list-map-keys").and_then(Value::as_array);
@@ -112,7 +106,7 @@ fn list_type(table: &mut Table, schema: &Map<String, Value>, path: &str, depth: 
     }
 }
 
-fn object_type(table: &mut Table, schema: &Map<String, Value>, path: &str, depth: usize) -> Type {
+fn object_type(table: &mut Table, schema: &Map, path: &str, depth: usize) -> Type {
     let embedded = flag(schema, "x-kubernetes-embedded-resource");
     let open = flag(schema, "x-kubernetes-preserve-unknown-fields");
     let atomic = text(schema, "x-kubernetes-map-type") == "atomic";
@@ -136,7 +130,7 @@ fn object_type(table: &mut Table, schema: &Map<String, Value>, path: &str, depth
 mod tests {
     use super::*;
     use crate::schema::Shape;
-    use serde_json::json;
+    use jsontree::json;
 
     #[test]
     fn a_structural_schema_becomes_a_table() {

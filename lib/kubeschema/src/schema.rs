@@ -10,7 +10,7 @@ mod parse;
 
 pub use parse::builtin;
 
-use serde_json::Value;
+use jsontree::Value;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -218,6 +218,10 @@ pub struct TypeDef {
 
 impl TypeDef {
     pub fn field(&self, json: &str) -> Option<&Field> {
+        // Comparing for equality mostly ends at the lengths, so a short list is faster to walk than to bisect.
+        if self.fields.len() <= 48 {
+            return self.fields.iter().find(|field| field.json == json);
+        }
         let at = self.fields.binary_search_by(|f| f.json.as_ref().cmp(json)).ok()?;
         self.fields.get(at)
     }

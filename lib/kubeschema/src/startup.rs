@@ -1,6 +1,6 @@
 //! The objects that an API server creates when it starts, without server-set metadata.
 
-use serde_json::Value;
+use jsontree::Value;
 use std::collections::BTreeMap;
 
 static STARTUP: &str = include_str!("../data/startup.json");

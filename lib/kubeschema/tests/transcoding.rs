@@ -1,7 +1,7 @@
 //! Objects made at random from their schemas go through protobuf and come back whole.
 
+use jsontree::{Map, Value, json};
 use kubeschema::{AnyKind, GroupVersionKind, Scalar, Schema, Shape, protobuf};
-use serde_json::{Map, Value, json};
 
 /// A sequence that is the same every time (splitmix64).
 struct Sequence(u64);

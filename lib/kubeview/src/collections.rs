@@ -1,7 +1,7 @@
 //! Typed, read-only access to JSON lists and maps. An absent one reads as empty, like a nil slice or map in Go.
 
 use crate::Read;
-use serde_json::Value;
+use jsontree::Value;
 use std::marker::PhantomData;
 
 /// A read-only view of a JSON list whose items are read as `T`.

@@ -20,7 +20,7 @@
 //! use kubeview::View;
 //! use kubeview::core_v1::{Container, Pod};
 //!
-//! let mut tree = serde_json::json!({"spec": {"containers": [{"name": "web"}]}});
+//! let mut tree = jsontree::json!({"spec": {"containers": [{"name": "web"}]}});
 //! for mut container in Pod::edit(&mut tree).spec().containers() {
 //!     container.set_default(Container::IMAGE, "nginx");
 //! }
@@ -39,7 +39,7 @@ pub use collections::{Iter, List, Map};
 pub use generated::*;
 pub use view::{Edit, Field, Items, Read, View};
 
-use serde_json::Value;
+use jsontree::Value;
 use view::{child, view};
 
 /// Any object, of which only `apiVersion`, `kind` and `metadata` are read.

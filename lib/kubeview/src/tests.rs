@@ -1,6 +1,6 @@
 use crate::core_v1::{Container, Node, Pod, PodSecurityContext, PodSpec, Probe, Volume};
 use crate::{Field, Object, View};
-use serde_json::json;
+use jsontree::json;
 
 #[test]
 fn absent_differs_from_empty_only_where_go_has_a_pointer() {

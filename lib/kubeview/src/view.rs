@@ -4,7 +4,7 @@ mod edit;
 
 pub use edit::{Edit, Items};
 
-use serde_json::Value;
+use jsontree::Value;
 use std::fmt;
 use std::marker::PhantomData;
 

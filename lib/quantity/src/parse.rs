@@ -3,7 +3,7 @@
 //! Upstream reads a text without digits (`Gi`, `.`) as zero. Here, it is an error.
 
 use crate::amount::{Format, NANO, Quantity};
-use serde_json::Value;
+use jsontree::Value;
 use std::str::FromStr;
 
 /// Why a text isn't a quantity.

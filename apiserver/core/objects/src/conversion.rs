@@ -5,8 +5,8 @@
 
 pub mod autoscaler;
 
+use jsontree::Value;
 use kubeview::{Field, Object, View, core_v1, events_v1};
-use serde_json::Value;
 
 use crate::GroupVersionKind;
 
@@ -65,7 +65,7 @@ fn event_to_core(event: &mut Value) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use jsontree::json;
 
     #[test]
     fn an_event_is_the_same_in_both_groups() {

@@ -14,6 +14,7 @@ mod workload;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use jsontree::Value;
 use kubeview::core_v1::{
     LimitRange, LimitRangeItem, Namespace, NamespaceStatus, Node, NodeSpec, NodeStatus, ResourceQuota,
     ResourceQuotaSpec, ResourceQuotaStatus, Secret,
@@ -24,7 +25,6 @@ use kubeview::resource_v1::ResourceClaimTemplate;
 use kubeview::scheduling_v1::PriorityClass;
 use kubeview::{Edit, Field, Map, Object, View};
 use quantity::Quantity;
-use serde_json::Value;
 
 use crate::area::Area;
 use crate::{GroupVersionKind, zero_values};
@@ -50,12 +50,6 @@ pub fn complete(object: &mut Value) -> bool {
     true
 }
 
-/// Returns the paths along which [`complete`] looks for missing structs. A path applies to each item of a list on its
-/// way. An object that is reduced to its type and these paths is complete if the whole object is.
-pub fn completed_paths(api_version: &str, kind: &str) -> Vec<Vec<&'static str>> {
-    zero_values::struct_paths(api_version, kind)
-}
-
 /// Fills in the defaults of a built-in resource, and the structs that always exist.
 pub fn apply(group: &str, plural: &str, object: &mut Value) {
     match Area::of(group, plural) {
@@ -64,6 +58,20 @@ pub fn apply(group: &str, plural: &str, object: &mut Value) {
         Area::Infrastructure => infrastructure(group, plural, object),
     }
     zero_values::add_structs(object);
+}
+
+/// Like [`apply`], for an update of `old`. A spec that the update has left alone already has its defaults.
+///
+/// Only the most frequently written kinds make use of that. Others have defaults that depend on the spec and lie outside
+/// of it, or their validation compares the spec with a newly defaulted copy of the old one.
+pub fn apply_to_update(group: &str, plural: &str, new: &mut Value, old: &Value) {
+    match (group, plural) {
+        _ if !new["spec"].shares(&old["spec"]) => return apply(group, plural, new),
+        ("", "pods") => pod::status(new, old),
+        ("apps", "deployments" | "replicasets" | "daemonsets") => {}
+        _ => return apply(group, plural, new),
+    }
+    zero_values::add_structs_to_change(new, old);
 }
 
 fn infrastructure(group: &str, plural: &str, object: &mut Value) {

@@ -4,8 +4,8 @@
 
 use std::fmt;
 
+use jsontree::Value;
 pub use kuberules::names::quote;
-use serde_json::Value;
 
 /// A path into an object, as users see it: `spec.containers[0].name`, `metadata.labels[app]`.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
@@ -21,16 +21,19 @@ impl FieldPath {
         if self.0.is_empty() {
             Self(field.to_owned())
         } else {
-            Self(format!("{}.{field}", self.0))
+            Self([&self.0, ".", field].concat())
         }
     }
 
     pub fn index(&self, index: usize) -> Self {
-        Self(format!("{}[{index}]", self.0))
+        match "0123456789".get(index..=index) {
+            Some(digit) => self.key(digit),
+            None => self.key(&index.to_string()),
+        }
     }
 
     pub fn key(&self, key: &str) -> Self {
-        Self(format!("{}[{key}]", self.0))
+        Self([&self.0, "[", key, "]"].concat())
     }
 
     /// Returns the path with `[]` in place of each list index.
@@ -243,7 +246,7 @@ pub fn aggregate<T: fmt::Display>(errors: &[T]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use jsontree::json;
 
     #[test]
     fn errors_read_as_upstream() {

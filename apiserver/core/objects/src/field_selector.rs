@@ -3,10 +3,10 @@
 //! The grammar follows `apimachinery/pkg/fields/selector.go`; which fields a resource has follows the label
 //! conversion functions of each group (`pkg/apis/*/v1/conversion.go`, 1.36).
 
+use jsontree::Value;
 use kubeview::View;
 use kubeview::batch_v1::Job;
 use kubeview::core_v1::{Event, Node, Pod, ReplicationController};
-use serde_json::Value;
 
 use crate::status::ApiError;
 use crate::tree;
@@ -221,16 +221,6 @@ impl FieldRule {
         fields
     }
 
-    /// The dotted paths that [`Self::value_of`] reads outside of the metadata.
-    pub fn sources(&self) -> impl Iterator<Item = &str> {
-        self.extra.iter().flat_map(|field| match field.as_str() {
-            "status.podIPs" => vec![],
-            "status.successful" => vec!["status.succeeded"],
-            "source" => vec!["source.component", "reportingComponent"],
-            field => vec![field],
-        })
-    }
-
     /// # Errors
     /// 400 for the first field that cannot be selected.
     pub fn check(&self, selector: &FieldSelector) -> Result<(), ApiError> {
@@ -285,7 +275,7 @@ impl FieldRule {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use jsontree::json;
 
     #[test]
     fn selectors_parse_match_and_reject() {

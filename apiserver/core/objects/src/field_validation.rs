@@ -14,9 +14,9 @@ mod blanks;
 mod check;
 mod parse;
 
+use jsontree::Value;
 use kubeschema::Schema;
 use kubeschema::protobuf::{self, ProtobufError};
-use serde_json::Value;
 
 use self::parse::YAML_ERRORS;
 use crate::GroupVersionKind;
@@ -27,7 +27,7 @@ use crate::tree;
 
 pub use blanks::Blanks;
 pub use blanks::{is_built_in, is_declared_atomic};
-pub use check::{TypeError, normalize};
+pub use check::{TypeError, normalize, normalize_change};
 pub use parse::with_valid_unicode;
 pub use parse::{Parsed, SyntaxError, parse_json, parse_yaml};
 
@@ -85,7 +85,7 @@ pub fn decode(body: &[u8], format: BodyFormat, target: Target<'_>) -> Result<Dec
     let mut parsed = parsed.map_err(|e| unrecognized(body, target, &e.to_string()))?;
     // Go decodes `null` to an empty object.
     if parsed.value.is_null() && format == BodyFormat::Json {
-        parsed.value = serde_json::Map::new().into();
+        parsed.value = jsontree::Map::new().into();
     }
     if !parsed.value.is_object() {
         let why = "couldn't get version/kind; json parse error: json: cannot unmarshal into Go value of type struct \
@@ -112,7 +112,7 @@ fn decode_protobuf(body: &[u8], target: Target<'_>) -> Result<Decoded, ApiError>
 
 /// Normalizes the object, and reports the parser's `problems` according to `fieldValidation`.
 fn finish(mut value: Value, problems: &[String], target: Target<'_>) -> Result<Decoded, ApiError> {
-    let blanks = Blanks::of(&value, target.schema);
+    let blanks = Blanks::of(&value, &Value::Null, target.schema);
     if let Some(schema) = target.schema {
         normalize(&mut value, schema).map_err(|e| cannot_be_handled(target.kind, e))?;
     }

@@ -2,9 +2,9 @@
 
 use std::ops::Deref;
 
+use jsontree::Value;
 use kuberules::selector::Selector;
 use kubeview::{Map, Object, Read, View, meta_v1};
-use serde_json::Value;
 
 use crate::field_error::{ErrorList, FieldError, FieldPath, invalid};
 use crate::names;
@@ -107,7 +107,7 @@ pub fn validate(selector: meta_v1::LabelSelector<'_>, path: &FieldPath) -> Error
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use jsontree::json;
 
     #[test]
     fn object_selectors_match_as_upstream() {

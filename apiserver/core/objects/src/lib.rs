@@ -1,6 +1,6 @@
 //! The objects of the Kubernetes API: their resources, decoding, defaults, conversion, selectors, tables and errors.
 //!
-//! These are pure functions over [`serde_json::Value`] trees. The server uses them through `apiserver_core`.
+//! These are pure functions over [`jsontree::Value`] trees. The server uses them through `apiserver_core`.
 
 pub mod admission_env;
 pub mod area;

@@ -2,9 +2,9 @@
 //!
 //! Follows `apimachinery/pkg/apis/meta/{v1,internalversion}/validation/validation.go` (1.36).
 
+use jsontree::{Value, json};
 use kubeview::View;
 use kubeview::meta_v1::{DeleteOptions as Body, Preconditions};
-use serde_json::{Value, json};
 
 use crate::field_error::{ErrorList, FieldError, FieldPath};
 use crate::field_selector::{self, FieldSelector};

@@ -8,7 +8,7 @@ pub use references::{Kind, Location, Reference, references};
 pub use resources::{SpecResources, amounts, qos_class};
 
 use crate::tree;
-use serde_json::Value;
+use jsontree::Value;
 
 /// The annotation that marks a mirror pod, the API object for a node's static pod.
 pub const MIRROR: &str = "kubernetes.io/config.mirror";

@@ -5,8 +5,8 @@
 
 use std::fmt;
 
+use jsontree::{Map, Value, json};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
 
 use crate::field_error::{FieldError, aggregate, quote};
 use crate::group_resource::GroupResource;
@@ -62,7 +62,7 @@ impl Reason {
 
     /// The reason of a status from another server; [`Reason::Unknown`] if Kubernetes doesn't define it.
     pub fn from_text(text: &str) -> Self {
-        serde_json::from_value(text.into()).unwrap_or(Self::Unknown)
+        jsontree::from_value(text.into()).unwrap_or(Self::Unknown)
     }
 }
 

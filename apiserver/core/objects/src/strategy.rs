@@ -4,9 +4,9 @@
 //! `prepare_for_update`, admission and `validate_update`. Subresources such as `status` have their own hooks. Follows
 //! the strategies in `pkg/registry/*/*/strategy.go` (1.36).
 
+use jsontree::Value;
 use kubeview::meta_v1::ObjectMeta;
 use kubeview::{Object, View};
-use serde_json::Value;
 
 use crate::field_error::ErrorList;
 
@@ -32,6 +32,11 @@ pub enum DefaultPropagation {
 pub trait Strategy: Send + Sync {
     /// Sets default values.
     fn default(&self, _object: &mut Value) {}
+
+    /// Like [`Self::default`], for an update. It may skip what `new` shares with `old`.
+    fn default_update(&self, new: &mut Value, _old: &Value) {
+        self.default(new);
+    }
 
     /// Clears the fields that a user may not set on create, and sets the first generation.
     fn prepare_for_create(&self, _object: &mut Value) {}

@@ -31,8 +31,8 @@ pub use workloads::SCALES;
 
 use cell::{cells, name};
 use jiff::Timestamp;
+use jsontree::Value;
 use kubeview::{Object, View};
-use serde_json::Value;
 
 /// A table column. Columns with a `priority` above 0 appear only in wide output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,9 +1,9 @@
-//! Reading and writing object trees (`serde_json::Value`).
+//! Reading and writing object trees.
 //!
 //! Reads never fail: a missing field or a field of another type reads as absent, like the zero value in a Go object.
 //! Schema validation reports wrong types earlier.
 
-use serde_json::{Map, Value};
+use jsontree::{Map, Value};
 
 /// The value at a path of object fields, or `None`.
 pub fn at<'a>(value: &'a Value, path: &[&str]) -> Option<&'a Value> {
@@ -31,7 +31,7 @@ pub fn list_mut<'a>(value: &'a mut Value, path: &[&str]) -> &'a mut [Value] {
 }
 
 /// Returns the fields of `value`, after replacing it with an empty map if it isn't one.
-fn object_of(value: &mut Value) -> &mut Map<String, Value> {
+fn object_of(value: &mut Value) -> &mut Map {
     if !value.is_object() {
         *value = Value::Object(Map::new());
     }
@@ -57,7 +57,7 @@ pub fn remove(value: &mut Value, path: &[&str]) -> Option<Value> {
     let parent = parents
         .iter()
         .try_fold(value, |value, field| value.get_mut(field))?;
-    parent.as_object_mut()?.remove(*last)
+    parent.as_object_mut()?.remove(last)
 }
 
 /// Copies the field at `path` from `old` to `new`, or removes it from `new` if `old` lacks it.
@@ -66,6 +66,23 @@ pub fn restore(new: &mut Value, old: &Value, path: &[&str]) {
         Some(value) if at(new, path) == Some(value) => {}
         Some(value) => set(new, path, value.clone()),
         None => drop(remove(new, path)),
+    }
+}
+
+/// Returns the parts of `value` at `paths`. A path applies to each item of a list on its way.
+pub fn pick(value: &Value, paths: &[&[&str]]) -> Value {
+    let member = |(name, below): (&String, &Value)| {
+        let rest = paths
+            .iter()
+            .filter_map(|path| path.strip_prefix(&[name.as_str()]));
+        let rest: Vec<_> = rest.collect();
+        (!rest.is_empty()).then(|| (name.clone(), pick(below, &rest)))
+    };
+    match value {
+        _ if paths.iter().any(|path| path.is_empty()) => value.clone(),
+        Value::Array(items) => items.iter().map(|item| pick(item, paths)).collect(),
+        Value::Object(map) => map.iter().filter_map(member).collect(),
+        _ => value.clone(),
     }
 }
 
@@ -82,6 +99,7 @@ pub fn equal_except(a: Option<&Value>, b: Option<&Value>, ignored: &[&str]) -> b
 pub fn same(a: Option<&Value>, b: Option<&Value>) -> bool {
     match (a.filter(|v| !is_empty(v)), b.filter(|v| !is_empty(v))) {
         (None, None) => true,
+        (Some(a), Some(b)) if a.shares(b) => true,
         (Some(Value::Object(a)), Some(Value::Object(b))) => {
             a.iter().all(|(key, value)| same(Some(value), b.get(key)))
                 && b.iter()
@@ -145,7 +163,7 @@ pub fn label<'a>(object: &'a Value, key: &str) -> Option<&'a str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use jsontree::json;
 
     #[test]
     fn paths_read_write_and_restore() {

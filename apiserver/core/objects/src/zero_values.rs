@@ -5,12 +5,12 @@
 
 mod missing_structs;
 
+use jsontree::{Index, Map, Value};
 use kubeschema::{Field, ObjectRef, Presence, Scalar, Schema, Shape, Type};
 use kubeview::View;
-use serde_json::{Map, Value};
 
 pub use missing_structs::add_structs;
-pub(crate) use missing_structs::struct_paths;
+pub(crate) use missing_structs::add_structs_to_change;
 
 fn is_plain_struct(field: &Field) -> bool {
     field.presence == Presence::Always && matches!(field.ty, Type::Object { .. })
@@ -50,35 +50,53 @@ pub fn written_if_absent(field: &Field, schema: Schema<'_>) -> Option<Value> {
     })
 }
 
-/// Adds every absent field that Go writes anyway, such as `name: ""` and `lastProbeTime: null`.
-pub fn add_written_fields(value: &mut Value, schema: Schema<'_>) {
+/// Returns `value` with every absent field that Go writes anyway, such as `name: ""` and `lastProbeTime: null`. What it
+/// shares with `other`, to which it is going to be compared, stays as it is.
+pub fn with_written_fields(value: &Value, other: &Value, schema: Schema<'_>) -> Value {
+    filled(value, other, schema).unwrap_or_else(|| value.clone())
+}
+
+/// Returns `None` if nothing is missing.
+fn filled(value: &Value, other: &Value, schema: Schema<'_>) -> Option<Value> {
+    let mut copy = None;
+    let mut set = |index: &dyn Index, below: Option<Value>| {
+        if let Some(below) = below {
+            copy.get_or_insert_with(|| value.clone())[index] = below;
+        }
+    };
     match (schema.shape(), value) {
+        _ if value.shares(other) => {}
         (Shape::Object(object), Value::Object(map)) => {
             for (field, schema) in object.fields() {
+                let name: &str = &field.json;
                 if let Some(written) = written_if_absent(field, schema)
-                    && map.get(field.json.as_ref()).is_none_or(Value::is_null)
+                    && value[name].is_null()
                 {
-                    map.insert(field.json.to_string(), written);
+                    set(&name, Some(with_written_fields(&written, &Value::Null, schema)));
                 }
             }
             for (name, below) in map
-                .iter_mut()
+                .iter()
                 .filter(|(_, below)| below.is_object() || below.is_array())
             {
                 if let Some((_, schema)) = object.field(name) {
-                    add_written_fields(below, schema);
+                    set(name, filled(below, &other[name], schema));
                 }
             }
         }
         (Shape::List { item, .. }, Value::Array(list)) => {
-            list.iter_mut().for_each(|entry| add_written_fields(entry, item));
+            for (index, below) in list.iter().enumerate() {
+                set(&index, filled(below, &other[index], item));
+            }
         }
         (Shape::Map { value: inner, .. }, Value::Object(map)) => {
-            map.values_mut()
-                .for_each(|entry| add_written_fields(entry, inner));
+            for (key, below) in map {
+                set(key, filled(below, &other[key], inner));
+            }
         }
         _ => {}
     }
+    copy
 }
 
 /// Whether Go would decode the struct `view` and the JSON `other` to equal values (`Semantic.DeepEqual`).
@@ -104,9 +122,12 @@ fn schema_of_view<'a, V: View<'a>>() -> ObjectRef<'static> {
 
 /// Whether Go decodes two structs to equal values, apart from the fields `ignored`. An absent struct counts as empty.
 pub fn same_structs(a: Option<&Value>, b: Option<&Value>, object: ObjectRef<'_>, ignored: &[&str]) -> bool {
+    if a.zip(b).is_some_and(|(a, b)| a.shares(b)) {
+        return true;
+    }
     let empty = Map::new();
     let [a, b] = [a, b].map(|value| value.and_then(Value::as_object).unwrap_or(&empty));
-    let names = a.keys().chain(b.keys().filter(|name| !a.contains_key(*name)));
+    let names = a.keys().chain(b.keys().filter(|name| !a.contains_key(name)));
     let mut names = names.filter(|name| !ignored.contains(&name.as_str()));
     names.all(|name| same_fields(a.get(name), b.get(name), object.field(name)))
 }

@@ -2,9 +2,9 @@
 
 use super::{Context, Request};
 use apiserver_objects_core::status::ApiError;
+use jsontree::Value;
 use kubeview::View;
 use kubeview::networking_v1::{Ingress, IngressClass, IngressSpec};
-use serde_json::Value;
 use std::borrow::Cow;
 use std::cmp::Reverse;
 

@@ -5,9 +5,9 @@ use super::{Context, Request};
 use apiserver_objects_core::field_error::{FieldError, FieldPath};
 use apiserver_objects_core::status::ApiError;
 use apiserver_objects_core::tree;
+use jsontree::Value;
 use kubeview::View;
 use kubeview::resource_v1::{ResourceClaim, ResourceClaimSpec, ResourceClaimTemplate};
-use serde_json::Value;
 
 const ADMIN_ACCESS_LABEL: &str = "resource.kubernetes.io/admin-access";
 

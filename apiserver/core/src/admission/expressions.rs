@@ -5,9 +5,9 @@
 
 use super::review::{Matched, Review};
 use apiserver_cel::{Authorizer, Check, CompileError, Env, EvalError, Program, Run, Value as CelValue};
+use jsontree::Value;
 use kubeview::List;
 use kubeview::admissionregistration_v1::MatchCondition;
-use serde_json::Value;
 use std::sync::Arc;
 
 /// The CEL cost budget of a policy's expressions for one request. Match conditions get a quarter of it.

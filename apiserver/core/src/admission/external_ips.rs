@@ -3,9 +3,9 @@
 
 use super::{Context, Request};
 use apiserver_objects_core::status::ApiError;
+use jsontree::Value;
 use kubeview::View;
 use kubeview::core_v1::Service;
-use serde_json::Value;
 
 pub(super) fn validate(
     request: &Request<'_>,

@@ -4,13 +4,13 @@
 use super::{Context, Operation, Request};
 use apiserver_objects_core::pod::{SpecResources, amounts};
 use apiserver_objects_core::status::ApiError;
+use jsontree::Value;
 use kuberules::resources::{self, Amounts, Options};
 use kubeview::core_v1::{
     Container, LimitRange, LimitRangeItem, PersistentVolumeClaim, Pod, ResourceRequirements,
 };
 use kubeview::meta_v1::ObjectMeta;
 use kubeview::{Edit, Field, Object, View};
-use serde_json::Value;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
@@ -228,9 +228,9 @@ fn check_bounds(
 mod tests {
     use super::{check_bounds, container_defaults, fill};
     use apiserver_objects_core::pod::amounts;
+    use jsontree::{Value, json};
     use kubeview::View;
     use kubeview::core_v1::{LimitRangeItem, ResourceRequirements};
-    use serde_json::{Value, json};
 
     fn judged(limit: &Value, resources: &Value) -> Vec<String> {
         let resources = ResourceRequirements::new(resources);

@@ -5,8 +5,8 @@
 use super::Request;
 use apiserver_objects_core::pod::{self, Kind, Location};
 use apiserver_objects_core::status::ApiError;
+use jsontree::Value;
 use kubeview::core_v1::{PodSpec, ServiceAccount, Volume};
-use serde_json::Value;
 use std::collections::BTreeSet;
 
 const ENFORCE: &str = "kubernetes.io/enforce-mountable-secrets";

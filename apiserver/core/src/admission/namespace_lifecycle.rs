@@ -3,9 +3,9 @@
 use super::{Context, Objects, Operation, Request};
 use apiserver_objects_core::group_resource::GroupResource;
 use apiserver_objects_core::status::{ApiError, Cause};
+use jsontree::Value;
 use kubeview::View;
 use kubeview::core_v1::Namespace;
-use serde_json::Value;
 use std::sync::Arc;
 
 const IMMORTAL: [&str; 3] = ["default", "kube-system", "kube-public"];

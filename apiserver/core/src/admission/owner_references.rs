@@ -5,9 +5,9 @@ use super::{Context, Request};
 use crate::authorization::Attributes;
 use apiserver_objects_core::GroupVersionKind;
 use apiserver_objects_core::status::ApiError;
+use jsontree::Value;
 use kubeview::meta_v1::OwnerReference;
 use kubeview::{Object, View};
-use serde_json::Value;
 use std::collections::BTreeSet;
 
 pub(super) fn validate(

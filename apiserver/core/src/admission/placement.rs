@@ -4,9 +4,9 @@
 use super::{Context, Request};
 use apiserver_objects_core::status::ApiError;
 use apiserver_objects_core::{names, tree};
+use jsontree::{Value, json};
 use kubeview::View;
 use kubeview::core_v1::{Pod, PodSpec};
-use serde_json::{Value, json};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -2,11 +2,11 @@
 
 use apiserver_objects_core::pod::{SpecResources, amounts};
 use apiserver_objects_core::status::{ApiError, Cause};
+use jsontree::Value;
 use kuberules::resources::{Options, requests};
 use kubeview::View;
 use kubeview::core_v1::{Node, Pod};
 use quantity::Quantity;
-use serde_json::Value;
 
 use super::{Context, Request};
 
@@ -74,7 +74,7 @@ fn obstacle(pod: Pod<'_>, node: Node<'_>) -> Option<(&'static str, String)> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use jsontree::json;
 
     use super::*;
 

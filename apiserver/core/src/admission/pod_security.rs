@@ -11,10 +11,10 @@ use super::{Context, Operation, Request};
 use apiserver_objects_core::pod::template_path;
 use apiserver_objects_core::status::ApiError;
 use apiserver_objects_core::tree;
+use jsontree::Value;
 use kubeview::View;
 use kubeview::core_v1::{Container, Pod, PodTemplateSpec};
 use policy::{Level, Policy};
-use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

@@ -15,9 +15,9 @@ use apiserver_objects_core::GroupVersionKind;
 use apiserver_objects_core::admission_env::env;
 use apiserver_objects_core::label_selector::LabelSelector;
 use apiserver_objects_core::status::ApiError;
+use jsontree::Value;
 use kubeview::View;
 use kubeview::admissionregistration_v1::{ValidatingAdmissionPolicy, ValidatingAdmissionPolicyBinding};
-use serde_json::Value;
 use std::borrow::Cow;
 use std::sync::Arc;
 

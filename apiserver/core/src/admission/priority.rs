@@ -2,10 +2,10 @@
 
 use super::{Context, Operation, Request};
 use apiserver_objects_core::status::ApiError;
+use jsontree::Value;
 use kubeview::core_v1::{Pod, PodSpec};
 use kubeview::scheduling_v1::PriorityClass;
 use kubeview::{Edit, View};
-use serde_json::Value;
 use std::borrow::Cow;
 
 const GROUP: &str = "scheduling.k8s.io";
@@ -111,7 +111,7 @@ fn default_class(context: &Context<'_>) -> Option<std::sync::Arc<Value>> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use jsontree::json;
 
     use super::*;
 

@@ -5,13 +5,13 @@ use apiserver_objects_core::group_resource::GroupResource;
 use apiserver_objects_core::pod::{SpecResources, amounts};
 use apiserver_objects_core::resource::Resource;
 use apiserver_objects_core::status::ApiError;
+use apiserver_objects_core::tree;
+use jsontree::Value;
 use k8s_openapi::api::core::v1::ResourceQuotaSpec;
 use kuberules::quota::{Usage, applies_to, has_deadline};
 use kuberules::resources::{Amounts, PodResources, Side, has_pod_level};
 use kubeview::core_v1::{Pod, ResourceQuota, ResourceQuotaStatus};
 use kubeview::{Object, View};
-use serde::Deserialize;
-use serde_json::Value;
 use std::collections::BTreeMap;
 
 /// The quota entries that every container must specify, with the container's resource for each (`validationSet`).
@@ -52,7 +52,11 @@ impl QuotaCharge {
         if !counts {
             return None;
         }
-        let usage = Usage::of_json(&qualified, new);
+        let usage_of = |object| {
+            let read = tree::pick(object, &[&["metadata", "annotations"], &["spec"], &["status"]]);
+            Usage::of_json(&qualified, &read.into())
+        };
+        let usage = usage_of(new);
         // If the usage can't be computed, don't charge updates that keep the spec, so finalizers can be removed.
         if usage.is_err() && old.is_some_and(|old| old["spec"] == new["spec"]) {
             return None;
@@ -66,7 +70,7 @@ impl QuotaCharge {
             resource,
             name: name.to_owned(),
             new: usage.map_err(|error| ApiError::internal(format!("failed to compute quota usage: {error}"))),
-            old: old.and_then(|old| Usage::of_json(&qualified, old).ok()),
+            old: old.and_then(|old| usage_of(old).ok()),
             unspecified: match qualified.as_str() {
                 "pods" => unspecified(&SpecResources(Pod::new(new).spec())),
                 _ => BTreeMap::new(),
@@ -91,7 +95,8 @@ impl QuotaCharge {
             return Ok(None);
         }
         let new = self.new.as_ref().map_err(ApiError::clone)?;
-        let spec = view.spec().raw().map(ResourceQuotaSpec::deserialize).transpose();
+        let spec = view.spec().raw().cloned();
+        let spec = spec.map(jsontree::from_value::<ResourceQuotaSpec>).transpose();
         let spec =
             spec.map_err(|error| ApiError::internal(format!("failed to read quota {quota_name}: {error}")))?;
         let spec = spec.unwrap_or_default();

@@ -4,7 +4,7 @@
 //! policies with `reinvocationPolicy: IfNeeded` that missed a change. The second round calls no new ones. Follows
 //! `admission/plugin/webhook/mutating/reinvocationcontext.go` of `k8s.io/apiserver` 1.36.
 
-use serde_json::Value;
+use jsontree::Value;
 use std::collections::BTreeSet;
 
 #[derive(Debug, Clone, Default)]
@@ -56,7 +56,7 @@ impl Reinvocation {
 #[cfg(test)]
 mod tests {
     use super::Reinvocation;
-    use serde_json::json;
+    use jsontree::json;
 
     #[test]
     fn only_those_before_a_change_are_reinvoked() {

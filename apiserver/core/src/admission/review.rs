@@ -4,10 +4,10 @@ use super::Operation;
 use apiserver_objects_core::GroupVersionKind;
 use apiserver_objects_core::group_resource::GroupVersionResource;
 use apiserver_objects_core::resource::Resource;
+use jsontree::{Map, Value, json};
 use kubeview::admission_v1::AdmissionRequest;
 use kubeview::authentication_v1::UserInfo;
 use kubeview::{Object, View};
-use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -92,7 +92,7 @@ impl<'a> Review<'a> {
 
     /// Builds the `AdmissionRequest` without `uid`, `object` and `oldObject`. The result is sent to webhooks as part of
     /// the review, and is the value of the CEL variable `request`.
-    pub fn request(&self, matched: &Matched) -> Map<String, Value> {
+    pub fn request(&self, matched: &Matched) -> Map {
         let kind = |kind: &GroupVersionKind| json!({"group": kind.group, "version": kind.version, "kind": kind.kind});
         let resource = |resource: &GroupVersionResource| json!({"group": resource.group, "version": resource.version, "resource": resource.resource});
         let mut tree = json!({

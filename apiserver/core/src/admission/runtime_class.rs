@@ -4,10 +4,10 @@
 use super::{Context, Request};
 use apiserver_objects_core::pod::amounts;
 use apiserver_objects_core::status::ApiError;
+use jsontree::Value;
 use kubeview::View;
 use kubeview::core_v1::{Pod, PodSpec};
 use kubeview::node_v1::RuntimeClass;
-use serde_json::Value;
 use std::borrow::Cow;
 use std::sync::Arc;
 

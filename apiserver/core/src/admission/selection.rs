@@ -9,9 +9,9 @@ use apiserver_objects_core::label_selector::LabelSelector;
 use apiserver_objects_core::resource::Resource;
 use apiserver_objects_core::status::ApiError;
 use apiserver_objects_core::{GroupResource, GroupVersionKind};
+use jsontree::Value;
 use kubeview::admissionregistration_v1::{MatchResources, MutatingWebhook, NamedRuleWithOperations};
 use kubeview::{List, View};
-use serde_json::Value;
 use std::sync::Arc;
 
 /// Lists the other served versions of the requested resource. Called only if no rule matches the request exactly.

@@ -4,9 +4,9 @@
 use super::{Context, Request, mountable_secrets};
 use apiserver_objects_core::pod::{self, Kind};
 use apiserver_objects_core::status::ApiError;
+use jsontree::{Value, json};
 use kubeview::core_v1::{Container, Pod, PodSpec, ServiceAccount};
 use kubeview::{Edit, View};
-use serde_json::{Value, json};
 use std::borrow::Cow;
 use std::sync::Arc;
 

@@ -4,7 +4,7 @@ use super::{Context, DefaultTolerations, Objects, Operation, Plugins, Request, m
 use crate::Registry;
 use crate::authorization::{Attributes, Subject};
 use apiserver_objects_core::status::ApiError;
-use serde_json::{Value, json};
+use jsontree::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -3,9 +3,9 @@
 
 use super::{Context, Operation, Request};
 use apiserver_objects_core::status::ApiError;
+use jsontree::{Value, json};
 use kubeview::View;
 use kubeview::core_v1::{Node, NodeSpec, Pod, PodSpec};
-use serde_json::{Value, json};
 use std::borrow::Cow;
 
 const NOT_READY: &str = "node.kubernetes.io/not-ready";

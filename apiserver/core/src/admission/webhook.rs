@@ -9,11 +9,11 @@ use apiserver_objects_core::GroupVersionKind;
 use apiserver_objects_core::admission_env::env;
 use apiserver_objects_core::status::{ApiError, Cause, Details, Reason};
 use base64::Engine as _;
+use jsontree::{Value, json};
 use kubeview::View;
 use kubeview::admission_v1::{AdmissionRequest, AdmissionResponse, AdmissionReview};
 use kubeview::admissionregistration_v1::MutatingWebhookConfiguration;
 use kubeview::meta_v1::{Status, StatusDetails};
-use serde_json::{Value, json};
 use std::time::Duration;
 
 const DEFAULT_TIMEOUT_SECONDS: u64 = 10;
@@ -118,9 +118,10 @@ impl Webhook {
         fields.set(AdmissionRequest::UID, uid);
         fields.set(AdmissionRequest::OBJECT, review.object.cloned());
         fields.set(AdmissionRequest::OLD_OBJECT, review.old.cloned());
-        Ok(
-            json!({"kind": "AdmissionReview", "apiVersion": format!("admission.k8s.io/{version}"), "request": request}),
-        )
+        let mut body =
+            json!({"kind": "AdmissionReview", "apiVersion": format!("admission.k8s.io/{version}")});
+        body["request"] = request;
+        Ok(body)
     }
 
     /// Parses the `AdmissionReview` that a webhook returned.

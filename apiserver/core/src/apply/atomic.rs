@@ -2,8 +2,8 @@
 //!
 //! Follows `findAtomics` in `apiserver/pkg/admission/plugin/policy/mutating/patch/smd.go`.
 
+use jsontree::Value;
 use kubeschema::{ListKind, Schema, Shape};
-use serde_json::Value;
 
 use super::field_set::PathElement;
 
@@ -23,7 +23,7 @@ fn collect(value: &Value, schema: Schema<'_>, path: &mut String, found: &mut Vec
             }
             for (key, below) in map {
                 if let Some((_, schema)) = object.field(key) {
-                    path.push_str(&PathElement::Field(key.clone()).to_string());
+                    path.push_str(&PathElement::field(key).to_string());
                     collect(below, schema, path, found);
                     path.truncate(length);
                 }

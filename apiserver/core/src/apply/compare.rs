@@ -4,13 +4,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::Value;
+use jsontree::Value;
 
 use super::field_set::{FieldSet, PathElement};
 use super::typed::{Atom, ListRule, Node};
 
 /// The fields that were removed, modified and added between two objects.
-#[derive(Debug, Default, Clone, PartialEq)]
+#[derive(Debug, Default, Clone)]
 pub(super) struct Comparison {
     pub removed: FieldSet,
     pub modified: FieldSet,
@@ -104,12 +104,9 @@ fn visit_map(old: Option<&Value>, new: Option<&Value>, node: Node<'_>, out: &mut
     let kept_or_removed =
         kept_or_removed.map(|(key, old)| (key, Some(old), new.and_then(|new| new.get(key))));
     let added = new.into_iter().flatten();
-    let added = added.filter(|(key, _)| old.is_none_or(|old| !old.contains_key(*key)));
+    let added = added.filter(|(key, _)| old.is_none_or(|old| !old.contains_key(key)));
     for (key, old, new) in kept_or_removed.chain(added.map(|(key, new)| (key, None, Some(new)))) {
-        out.attach(
-            || PathElement::Field(key.clone()),
-            visit(old, new, node.field(key)),
-        );
+        out.attach(|| PathElement::field(key), visit(old, new, node.field(key)));
     }
 }
 

@@ -1,10 +1,10 @@
 //! The labels and annotations that upstream's field manager sees in a written object, where they differ from ours at
 //! that step of a write.
 
+use jsontree::Value;
 use kubeview::batch_v1::Job;
 use kubeview::meta_v1::ObjectMeta;
 use kubeview::{Object, View};
-use serde_json::Value;
 
 /// The length of the random part of a generated name.
 const GENERATED: usize = 5;

@@ -1,92 +1,125 @@
-//! Sets of field paths, and their `FieldsV1` form.
+//! Sets of field paths, in their `FieldsV1` form.
 //!
-//! A set is a tree: each node holds the path elements that are members, and a child set for each longer path. In
-//! `FieldsV1`, `f:name` is a field, `k:{…}` is a list item identified by its keys, `v:…` is a set item identified by
-//! its value, and `i:…` is a list item identified by its index. `.` marks an element with children as a member itself.
+//! A set is a tree of objects whose keys are path elements: `f:name` is a field, `k:{…}` is a list item identified by
+//! its keys, `v:…` is a set item identified by its value, and `i:…` is a list item identified by its index. An element
+//! is a member if its object is empty or has the key `.`.
+//!
+//! An operation visits only the paths of its argument. So the rest of a stored set is neither parsed nor serialized.
 //!
 //! Follows `structured-merge-diff/v6/fieldpath/{set,serialize}.go`.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use serde_json::{Map, Value};
+use jsontree::{Map, Value};
 
 use super::typed::Node;
 
 /// A `FieldsV1` tree that is nested deeper than this is rejected.
 const MAX_DEPTH: usize = 100;
+const ITSELF: &str = ".";
 
-/// One step of a field path. List keys and values are stored as JSON text, with the keys sorted by name.
+/// One step of a field path, as its key in `FieldsV1`. The JSON in it is compact and sorted by name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum PathElement {
-    Field(String),
-    Key(String),
-    Value(String),
-    Index(i64),
-}
+pub(super) struct PathElement(String);
 
 impl PathElement {
-    fn from_text(text: &str) -> Option<Self> {
+    pub(super) fn field(name: &str) -> Self {
+        Self(["f:", name].concat())
+    }
+
+    pub(super) fn key(keys: Map) -> Self {
+        Self(format!("k:{}", Value::Object(keys)))
+    }
+
+    pub(super) fn value(value: &Value) -> Self {
+        Self(format!("v:{value}"))
+    }
+
+    pub(super) fn index(index: i64) -> Self {
+        Self(format!("i:{index}"))
+    }
+
+    fn parse(text: &str) -> Option<Self> {
         let (kind, rest) = text.split_once(':')?;
+        let json = || jsontree::parse(rest.as_bytes()).ok();
         Some(match kind {
-            "f" => Self::Field(rest.to_owned()),
-            "k" => {
-                let keys: Value = kubeschema::json::parse(rest.as_bytes())
-                    .ok()
-                    .filter(Value::is_object)?;
-                Self::Key(sorted(keys).to_string())
-            }
-            "v" => Self::Value(kubeschema::json::parse(rest.as_bytes()).ok()?.to_string()),
-            "i" => Self::Index(rest.parse().ok()?),
+            "f" => Self::field(rest),
+            "k" => Self::key(json()?.as_object()?.clone()),
+            "v" => Self::value(&json()?),
+            "i" => Self::index(rest.parse().ok()?),
             _ => return None,
         })
-    }
-
-    fn to_text(&self) -> String {
-        match self {
-            Self::Field(name) => ["f:", name].concat(),
-            Self::Key(json) => ["k:", json].concat(),
-            Self::Value(json) => ["v:", json].concat(),
-            Self::Index(i) => format!("i:{i}"),
-        }
-    }
-}
-
-/// Sorts an object's keys, regardless of whether `serde_json` preserves insertion order.
-fn sorted(value: Value) -> Value {
-    match value {
-        Value::Object(map) => map.into_iter().collect::<BTreeMap<_, _>>().into_iter().collect(),
-        other => other,
     }
 }
 
 impl fmt::Display for PathElement {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Field(name) => write!(f, ".{name}"),
-            Self::Key(json) => {
-                let keys = kubeschema::json::parse(json.as_bytes()).unwrap_or_default();
+        match self.0.split_once(':').unwrap_or_default() {
+            ("f", name) => write!(f, ".{name}"),
+            ("k", json) => {
+                let keys = jsontree::parse(json.as_bytes()).unwrap_or_default();
                 let keys = keys.as_object().into_iter().flatten();
                 let parts: Vec<String> = keys.map(|(k, v)| format!("{k}={v}")).collect();
                 write!(f, "[{}]", parts.join(","))
             }
-            Self::Value(json) => write!(f, "[={json}]"),
-            Self::Index(i) => write!(f, "[{i}]"),
+            ("v", json) => write!(f, "[={json}]"),
+            (_, index) => write!(f, "[{index}]"),
         }
     }
 }
 
-/// A set of paths.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct FieldSet {
-    members: BTreeSet<PathElement>,
-    children: BTreeMap<PathElement, FieldSet>,
+/// A set of paths. The key [`ITSELF`] at its top belongs to the set above, and is ignored.
+#[derive(Clone, Debug, Default)]
+pub(super) struct FieldSet(Map);
+
+/// What a set has of one path element.
+#[derive(Default)]
+struct Child {
+    is_member: bool,
+    below: FieldSet,
+}
+
+impl Child {
+    fn new(value: Value) -> Self {
+        let map = match value {
+            Value::Object(map) => map,
+            _ => Map::new(),
+        };
+        Self {
+            is_member: map.is_empty() || map.contains_key(ITSELF),
+            below: FieldSet(map),
+        }
+    }
+
+    /// Returns `None` if the set has no path through the element.
+    fn into_value(self) -> Option<Value> {
+        if self.below.is_empty() {
+            return self.is_member.then(|| Map::new().into());
+        }
+        let mut map = self.below.0;
+        if self.is_member {
+            map.entry(ITSELF).or_insert(Map::new().into());
+        } else {
+            map.remove(ITSELF);
+        }
+        Some(map.into())
+    }
 }
 
 impl FieldSet {
-    /// Reads a `FieldsV1` tree.
-    pub fn from_value(value: &Value) -> Option<Self> {
+    /// Checks a `FieldsV1` tree, and rewrites its keys in their canonical form.
+    pub(super) fn from_value(value: &Value) -> Option<Self> {
         Self::read(value, 0)
+    }
+
+    /// Like [`Self::from_value`], but doesn't check a tree that this server has stored. One that kube-apiserver has
+    /// written differs only by Go's further escapes in its keys.
+    pub(super) fn from_stored(value: &Value) -> Option<Self> {
+        let map = value.as_object()?;
+        match map.text() {
+            Some(text) if !text.contains(r"\\u") => Some(Self(map.clone())),
+            _ => Self::from_value(value),
+        }
     }
 
     fn read(value: &Value, depth: usize) -> Option<Self> {
@@ -94,218 +127,184 @@ impl FieldSet {
         if depth > MAX_DEPTH {
             return None;
         }
-        for (key, below) in value.as_object()? {
-            if key == "." {
-                continue;
-            }
-            let element = PathElement::from_text(key)?;
-            let below_map = below.as_object()?;
-            if below_map.is_empty() || below_map.contains_key(".") {
-                set.members.insert(element.clone());
-            }
-            let child = Self::read(below, depth + 1)?;
-            if !child.is_empty() {
-                set.children.insert(element, child);
-            }
+        for (key, below) in value.as_object()?.iter().filter(|(key, _)| *key != ITSELF) {
+            let element = PathElement::parse(key)?;
+            let is_member = Child::new(below.clone()).is_member;
+            set.attach(|| element, is_member, Self::read(below, depth + 1)?);
         }
         Some(set)
     }
 
-    /// Serializes the set as a `FieldsV1` tree.
-    pub fn to_value(&self) -> Value {
-        let mut map = Map::new();
-        for (element, child) in &self.children {
-            let mut below = child.to_value();
-            if let (Value::Object(below), true) = (&mut below, self.members.contains(element)) {
-                below.insert(".".to_owned(), Value::Object(Map::new()));
-            }
-            map.insert(element.to_text(), below);
-        }
-        for element in &self.members {
-            map.entry(element.to_text())
-                .or_insert_with(|| Value::Object(Map::new()));
-        }
-        Value::Object(map)
+    pub(super) fn into_value(self) -> Value {
+        self.0.into()
     }
 
     /// Creates a set from paths that consist of field names only.
-    pub fn from_fields(paths: &[&[&str]]) -> Self {
+    pub(super) fn from_fields(paths: &[&[&str]]) -> Self {
         let mut set = Self::default();
-        for path in paths {
-            let path: Vec<PathElement> = path.iter().map(|f| PathElement::Field((*f).to_owned())).collect();
-            set.insert(&path);
+        for (first, rest) in paths.iter().filter_map(|path| path.split_first()) {
+            set.attach(
+                || PathElement::field(first),
+                rest.is_empty(),
+                Self::from_fields(&[rest]),
+            );
         }
         set
     }
 
-    pub fn insert(&mut self, path: &[PathElement]) {
-        match path {
-            [] => {}
-            [last] => {
-                self.members.insert(last.clone());
-            }
-            [first, rest @ ..] => self.children.entry(first.clone()).or_default().insert(rest),
+    fn children(&self) -> impl Iterator<Item = (&str, Child)> {
+        let children = self.0.iter().filter(|(key, _)| *key != ITSELF);
+        children.map(|(key, value)| (key.as_str(), Child::new(value.clone())))
+    }
+
+    fn child(&self, key: &str) -> Child {
+        self.0.get(key).cloned().map(Child::new).unwrap_or_default()
+    }
+
+    /// Does nothing if the set has no path through `key`.
+    fn change(&mut self, key: &str, change: impl FnOnce(&mut Child)) {
+        let Some(value) = self.0.get_mut(key) else {
+            return;
+        };
+        let mut child = Child::new(value.take());
+        change(&mut child);
+        match child.into_value() {
+            Some(changed) => *value = changed,
+            None => drop(self.0.remove(key)),
         }
     }
 
-    pub fn is_empty(&self) -> bool {
-        self.members.is_empty() && self.children.values().all(Self::is_empty)
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty() || self.0.keys().all(|key| key == ITSELF)
     }
 
-    pub fn has_member(&self, element: &PathElement) -> bool {
-        self.members.contains(element)
+    pub(super) fn has_member(&self, element: &PathElement) -> bool {
+        self.child(&element.0).is_member
     }
 
     /// Returns the subset of paths below `element`, if there are any.
-    pub fn below(&self, element: &PathElement) -> Option<&Self> {
-        self.children.get(element).filter(|set| !set.is_empty())
+    pub(super) fn below(&self, element: &PathElement) -> Option<Self> {
+        Some(self.child(&element.0).below).filter(|set| !set.is_empty())
+    }
+
+    /// Adds the paths of `below` under `element`, and with `is_member` the element itself.
+    pub(super) fn attach(&mut self, element: impl FnOnce() -> PathElement, is_member: bool, below: Self) {
+        if is_member || !below.is_empty() {
+            self.add(element().0, Child { is_member, below });
+        }
+    }
+
+    fn add(&mut self, key: String, added: Child) {
+        if self.0.contains_key(&key) {
+            self.change(&key, |own| {
+                own.is_member |= added.is_member;
+                own.below.extend(added.below);
+            });
+        } else if let Some(value) = added.into_value() {
+            self.0.insert(key, value);
+        }
     }
 
     /// Adds all paths of `other`.
-    pub fn extend(&mut self, other: Self) {
-        if self.members.is_empty() && self.children.is_empty() {
+    pub(super) fn extend(&mut self, other: Self) {
+        if self.0.is_empty() {
             *self = other;
             return;
         }
-        self.members.extend(other.members);
-        for (element, set) in other.children {
-            self.children.entry(element).or_default().extend(set);
+        for (key, child) in other.children() {
+            self.add(key.to_owned(), child);
         }
     }
 
-    pub fn union(mut self, other: Self) -> Self {
+    pub(super) fn union(mut self, other: Self) -> Self {
         self.extend(other);
         self
     }
 
-    /// Adds the paths of `below` under `element`, and with `is_member` the element itself.
-    pub(super) fn attach(&mut self, element: impl Fn() -> PathElement, is_member: bool, below: Self) {
-        if is_member {
-            self.members.insert(element());
+    pub(super) fn intersection(&self, other: &Self) -> Self {
+        let mut common = Self::default();
+        for (key, theirs) in other.children().filter(|(key, _)| self.0.contains_key(key)) {
+            let own = self.child(key);
+            let below = own.below.intersection(&theirs.below);
+            common.attach(
+                || PathElement(key.to_owned()),
+                own.is_member && theirs.is_member,
+                below,
+            );
         }
-        if !below.is_empty() {
-            self.children.entry(element()).or_default().extend(below);
-        }
-    }
-
-    /// Whether the `FieldsV1` tree certainly has none of this set's paths. Keys of list items aren't compared, because
-    /// their text isn't canonical.
-    pub(super) fn is_apart_from(&self, fields: &Value) -> bool {
-        let Some(fields) = fields.as_object() else {
-            return false;
-        };
-        fields.iter().filter(|(key, _)| *key != ".").all(|(key, below)| {
-            let Some(name) = key.strip_prefix("f:") else {
-                return self.is_empty();
-            };
-            let element = PathElement::Field(name.to_owned());
-            let is_member = below
-                .as_object()
-                .is_none_or(|map| map.is_empty() || map.contains_key("."));
-            !(is_member && self.members.contains(&element))
-                && self
-                    .children
-                    .get(&element)
-                    .is_none_or(|set| set.is_apart_from(below))
-        })
-    }
-
-    pub fn intersection(&self, other: &Self) -> Self {
-        let children = self.children.iter().filter_map(|(element, set)| {
-            let common = set.intersection(other.children.get(element)?);
-            (!common.is_empty()).then(|| (element.clone(), common))
-        });
-        Self {
-            members: self.members.intersection(&other.members).cloned().collect(),
-            children: children.collect(),
-        }
+        common
     }
 
     /// Removes the paths in `other`. Their descendants are kept.
-    pub fn subtract(&mut self, other: &Self) {
-        self.members.retain(|element| !other.members.contains(element));
-        self.children.retain(|element, set| {
-            if let Some(taken) = other.children.get(element) {
-                set.subtract(taken);
-            }
-            !set.is_empty()
-        });
+    pub(super) fn subtract(&mut self, other: &Self) {
+        for (key, theirs) in other.children() {
+            self.change(key, |own| {
+                own.is_member &= !theirs.is_member;
+                own.below.subtract(&theirs.below);
+            });
+        }
     }
 
     /// Returns the set without the paths in `other`. Their descendants are kept.
-    pub fn difference(mut self, other: &Self) -> Self {
+    pub(super) fn difference(mut self, other: &Self) -> Self {
         self.subtract(other);
         self
     }
 
     /// Returns the set without the paths in `other` and without their descendants.
-    pub fn recursive_difference(mut self, other: &Self) -> Self {
-        self.members.retain(|element| !other.members.contains(element));
-        self.children.retain(|element, set| {
-            if let Some(taken) = other.children.get(element) {
-                *set = std::mem::take(set).recursive_difference(taken);
-            }
-            !other.members.contains(element) && !set.is_empty()
-        });
+    pub(super) fn recursive_difference(mut self, other: &Self) -> Self {
+        for (key, theirs) in other.children() {
+            self.change(key, |own| match theirs.is_member {
+                true => *own = Child::default(),
+                false => own.below = std::mem::take(&mut own.below).recursive_difference(&theirs.below),
+            });
+        }
         self
     }
 
     /// Returns a copy in which every struct field on the path to a member is also a member.
     pub(super) fn with_named_fields(&self, node: Node<'_>) -> Self {
-        let mut out = Self {
-            members: self.members.clone(),
-            children: BTreeMap::new(),
-        };
-        for (element, set) in &self.children {
-            let below = match (element, node) {
-                (PathElement::Field(name), node) => {
-                    if node.declares(name) {
-                        out.members.insert(element.clone());
-                    }
-                    node.field(name)
-                }
-                (PathElement::Key(_), node) => node.item(),
-                _ => Node::Deduced,
+        let mut out = Self::default();
+        for (key, child) in self.children() {
+            let (is_declared, node) = match key.split_once(':') {
+                Some(("f", name)) => (node.declares(name), node.field(name)),
+                Some(("k", _)) => (false, node.item()),
+                _ => (false, Node::Deduced),
             };
-            out.children.insert(element.clone(), set.with_named_fields(below));
+            let below = child.below.with_named_fields(node);
+            out.attach(
+                || PathElement(key.to_owned()),
+                child.is_member || is_declared,
+                below,
+            );
         }
         out
     }
 
-    /// Replaces the paths below each atomic field with that field (`ReconcileFieldSetWithSchema`).
-    pub(super) fn collapse_atomics(&mut self, node: Node<'_>) {
-        self.children.retain(|element, set| {
-            let below = match element {
-                PathElement::Field(name) => node.field(name),
-                _ => node.item(),
-            };
-            if below.is_atomic() {
-                self.members.insert(element.clone());
-                return false;
-            }
-            set.collapse_atomics(below);
-            true
-        });
+    /// Replaces the paths below each atomic field with that field (`ReconcileFieldSetWithSchema`). It looks only at the
+    /// fields on the paths of `along`.
+    pub(super) fn collapse_atomics(&mut self, node: Node<'_>, along: &Self) {
+        for (key, along) in along.children() {
+            let node = key
+                .strip_prefix("f:")
+                .map_or_else(|| node.item(), |name| node.field(name));
+            self.change(key, |own| match node.is_atomic() {
+                true => (own.is_member, own.below) = (true, Self::default()),
+                false => own.below.collapse_atomics(node, &along.below),
+            });
+        }
     }
 
     /// Returns all paths in the set, in a stable order.
-    pub fn paths(&self) -> Vec<Vec<PathElement>> {
-        let mut out = Vec::new();
-        self.walk(&mut Vec::new(), &mut out);
-        out
-    }
-
-    fn walk(&self, prefix: &mut Vec<PathElement>, out: &mut Vec<Vec<PathElement>>) {
-        for element in &self.members {
-            prefix.push(element.clone());
-            out.push(prefix.clone());
-            prefix.pop();
+    pub(super) fn paths(&self) -> Vec<Vec<PathElement>> {
+        let element = |key: &str| PathElement(key.to_owned());
+        let members = self.children().filter(|(_, child)| child.is_member);
+        let mut paths: Vec<_> = members.map(|(key, _)| vec![element(key)]).collect();
+        for (key, child) in self.children() {
+            let longer = child.below.paths().into_iter();
+            paths.extend(longer.map(|rest| [vec![element(key)], rest].concat()));
         }
-        for (element, set) in &self.children {
-            prefix.push(element.clone());
-            set.walk(prefix, out);
-            prefix.pop();
-        }
+        paths
     }
 }
 

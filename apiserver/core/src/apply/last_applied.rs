@@ -4,8 +4,8 @@
 //! Follows `managedfields/internal/{lastappliedmanager,lastappliedupdater}.go`.
 
 use apiserver_objects_core::tree;
+use jsontree::Value;
 use kubeschema::Schema;
-use serde_json::Value;
 
 use super::compare::compare;
 use super::typed::{Node, to_field_set};
@@ -23,7 +23,7 @@ pub(super) fn without_allowed(
 ) -> Conflicts {
     let node = Node::new(schema);
     let text = tree::annotation(live, ANNOTATION).unwrap_or_default();
-    let Ok(mut applied) = kubeschema::json::parse(text.as_bytes()) else {
+    let Ok(mut applied) = jsontree::parse(text.as_bytes()) else {
         return conflicts;
     };
     if let Some(schema) = schema {
@@ -32,7 +32,8 @@ pub(super) fn without_allowed(
     if tree::text(&applied, &["apiVersion"]) != api_version {
         return conflicts;
     }
-    let changes = compare(&filled(&applied, schema), &filled(live, schema), node);
+    let [before, after] = filled(&applied, live, schema);
+    let changes = compare(&before, &after, node);
     let allowed = to_field_set(&applied, node)
         .difference(&changes.modified)
         .difference(&changes.added)

@@ -4,10 +4,9 @@
 
 use std::collections::BTreeMap;
 
-use apiserver_objects_core::tree;
+use jsontree::Value;
 use kubeview::meta_v1::{ManagedFieldsEntry, ObjectMeta};
 use kubeview::{Object, View};
-use serde_json::{Map, Value};
 
 use super::Writer;
 use super::field_set::FieldSet;
@@ -56,7 +55,7 @@ fn name(manager: &str) -> String {
 }
 
 /// The fields that one manager owns.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug)]
 pub(super) struct ManagerEntry {
     pub set: FieldSet,
     pub api_version: String,
@@ -64,11 +63,9 @@ pub(super) struct ManagerEntry {
 }
 
 /// The parsed `managedFields` of an object.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct ManagedFields {
     pub entries: BTreeMap<ManagerKey, ManagerEntry>,
-    /// Stored entries that the write can't change. They are written back as they are.
-    unparsed: Vec<Value>,
 }
 
 /// The reason why an entry of `managedFields` can't be parsed. The messages are upstream's.
@@ -88,7 +85,7 @@ pub(super) enum InvalidEntry {
 
 impl ManagedFields {
     pub(super) fn is_empty(&self) -> bool {
-        self.entries.is_empty() && self.unparsed.is_empty()
+        self.entries.is_empty()
     }
 
     /// Parses the object's `metadata.managedFields`.
@@ -96,30 +93,16 @@ impl ManagedFields {
         Self::from_entries(Object::new(object).metadata().managed_fields().as_slice())
     }
 
-    /// Parses the stored entries that belong to `writer`, or that may own one of the `changed` paths.
-    pub(super) fn from_concerned(
-        entries: Vec<Value>,
-        writer: &ManagerKey,
-        changed: &[&FieldSet],
-    ) -> Result<Self, InvalidEntry> {
-        // One more entry would make the oldest ones merge.
-        if entries.len() >= MAX_UPDATE_MANAGERS {
-            return Self::from_entries(&entries);
-        }
-        let (unparsed, concerned): (Vec<Value>, Vec<Value>) = entries.into_iter().partition(|entry| {
-            let entry = ManagedFieldsEntry::new(entry);
-            let is_own = entry.manager() == writer.manager && entry.subresource() == writer.subresource;
-            let is_apart =
-                |fields| !tree::is_empty(fields) && changed.iter().all(|set| set.is_apart_from(fields));
-            !is_own && entry.fields_v1().is_some_and(is_apart)
-        });
-        Ok(Self {
-            unparsed,
-            ..Self::from_entries(&concerned)?
-        })
+    /// Like [`Self::from_entries`], but leaves the field sets unparsed.
+    pub(super) fn from_stored(entries: &[Value]) -> Result<Self, InvalidEntry> {
+        Self::parse(entries, FieldSet::from_stored)
     }
 
     pub(super) fn from_entries(entries: &[Value]) -> Result<Self, InvalidEntry> {
+        Self::parse(entries, FieldSet::from_value)
+    }
+
+    fn parse(entries: &[Value], read: fn(&Value) -> Option<FieldSet>) -> Result<Self, InvalidEntry> {
         let mut managed = Self::default();
         for (i, entry) in entries.iter().map(ManagedFieldsEntry::new).enumerate() {
             let version_in_key = match entry.operation() {
@@ -137,7 +120,7 @@ impl ManagedFields {
             }
             let set = match entry.fields_v1() {
                 None => FieldSet::default(),
-                Some(fields) => FieldSet::from_value(fields).ok_or(InvalidEntry::Fields(i))?,
+                Some(fields) => read(fields).ok_or(InvalidEntry::Fields(i))?,
             };
             let key = ManagerKey {
                 manager: entry.manager().to_owned(),
@@ -164,18 +147,19 @@ impl ManagedFields {
             super::take_managed_fields(object);
             return;
         }
-        let mut list = self.unparsed;
-        list.extend(self.entries.iter().map(|(key, owned)| entry(key, owned)));
+        let mut list = Vec::from_iter(self.entries.into_iter().map(|(key, owned)| entry(key, owned)));
         list.sort_by(|a, b| order(a).cmp(&order(b)));
         Object::edit(object)
             .metadata()
             .set(ObjectMeta::MANAGED_FIELDS, list);
     }
 
-    /// Adapts the entries to a schema in which fields have become atomic since they were written.
-    pub(super) fn reconcile(&mut self, node: super::typed::Node<'_>) {
+    /// Adapts the entries to a schema in which fields have become atomic since they were written. With `along`, only the
+    /// fields on those paths are adapted.
+    pub(super) fn reconcile(&mut self, node: super::typed::Node<'_>, along: Option<&FieldSet>) {
         for owned in self.entries.values_mut() {
-            owned.set.collapse_atomics(node);
+            let along = along.unwrap_or(&owned.set).clone();
+            owned.set.collapse_atomics(node, &along);
         }
     }
 
@@ -242,18 +226,17 @@ fn order(entry: &Value) -> impl Ord {
     )
 }
 
-fn entry(key: &ManagerKey, owned: &ManagerEntry) -> Value {
-    let mut map = Map::new();
-    map.insert("manager".to_owned(), key.manager.clone().into());
-    map.insert("operation".to_owned(), key.operation.clone().into());
-    map.insert("apiVersion".to_owned(), owned.api_version.clone().into());
-    if let Some(time) = &owned.time {
-        map.insert("time".to_owned(), time.clone().into());
-    }
-    map.insert("fieldsType".to_owned(), "FieldsV1".into());
-    map.insert("fieldsV1".to_owned(), owned.set.to_value());
-    if !key.subresource.is_empty() {
-        map.insert("subresource".to_owned(), key.subresource.clone().into());
-    }
-    Value::Object(map)
+fn entry(key: ManagerKey, owned: ManagerEntry) -> Value {
+    let subresource = Some(key.subresource).filter(|name| !name.is_empty());
+    let fields: [(_, Value); 7] = [
+        (ManagedFieldsEntry::API_VERSION, owned.api_version.into()),
+        (ManagedFieldsEntry::FIELDS_TYPE, "FieldsV1".into()),
+        (ManagedFieldsEntry::FIELDS_V1, owned.set.into_value()),
+        (ManagedFieldsEntry::MANAGER, key.manager.into()),
+        (ManagedFieldsEntry::OPERATION, key.operation.into()),
+        (ManagedFieldsEntry::SUBRESOURCE, subresource.into()),
+        (ManagedFieldsEntry::TIME, owned.time.into()),
+    ];
+    let present = fields.into_iter().filter(|(_, value)| !value.is_null());
+    present.map(|(field, value)| (field.name(), value)).collect()
 }

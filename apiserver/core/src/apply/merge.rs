@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::{Map, Value};
+use jsontree::{Map, Value};
 
 use super::field_set::PathElement;
 use super::typed::{Atom, ListRule, Node};

@@ -3,7 +3,7 @@
 //! A list or map that becomes empty stays, unless its own path is in the set. Follows
 //! `structured-merge-diff/v6/typed/remove.go`.
 
-use serde_json::{Map, Value};
+use jsontree::{Map, Value};
 
 use super::field_set::{FieldSet, PathElement};
 use super::typed::{Atom, Node};
@@ -12,14 +12,14 @@ use super::typed::{Atom, Node};
 pub(super) fn remove(value: &Value, to_remove: &FieldSet, node: Node<'_>) -> Value {
     let left_of = |child: &Value, element: &PathElement, node: Node<'_>| {
         (!to_remove.has_member(element)).then(|| match to_remove.below(element) {
-            Some(set) => remove(child, set, node),
+            Some(set) => remove(child, &set, node),
             None => child.clone(),
         })
     };
     match (node.atom(value), value) {
         (Atom::Map(node), Value::Object(map)) => {
             let left = map.iter().filter_map(|(key, child)| {
-                let left = left_of(child, &PathElement::Field(key.clone()), node.field(key))?;
+                let left = left_of(child, &PathElement::field(key), node.field(key))?;
                 Some((key.clone(), left))
             });
             Value::Object(left.collect())

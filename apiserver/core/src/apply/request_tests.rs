@@ -2,6 +2,7 @@
 
 use super::*;
 use apiserver_objects_core::GroupVersionKind;
+use apiserver_objects_core::field_validation::normalize;
 
 fn kind_of(object: &Value) -> (Option<Schema<'static>>, &str) {
     let api_version = object["apiVersion"].as_str().unwrap();
@@ -31,7 +32,7 @@ fn written(manager: &str, live: Option<&Value>, sent: &Value) -> Value {
         schema,
         live,
         &mut new,
-        &Blanks::of(sent, schema),
+        &Blanks::of(sent, &Value::Null, schema),
         &writer(manager, api_version),
     );
     new

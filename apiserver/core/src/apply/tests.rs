@@ -33,6 +33,7 @@ fn created(manager: &str, mut object: Value) -> Value {
 }
 
 fn updated(manager: &str, live: &Value, change: impl FnOnce(&mut Value)) -> Value {
+    let live = &jsontree::parse_lazily(live.to_string().as_bytes()).unwrap();
     let mut new = live.clone();
     change(&mut new);
     track_update(schema(), Some(live), &mut new, &writer(manager, "apps/v1", LATER));
@@ -82,6 +83,19 @@ fn a_create_owns_every_field_as_upstream_writes_it() {
             },
         }}])
     );
+}
+
+#[test]
+fn an_update_finds_an_item_whose_stored_key_has_the_escapes_of_go() {
+    let containers = json!([{"name": "c", "env": [{"name": "a<b", "value": "1"}]}]);
+    let text = created("one", deployment(json!({"template": template(containers)}))).to_string();
+    let imported = text.replace(r#"\"a<b\""#, r#"\"a\\u003cb\""#);
+    assert_ne!(imported, text);
+    let new = updated("two", &jsontree::parse(imported.as_bytes()).unwrap(), |object| {
+        object["spec"]["template"]["spec"]["containers"][0]["env"][0]["value"] = "2".into();
+    });
+    let owns_value = |manager| fields(&new, manager).to_string().contains("f:value");
+    assert_eq!((owns_value("one"), owns_value("two")), (false, true));
 }
 
 #[test]

@@ -1,19 +1,19 @@
 //! Updates `managedFields` after a write that isn't an apply.
 //!
-//! Most writes change a small part of an object. So only the top-level fields that differ are compared, and only the
-//! entries of `managedFields` that the change concerns are parsed.
+//! Most writes change a small part of an object. So only the fields that differ are compared, and only their paths in
+//! `managedFields` are parsed.
 
 use apiserver_objects_core::field_validation::is_built_in;
-use apiserver_objects_core::{tree, zero_values};
+use apiserver_objects_core::tree;
+use jsontree::{Map, Value};
 use kubeschema::Schema;
 use kubeview::{Object, View};
-use serde_json::{Map, Value};
 
 use super::compare::{Comparison, compare};
 use super::field_set::FieldSet;
-use super::managed_fields::{ManagedFields, ManagerKey};
+use super::managed_fields::ManagedFields;
 use super::typed::Node;
-use super::{Blanks, Writer, decoded, empty_object, take_managed_fields, updater};
+use super::{Blanks, Writer, decoded, empty_object, filled, take_managed_fields, updater};
 
 /// Updates `managedFields` in `new` after a create (`live` is `None`), update or patch. Both objects must be defaulted
 /// and in normal form, and `new` must not have passed admission or the strategy, whose changes nobody owns. Existing
@@ -44,49 +44,44 @@ pub fn track_request(
         return;
     }
     let changes = changes.without(&FieldSet::from_fields(writer.reset));
-    let mut managed = match start(given, stored, blanks, writer) {
-        Start::Parsed(managed) => managed,
-        // The schema of a custom resource may have changed since the entries were written.
-        Start::Stored(entries) if !has_go_type => ManagedFields::from_entries(&entries).unwrap_or_default(),
-        Start::Stored(entries) => {
-            let changed = [&changes.added, &changes.modified, &changes.removed];
-            ManagedFields::from_concerned(entries, &ManagerKey::updater(writer), &changed).unwrap_or_default()
-        }
+    let given = given_instead(&given, stored, blanks, writer);
+    // The schema of a custom resource may have changed since the entries were written.
+    let is_trusted = given.is_none() && has_go_type;
+    let mut managed = match given {
+        Some(managed) => managed,
+        None if is_trusted => ManagedFields::from_stored(stored).unwrap_or_default(),
+        None => ManagedFields::from_entries(stored).unwrap_or_default(),
     };
     // If an existing object has no managed fields, or a client cleared them, tracking starts with the next apply.
     if managed.is_empty() && live.is_some_and(|live| !tree::uid(live).is_empty()) {
         return;
     }
-    managed.reconcile(Node::new(schema));
+    let changed = is_trusted.then(|| changes.modified.clone().union(changes.removed.clone()));
+    managed.reconcile(Node::new(schema), changed.as_ref());
     updater::update(changes, &mut managed, writer);
     managed.cap_update_managers();
     managed.write(new);
 }
 
-/// The managed fields that a write starts from.
-enum Start {
-    /// The entries of the live object.
-    Stored(Vec<Value>),
-    /// The entries that the request has in their place.
-    Parsed(ManagedFields),
-}
-
-/// Only a write to the main resource may replace the managed fields, or clear them with `[]` or `[{}]`.
-fn start(given: Vec<Value>, stored: &[Value], blanks: &Blanks, writer: &Writer<'_>) -> Start {
+/// Returns the managed fields that the request has in place of the stored ones. Only a write to the main resource may
+/// replace them, or clear them with `[]` or `[{}]`.
+fn given_instead(
+    given: &[Value],
+    stored: &[Value],
+    blanks: &Blanks,
+    writer: &Writer<'_>,
+) -> Option<ManagedFields> {
     let is_main = writer.subresource.is_empty();
-    let is_one_empty_entry =
-        matches!(given.as_slice(), [only] if only.as_object().is_some_and(Map::is_empty));
+    let is_one_empty_entry = matches!(given, [only] if only.as_object().is_some_and(Map::is_empty));
     if is_main && (blanks.clears_owners() || is_one_empty_entry) {
-        return Start::Parsed(ManagedFields::default());
+        return Some(ManagedFields::default());
     }
-    if given == stored {
-        return Start::Stored(given);
+    if !is_main || given == stored {
+        return None;
     }
-    let parsed = is_main.then(|| ManagedFields::from_entries(&given).ok());
-    match parsed.flatten() {
-        Some(managed) if !managed.is_empty() => Start::Parsed(managed),
-        _ => Start::Stored(stored.to_vec()),
-    }
+    ManagedFields::from_entries(given)
+        .ok()
+        .filter(|managed| !managed.is_empty())
 }
 
 /// Compares the objects in the form in which Go writes them, as upstream does.
@@ -96,12 +91,8 @@ fn changes(schema: Option<Schema<'_>>, live: Option<&Value>, new: &Value, blanks
             || blanks.concern(field)
             || live.is_none_or(|live| live.get(field) != new.get(field))
     };
-    let mut old = live.map_or_else(|| empty_object(new), |live| part(live, differs));
-    let mut written = part(new, differs);
-    if let Some(schema) = schema {
-        zero_values::add_written_fields(&mut old, schema);
-        zero_values::add_written_fields(&mut written, schema);
-    }
+    let old = live.map_or_else(|| empty_object(new), |live| part(live, differs));
+    let [old, mut written] = filled(&old, &part(new, differs), schema);
     blanks.restore(&mut written);
     if schema.is_some_and(is_built_in) {
         decoded::adjust(&mut written, new, live.is_none());
@@ -112,15 +103,10 @@ fn changes(schema: Option<Schema<'_>>, live: Option<&Value>, new: &Value, blanks
 /// Copies the top-level fields for which `wanted` is true, without `metadata.managedFields`.
 fn part(object: &Value, wanted: impl Fn(&str) -> bool) -> Value {
     let fields = object.as_object().into_iter().flatten();
-    let copy = |name: &str, value: &Value| match value {
-        Value::Object(metadata) if name == "metadata" => {
-            let kept = metadata.iter().filter(|(name, _)| *name != "managedFields");
-            kept.map(|(name, value)| (name.clone(), value.clone())).collect()
-        }
-        value => value.clone(),
-    };
-    fields
-        .filter(|(name, _)| wanted(name))
-        .map(|(name, value)| (name.clone(), copy(name, value)))
-        .collect()
+    let fields = fields.filter(|(name, _)| wanted(name));
+    let mut part = fields
+        .map(|(name, value)| (name.clone(), value.clone()))
+        .collect();
+    take_managed_fields(&mut part);
+    part
 }

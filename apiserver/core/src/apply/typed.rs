@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 
 use apiserver_objects_core::field_validation::is_declared_atomic;
 use apiserver_objects_core::zero_values;
+use jsontree::{Map, Value};
 use kubeschema::{ListKind, Name, Scalar, Schema, Shape};
-use serde_json::Value;
 
 use super::field_set::{FieldSet, PathElement};
 
@@ -140,7 +140,7 @@ impl ListRule<'_> {
                 Value::Object(_) => Err(InvalidItem::MapInSet),
                 Value::Array(_) => Err(InvalidItem::ListInSet),
                 Value::Null => Err(InvalidItem::NullInSet),
-                scalar => Ok(PathElement::Value(scalar.to_string())),
+                scalar => Ok(PathElement::value(scalar)),
             };
         }
         let Value::Object(map) = item else {
@@ -156,11 +156,11 @@ impl ListRule<'_> {
             .keys
             .iter()
             .filter_map(|key| Some((key.to_string(), value_of(key)?)));
-        let found: serde_json::Map<String, Value> = found.collect();
+        let found: Map = found.collect();
         if found.is_empty() {
             return Err(InvalidItem::NoKeys(self.keys.to_vec()));
         }
-        Ok(PathElement::Key(Value::Object(found).to_string()))
+        Ok(PathElement::key(found))
     }
 
     /// Returns the key of an item that omits it: the field's default, or the zero value that Go writes.
@@ -177,44 +177,39 @@ impl ListRule<'_> {
 /// Returns the set of all field paths in a value (`TypedValue.ToFieldSet`).
 pub(super) fn to_field_set(value: &Value, node: Node<'_>) -> FieldSet {
     let mut set = FieldSet::default();
-    collect(value, node, &mut Vec::new(), &mut set);
-    set
-}
-
-fn collect(value: &Value, node: Node<'_>, path: &mut Vec<PathElement>, set: &mut FieldSet) {
     match (node.atom(value), value) {
-        (Atom::Leaf, _) => set.insert(path),
         (Atom::Map(node), Value::Object(map)) => {
             for (key, below) in map {
-                path.push(PathElement::Field(key.clone()));
-                collect(below, node.field(key), path, set);
-                let empty = below.is_null() || below.as_object().is_some_and(serde_json::Map::is_empty);
-                if empty || !node.declares(key) {
-                    set.insert(path);
-                }
-                path.pop();
+                let is_empty = below.is_null() || below.as_object().is_some_and(Map::is_empty);
+                let is_leaf = matches!(node.field(key).atom(below), Atom::Leaf);
+                let is_member = is_empty || is_leaf || !node.declares(key);
+                set.attach(
+                    || PathElement::field(key),
+                    is_member,
+                    to_field_set(below, node.field(key)),
+                );
             }
         }
         (Atom::List(rule), Value::Array(list)) => {
-            let elements: Vec<Option<PathElement>> =
-                list.iter().map(|item| rule.element(item).ok()).collect();
-            let mut counts: BTreeMap<&PathElement, usize> = BTreeMap::new();
-            for element in elements.iter().flatten() {
-                *counts.entry(element).or_default() += 1;
+            let mut items: BTreeMap<PathElement, Vec<&Value>> = BTreeMap::new();
+            for (element, item) in list
+                .iter()
+                .filter_map(|item| Some((rule.element(item).ok()?, item)))
+            {
+                items.entry(element).or_default().push(item);
             }
-            for (item, element) in list.iter().zip(&elements) {
-                let Some(element) = element else { continue };
-                path.push(element.clone());
+            for (element, items) in items {
                 // For duplicate items, record only the item itself, because the paths below it are ambiguous.
-                if counts[element] == 1 {
-                    collect(item, rule.item, path, set);
-                }
-                set.insert(path);
-                path.pop();
+                let below = match items[..] {
+                    [only] => to_field_set(only, rule.item),
+                    _ => FieldSet::default(),
+                };
+                set.attach(|| element, true, below);
             }
         }
         _ => {}
     }
+    set
 }
 
 /// Checks a configuration for unknown fields, wrong types and duplicate list items, as `ObjectToTyped` does.
@@ -256,7 +251,7 @@ pub(super) fn check(value: &Value, schema: Schema<'_>, path: &mut String) -> Res
             let mut seen = std::collections::BTreeSet::new();
             for (i, below) in list.iter().enumerate() {
                 let shown = match kind {
-                    ListKind::Atomic => PathElement::Index(i as i64),
+                    ListKind::Atomic => PathElement::index(i as i64),
                     _ => rule
                         .element(below)
                         .map_err(|why| SchemaMismatch(format!("{path}: element {i}: {why}")))?,

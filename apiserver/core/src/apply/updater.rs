@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use apiserver_objects_core::status::{ApiError, Cause};
+use jsontree::Value;
 use kubeschema::Schema;
-use serde_json::Value;
 
 use super::compare::{Comparison, compare};
 use super::field_set::{FieldSet, format_path};
@@ -111,7 +111,8 @@ pub(super) fn apply(
         Some(last) if !last.set.is_empty() => prune(node, merged, &managed, &last.set),
         _ => merged,
     };
-    let changes = compare(&filled(live, schema), &filled(&object, schema), node).without(&reset);
+    let [before, after] = filled(live, &object, schema);
+    let changes = compare(&before, &after, node).without(&reset);
     let touched = changes.modified.clone().union(changes.added.clone());
     let conflicts: Conflicts = managed
         .entries

@@ -5,9 +5,9 @@
 
 use apiserver_objects_core::field_error::{FieldError, FieldPath};
 use apiserver_objects_core::tree;
+use jsontree::Value;
 use kubeview::View;
 use kubeview::resource_v1::{AllocatedDeviceStatus, ResourceClaim, ResourceClaimStatus as Status};
-use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug, Clone, Copy)]

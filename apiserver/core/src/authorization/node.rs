@@ -192,7 +192,7 @@ fn pod(node: &str, a: &Attributes<'_>, graph: &NodeGraph) -> Result<(), NotAllow
 mod tests {
     use super::{NodeAuthorizer, NodeGraph};
     use crate::authorization::{Attributes, Subject};
-    use serde_json::json;
+    use jsontree::json;
 
     fn graph() -> NodeGraph {
         let mut graph = NodeGraph::default();

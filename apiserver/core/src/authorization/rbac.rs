@@ -8,9 +8,9 @@ pub use rule::{Rule, RuleSet, rules_of};
 
 use super::{Attributes, Decision, Subject};
 use apiserver_objects_core::tree;
+use jsontree::Value;
 use kubeview::View;
 use kubeview::rbac_v1::RoleBinding;
-use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The role to which a binding refers.
@@ -197,7 +197,7 @@ impl std::fmt::Display for RoleRef {
 #[cfg(test)]
 mod tests {
     use super::{Attributes, RbacIndex, Subject};
-    use serde_json::json;
+    use jsontree::json;
 
     fn index() -> RbacIndex {
         let mut index = RbacIndex::default();

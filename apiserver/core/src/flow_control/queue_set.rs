@@ -5,11 +5,11 @@
 //! its own queues, which rarely include all queues of another flow. The least served queue is dispatched first.
 
 use apiserver_objects_core::tree;
+use jsontree::Value;
 use kubeview::View;
 use kubeview::flowcontrol_v1::{
     PriorityLevelConfiguration, PriorityLevelConfigurationSpec, QueuingConfiguration,
 };
-use serde_json::Value;
 use std::collections::{BTreeMap, VecDeque};
 
 /// The cap on a priority level's queues, regardless of its configuration. The default levels have up to 128.

@@ -3,11 +3,11 @@
 use crate::authorization::Subject;
 use apiserver_objects_core::request_info::RequestInfo;
 use apiserver_objects_core::tree;
+use jsontree::Value;
 use kubeview::flowcontrol_v1::{
     self, FlowSchema, FlowSchemaSpec, PolicyRulesWithSubjects, ResourcePolicyRule,
 };
 use kubeview::{List, View};
-use serde_json::Value;
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 

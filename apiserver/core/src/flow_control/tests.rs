@@ -2,7 +2,7 @@ use super::{Admission, PriorityLevels};
 use crate::authorization::Subject;
 use crate::flow_control::{FlowRequest, FlowSchemas};
 use apiserver_objects_core::request_info::RequestInfo;
-use serde_json::{Value, json};
+use jsontree::{Value, json};
 
 fn defaults(resource: &str) -> Vec<Value> {
     kubeschema::startup_objects().remove(resource).expect("defaults")

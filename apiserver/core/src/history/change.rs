@@ -1,8 +1,8 @@
 //! Describes one write to an object: which fields changed, and which field manager changed them.
 
 use super::{Author, Moment};
+use jsontree::{Map, Value};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
 use std::collections::{BTreeMap, BTreeSet};
 
 const MAX_FIELDS: usize = 50;
@@ -52,7 +52,7 @@ pub struct FieldChange {
 }
 
 /// A manager, and its part of `fieldsV1` for the field that is being compared.
-type Owner<'a> = (&'a str, &'a Map<String, Value>);
+type Owner<'a> = (&'a str, &'a Map);
 
 /// Describes the write at `at`. `None` stands for an object that doesn't exist.
 pub fn describe(at: Moment, before: Option<&Value>, after: Option<&Value>) -> Change {
@@ -117,7 +117,7 @@ impl Change {
         let empty = Value::Object(Map::new());
         match (before.unwrap_or(&empty), after.unwrap_or(&empty)) {
             (Value::Object(old), Value::Object(new)) if old != new => {
-                let removed = old.keys().filter(|name| !new.contains_key(*name));
+                let removed = old.keys().filter(|name| !new.contains_key(name));
                 for name in new.keys().chain(removed) {
                     let path = match path {
                         "" => name.clone(),
@@ -181,10 +181,7 @@ impl Change {
 }
 
 /// Returns the owners of a child. If no manager names it, it is part of an atomic value, whose owners it has.
-fn below<'a>(
-    owners: &[Owner<'a>],
-    child: impl Fn(&'a Map<String, Value>) -> Option<&'a Value>,
-) -> Vec<Owner<'a>> {
+fn below<'a>(owners: &[Owner<'a>], child: impl Fn(&'a Map) -> Option<&'a Value>) -> Vec<Owner<'a>> {
     let named = owners.iter();
     let named = named.filter_map(|(manager, fields)| Some((*manager, child(fields)?.as_object()?)));
     let named = Vec::from_iter(named);
@@ -196,9 +193,9 @@ fn below<'a>(
 }
 
 /// Finds a list's item in `fieldsV1`, where it has a name such as `k:{"name":"web"}`.
-fn entry_of<'a>(item: &Value, fields: &'a Map<String, Value>) -> Option<&'a Value> {
+fn entry_of<'a>(item: &Value, fields: &'a Map) -> Option<&'a Value> {
     fields.iter().find_map(|(name, entry)| {
-        let key: Map<String, Value> = serde_json::from_str(name.strip_prefix("k:")?).ok()?;
+        let key: Map = serde_json::from_str(name.strip_prefix("k:")?).ok()?;
         let is_same = key.iter().all(|(field, value)| item[field] == *value);
         is_same.then_some(entry)
     })
@@ -221,7 +218,7 @@ fn cut(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::{MAX_FIELDS, Moment, describe};
-    use serde_json::{Value, json};
+    use jsontree::{Value, json};
 
     fn workload(replicas: i64, image: &str) -> Value {
         let container = json!({r#"k:{"name":"web"}"#: {".": {}, "f:image": {}, "f:name": {}}});

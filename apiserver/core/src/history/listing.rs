@@ -1,8 +1,8 @@
 //! The response of `GET /history`, and which writes count as changes. Readers ignore fields that they don't know.
 
 use super::{Author, Change, ChangeType, Moment, describe};
+use jsontree::Value;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -187,7 +187,7 @@ pub fn is_only_status(before: &[u8], after: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::{Author, ChangeType, Entry, Moment, State, Subject, is_only_status};
-    use serde_json::{Value, json};
+    use jsontree::{Value, json};
 
     fn object(metadata: Value, replicas: i64, ready: i64) -> Value {
         let mut object = json!({"kind": "Boat", "spec": {"replicas": replicas}, "status": {"ready": ready}});

@@ -1,6 +1,6 @@
 use super::*;
 use crate::registry::test_resource;
-use serde_json::json;
+use jsontree::json;
 
 fn creation() -> Creation<'static> {
     Creation {

@@ -4,9 +4,9 @@ use apiserver_objects_core::field_error::{ErrorList, FieldError, FieldPath, inva
 use apiserver_objects_core::names;
 use apiserver_objects_core::object_meta::validate_common;
 use apiserver_objects_core::resource::Resource;
+use jsontree::Value;
 use kubeview::meta_v1::ObjectMeta;
 use kubeview::{Object, View};
-use serde_json::Value;
 
 /// Checks the metadata of an object that is going to be created.
 pub fn validate(object: &Value, resource: &Resource) -> ErrorList {

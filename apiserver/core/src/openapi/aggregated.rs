@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::{Map, Value, json};
+use jsontree::{Map, Value, json};
 
 const DEFINITIONS: &str = "#/definitions/";
 const PARAMETERS: &str = "#/parameters/";
@@ -15,7 +15,7 @@ const PARAMETERS: &str = "#/parameters/";
 pub fn part(document: &Value, group: &str, version: &str) -> Option<Value> {
     let below = format!("/apis/{group}/{version}/");
     let all = document.get("paths")?.as_object()?.iter();
-    let mut paths: Map<String, Value> = all
+    let mut paths: Map = all
         .filter(|(path, _)| path.starts_with(&below))
         .map(|(path, item)| (path.clone(), item.clone()))
         .collect();
@@ -122,7 +122,7 @@ fn rename(value: &mut Value, renamed: &BTreeMap<String, String>) {
 #[cfg(test)]
 mod tests {
     use super::{merge, part};
-    use serde_json::json;
+    use jsontree::json;
 
     #[test]
     fn a_server_adds_its_own_paths_and_what_they_refer_to() {

@@ -8,7 +8,7 @@
 //! ```
 
 use apiserver_objects_core::tree;
-use serde_json::Value;
+use jsontree::Value;
 
 use crate::patch::merge_patch;
 

@@ -6,8 +6,8 @@ pub(super) use apiserver_definitions::REF;
 use apiserver_definitions::with_references;
 use apiserver_objects_core::resource::Resource;
 use apiserver_objects_core::{GroupVersionKind, zero_values};
+use jsontree::{Map, Value, json};
 use kubeschema::{Field, ListKind, Scalar, Type, TypeDef};
-use serde_json::{Map, Value, json};
 
 use super::constraints;
 
@@ -27,11 +27,11 @@ const RESOURCE_LIST: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.APIResourceLis
 /// OpenAPI schema definitions by name.
 #[derive(Default)]
 pub(super) struct Definitions {
-    pub map: Map<String, Value>,
+    pub map: Map,
 }
 
 /// Returns a reference to one type, and the definitions that it needs.
-pub(super) fn for_type(name: &str) -> (Value, Map<String, Value>) {
+pub(super) fn for_type(name: &str) -> (Value, Map) {
     let reference = json!({"$ref": format!("{REF}{name}")});
     let mut definitions = with_references(vec![name.to_owned()]);
     for (name, definition) in &mut definitions {
@@ -151,15 +151,17 @@ impl Definitions {
         }
         self.map.insert(name.clone(), definition);
         self.add_list(&name, resource);
-        if !selectable.is_empty() {
-            self.map[&format!("{name}List")][SELECTABLE] = selectable.into();
+        if !selectable.is_empty()
+            && let Some(list) = self.map.get_mut(&format!("{name}List"))
+        {
+            list[SELECTABLE] = selectable.into();
         }
     }
 
     /// Spells out what the extensions for embedded resources and for integers or strings imply
     /// (`controller/openapi/builder`).
-    fn unfold(&self, schema: &mut Map<String, Value>) {
-        let is_on = |name: &str| schema.get(name).is_some_and(|flag| flag == true);
+    fn unfold(&self, schema: &mut Map) {
+        let is_on = |name: &str| schema.get(name).is_some_and(|flag| *flag == true);
         let is_embedded = is_on("x-kubernetes-embedded-resource");
         if is_on("x-kubernetes-int-or-string") && !schema.contains_key("allOf") {
             let types = || json!([{"type": "integer"}, {"type": "string"}]);
@@ -178,7 +180,7 @@ impl Definitions {
     }
 
     /// Adds the properties `apiVersion`, `kind` and `metadata`.
-    fn add_object_fields(&self, schema: &mut Map<String, Value>) {
+    fn add_object_fields(&self, schema: &mut Map) {
         let properties = schema.entry("properties").or_insert(Value::Null);
         if !properties.is_object() {
             *properties = json!({});
@@ -342,7 +344,7 @@ fn add_extensions(property: &mut Value, field: &Field) {
 
 /// Calls `change` for a schema and all nested schemas. Property names aren't treated as keywords, because a property
 /// may be called `$ref`.
-pub(super) fn each_schema(schema: &mut Value, change: &dyn Fn(&mut Map<String, Value>)) {
+pub(super) fn each_schema(schema: &mut Value, change: &dyn Fn(&mut Map)) {
     let Value::Object(map) = schema else { return };
     change(map);
     for keyword in ["items", "additionalProperties", "not"] {
@@ -371,7 +373,7 @@ pub(super) fn each_schema(schema: &mut Value, change: &dyn Fn(&mut Map<String, V
 }
 
 /// In OpenAPI v3, `$ref` can't have siblings, so wrap it in `allOf` if it has any.
-fn wrap_reference(map: &mut Map<String, Value>) {
+fn wrap_reference(map: &mut Map) {
     if map.len() > 1
         && let Some(reference) = map.remove("$ref")
     {

@@ -3,10 +3,10 @@
 //! The JSON tree is encoded directly with gnostic's field numbers; fields that aren't listed here are omitted.
 //! Free-form values (`default`, extensions) must be YAML strings, and are written as JSON, which is valid YAML.
 
+use jsontree::{Map, Value};
 use prost::encoding::{WireType, encode_key, encode_varint};
-use serde_json::{Map, Value};
 
-type Object = Map<String, Value>;
+type Object = Map;
 
 pub(super) fn encode(document: &Value) -> Vec<u8> {
     let mut out = Vec::new();

@@ -3,7 +3,7 @@
 //! Follows `apiserver/pkg/endpoints/discovery`, `apiserver/pkg/server/routes/version.go` and
 //! `pkg/routes/openidmetadata.go` (1.36).
 
-use serde_json::{Map, Value, json};
+use jsontree::{Map, Value, json};
 
 use super::definitions::for_type;
 use super::rest::capital;

@@ -4,7 +4,7 @@
 
 use apiserver_objects_core::GroupVersionKind;
 use apiserver_objects_core::resource::Resource;
-use serde_json::{Map, Value, json};
+use jsontree::{Map, Value, json};
 
 use super::definitions::{DELETE_OPTIONS, PATCH, STATUS, definition_name};
 use super::parameters::{DELETE, FORCE, LIST, PRETTY, Parameter, WRITE};
@@ -35,7 +35,7 @@ pub(super) fn path_items(
     placeholder: fn(&str, &str) -> Value,
     query: fn(&Parameter) -> Value,
     operation: fn(&Operation) -> Value,
-) -> Map<String, Value> {
+) -> Map {
     let mut items = Map::new();
     for path in resources.iter().flat_map(|resource| paths(resource)) {
         let shared = path.placeholders().map(|(name, what)| placeholder(name, what));

@@ -1,7 +1,7 @@
 //! Builds the OpenAPI v2 (Swagger) document, which covers all groups.
 
 use apiserver_objects_core::resource::Resource;
-use serde_json::{Map, Value, json};
+use jsontree::{Map, Value, json};
 
 use super::definitions::{KINDS, REF, definition_name, each_schema, for_resources, gvk_value};
 use super::parameters::Parameter;
@@ -46,8 +46,8 @@ pub(super) fn document(catalog: &Catalog) -> Value {
 
 /// Removes the parts of a custom resource's schema that kubectl can't handle in v2. Nullable values, and objects that
 /// preserve unknown fields, lose their type (`pkg/controller/openapi/v2/conversion.go`).
-fn simplify(map: &mut Map<String, Value>) {
-    let on = |map: &Map<String, Value>, name: &str| map.get(name).and_then(Value::as_bool).unwrap_or(false);
+fn simplify(map: &mut Map) {
+    let on = |map: &Map, name: &str| map.get(name).and_then(Value::as_bool).unwrap_or(false);
     for keyword in ["allOf", "anyOf", "oneOf", "not"] {
         // Keep an `allOf` that only wraps a reference, as the one for `metadata` does.
         if map
@@ -82,7 +82,7 @@ fn simplify(map: &mut Map<String, Value>) {
 
 /// Converts a v3 schema to v2, where `$ref` may have siblings, and `oneOf`, `anyOf` and `nullable` don't exist.
 /// As upstream, v2 has no defaults.
-fn rewrite(map: &mut Map<String, Value>) {
+fn rewrite(map: &mut Map) {
     if let Some(Value::Array(all)) = map.get("allOf")
         && let [only] = all.as_slice()
         && let Some(reference) = only.get("$ref").cloned()

@@ -1,7 +1,7 @@
 //! Builds the OpenAPI v3 documents, one for each group version.
 
 use apiserver_objects_core::resource::Resource;
-use serde_json::{Map, Value, json};
+use jsontree::{Map, Value, json};
 
 use super::definitions::{DELETE_OPTIONS, KINDS, REF, WATCH_EVENT, for_resources, gvk_value};
 use super::parameters::Parameter;
@@ -33,7 +33,7 @@ pub(super) fn document(version: &CatalogVersion) -> Value {
     with_parts(path_map, definitions)
 }
 
-pub(super) fn with_parts(paths: Map<String, Value>, definitions: Map<String, Value>) -> Value {
+pub(super) fn with_parts(paths: Map, definitions: Map) -> Value {
     let mut document = json!({
         "openapi": "3.0.0",
         "info": {"title": "Kubernetes", "version": super::v2::VERSION},

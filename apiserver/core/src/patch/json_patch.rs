@@ -4,7 +4,7 @@
 
 use apiserver_objects_core::field_validation::with_valid_unicode;
 use apiserver_objects_core::status::ApiError;
-use serde_json::Value;
+use jsontree::Value;
 
 use super::unprocessable;
 use crate::limits::{Extent, MAX_BYTES, MAX_DEPTH};
@@ -38,8 +38,8 @@ fn fitting(value: &Value, path: &[String]) -> Option<Extent> {
 }
 
 pub(super) fn apply(patch: &[u8], current: &Value) -> Result<Value, ApiError> {
-    let operations = kubeschema::json::parse(patch).or_else(|error| match with_valid_unicode(patch) {
-        Some(repaired) => kubeschema::json::parse(repaired.as_bytes()),
+    let operations = jsontree::parse(patch).or_else(|error| match with_valid_unicode(patch) {
+        Some(repaired) => jsontree::parse(repaired.as_bytes()),
         None => Err(error),
     });
     let operations = operations.map_err(ApiError::bad_request)?;

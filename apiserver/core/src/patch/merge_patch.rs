@@ -2,7 +2,7 @@
 //! `null` fields too, unless the list replaces an object.
 
 use apiserver_objects_core::status::ApiError;
-use serde_json::{Map, Value};
+use jsontree::{Map, Value};
 
 pub(crate) fn apply(document: &mut Value, patch: Value) -> Result<(), ApiError> {
     if !patch.is_object() {

@@ -6,8 +6,8 @@
 //! Follows `apimachinery/pkg/util/strategicpatch/patch.go`, `mergeMap` (1.36).
 
 use apiserver_objects_core::status::ApiError;
+use jsontree::{Map, Value};
 use kubeschema::{Schema, Shape, Strategy};
-use serde_json::{Map, Value};
 
 use super::strategic_order::{in_order, order, same_item};
 use super::unprocessable;
@@ -56,11 +56,7 @@ fn rule<'s>(schema: Option<Schema<'s>>, name: &str) -> Rule<'s> {
     }
 }
 
-fn merge_map(
-    mut original: Map<String, Value>,
-    mut patch: Map<String, Value>,
-    schema: Option<Schema<'_>>,
-) -> Result<Map<String, Value>> {
+fn merge_map(mut original: Map, mut patch: Map, schema: Option<Schema<'_>>) -> Result<Map> {
     if let Some(directive) = patch.remove(PATCH) {
         return match directive.as_str() {
             Some("replace") => Ok(patch),
@@ -133,7 +129,7 @@ fn is_directive(key: &str) -> bool {
     key == PATCH || key == RETAIN_KEYS || key.starts_with(DELETE_PREFIX) || key.starts_with(ORDER_PREFIX)
 }
 
-fn retain_keys(original: &mut Map<String, Value>, patch: &mut Map<String, Value>) -> Result<()> {
+fn retain_keys(original: &mut Map, patch: &mut Map) -> Result<()> {
     const BAD: &str = "invalid patch format of retainKeys";
     let Some(list) = patch.remove(RETAIN_KEYS) else {
         return Ok(());
@@ -150,7 +146,7 @@ fn retain_keys(original: &mut Map<String, Value>, patch: &mut Map<String, Value>
     Ok(())
 }
 
-fn delete_from_list(original: &mut Map<String, Value>, name: &str, to_delete: &Value) -> Result<()> {
+fn delete_from_list(original: &mut Map, name: &str, to_delete: &Value) -> Result<()> {
     let to_delete = to_delete
         .as_array()
         .filter(|_| !name.is_empty() && !name.contains('/'))
@@ -162,11 +158,7 @@ fn delete_from_list(original: &mut Map<String, Value>, name: &str, to_delete: &V
 }
 
 /// Merges the lists that have a `$setElementOrder` directive, and sorts them as it specifies.
-fn merge_ordered_lists(
-    original: &mut Map<String, Value>,
-    patch: &mut Map<String, Value>,
-    schema: Option<Schema<'_>>,
-) -> Result<()> {
+fn merge_ordered_lists(original: &mut Map, patch: &mut Map, schema: Option<Schema<'_>>) -> Result<()> {
     const BAD: &str = "invalid patch format of setElementOrder list";
     let directives: Vec<String> = patch
         .keys()

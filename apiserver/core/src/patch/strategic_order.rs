@@ -4,7 +4,7 @@
 //! Follows `normalizeElementOrder` and `mergeSortedSlice` in
 //! `apimachinery/pkg/util/strategicpatch/patch.go` (1.36).
 
-use serde_json::Value;
+use jsontree::Value;
 
 /// Whether two list items are the same: maps are compared by merge key, and scalars by value.
 pub(super) fn same_item(a: &Value, b: &Value, key: Option<&str>) -> bool {

@@ -1,7 +1,7 @@
 use super::*;
 use apiserver_objects_core::GroupVersionKind;
 use apiserver_objects_core::options::FieldValidation;
-use serde_json::json;
+use jsontree::json;
 
 fn run(kind: PatchType, gvk: &GroupVersionKind, current: &Value, text: &str) -> Result<Decoded, ApiError> {
     let target = Target {

@@ -7,9 +7,9 @@ use apiserver_objects_core::field_selector::FieldRule;
 use apiserver_objects_core::group_resource::GroupVersionResource;
 use apiserver_objects_core::resource::{Resource, Subresource};
 use apiserver_objects_core::strategy::Plain;
+use jsontree::Value;
 use kubeview::meta_v1::{APIResource, APIResourceList};
 use kubeview::{List, View};
-use serde_json::Value;
 
 /// The resources in an `APIResourceList`.
 pub fn aggregated_resources(group: &str, version: &str, list: &Value) -> Vec<Resource> {
@@ -65,7 +65,7 @@ fn texts(list: List<'_, &str>) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use jsontree::json;
 
     #[test]
     fn subresources_join_their_resource() {

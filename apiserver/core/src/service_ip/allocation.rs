@@ -8,9 +8,9 @@ use std::ops::RangeInclusive;
 
 use apiserver_objects_core::field_error::{ErrorList, FieldError, FieldPath};
 use ipnet::IpNet;
+use jsontree::Value;
 use kubeview::core_v1::{Service, ServicePort, ServiceSpec};
 use kubeview::{Edit, View};
-use serde_json::Value;
 
 use super::{pick_ip, pick_port};
 
@@ -284,7 +284,7 @@ impl ServiceAllocator {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use jsontree::json;
 
     struct Some1;
 

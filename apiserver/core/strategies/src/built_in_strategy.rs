@@ -19,10 +19,10 @@ use apiserver_objects_core::strategy::{
     DefaultPropagation, DeleteStyle, Strategy, count_generation, first_generation,
 };
 use apiserver_objects_core::{defaults, tree, zero_values};
+use jsontree::Value;
 use kubeschema::ObjectRef;
 use kubeview::meta_v1::ObjectMeta;
 use kubeview::{Object, View};
-use serde_json::Value;
 
 use self::hooks::Hooks;
 use crate::validation;
@@ -114,6 +114,10 @@ impl BuiltIn {
 impl Strategy for BuiltIn {
     fn default(&self, object: &mut Value) {
         defaults::apply(&self.group, &self.plural, object);
+    }
+
+    fn default_update(&self, new: &mut Value, old: &Value) {
+        defaults::apply_to_update(&self.group, &self.plural, new, old);
     }
 
     fn prepare_for_create(&self, object: &mut Value) {

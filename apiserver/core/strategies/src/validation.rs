@@ -38,7 +38,7 @@ mod workload;
 
 use apiserver_objects_core::area::Area;
 use apiserver_objects_core::field_error::ErrorList;
-use serde_json::Value;
+use jsontree::Value;
 
 use self::dispatch::{extensions, infrastructure, workloads};
 

@@ -3,7 +3,7 @@
 use apiserver_core::admission::{self, Context, DefaultTolerations, Objects, Operation, Request};
 use apiserver_core::authorization::{Attributes, Subject};
 use apiserver_core::{ApiError, ErrorList, Registry, Resource};
-use serde_json::{Value, json};
+use jsontree::{Value, json};
 use std::sync::Arc;
 
 fn with<T>(plural: &str, check: impl FnOnce(&Resource) -> T) -> T {

@@ -1,7 +1,7 @@
 //! The API server accepts what the node agents of earlier releases write, because nodes are upgraded last.
 
 use apiserver_core::Registry;
-use serde_json::{Value, json};
+use jsontree::{Value, json};
 
 #[test]
 fn the_status_of_a_mirror_pod_is_accepted_with_the_stored_qos_class() {

@@ -7,9 +7,9 @@ use apiserver_core::field_validation::{Target, parse_json, parse_yaml};
 use apiserver_core::options::FieldValidation;
 use apiserver_core::patch::{PatchType, patch};
 use apiserver_core::{GroupVersionKind, label_selector};
+use jsontree::{Map, Value, json};
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
-use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 
@@ -207,7 +207,7 @@ fn document() -> impl Strategy<Value = Value> {
         ]
     });
     prop::collection::btree_map("[a-d]", value, 0..4)
-        .prop_map(|map| Value::Object(map.into_iter().collect::<Map<_, _>>()))
+        .prop_map(|map| Value::Object(map.into_iter().collect::<Map>()))
 }
 
 fn patched(kind: PatchType, change: &Value, from: &Value) -> Result<Value, TestCaseError> {
@@ -219,7 +219,7 @@ fn patched(kind: PatchType, change: &Value, from: &Value) -> Result<Value, TestC
 #[test]
 fn the_json_patch_between_two_documents_makes_one_the_other() {
     each(1500, (document(), document()), |(from, to)| {
-        let change = serde_json::to_value(json_patch::diff(&from, &to)).expect("a patch is JSON");
+        let change = json!(json_patch::diff(&from.clone().into(), &to.clone().into()));
         prop_assert_eq!(patched(PatchType::Json, &change, &from)?, to);
         Ok(())
     });

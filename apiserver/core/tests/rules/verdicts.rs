@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
+use apiserver_core::apply::{Writer, reset_fields, track_update};
 use apiserver_core::custom::Crd;
 use apiserver_core::custom::conditions::{UsedNames, update_status};
 use apiserver_core::field_validation::{BodyFormat, Target, decode};
 use apiserver_core::options::FieldValidation;
 use apiserver_core::{ApiError, GroupVersionKind, Registry, Resource, limits, metadata, tree};
+use jsontree::Value;
 use serde::Deserialize;
-use serde_json::Value;
 
 const NOW: &str = "2026-01-02T03:04:05Z";
 
@@ -151,7 +152,7 @@ fn set(parent: &mut Value, path: &[&str], value: Value) {
             items.resize(items.len().max(index + 1), Value::Null);
             set(&mut items[index], rest, value);
         }
-        (_, Value::Object(fields)) if removes => drop(fields.remove(*first)),
+        (_, Value::Object(fields)) if removes => drop(fields.remove(first)),
         (_, Value::Null) if removes => {}
         (_, parent) => set(&mut parent[*first], rest, value),
     }
@@ -202,12 +203,79 @@ fn create(resource: &Resource, namespace: &str, sent: &Value) -> Result<Written,
     Ok(written)
 }
 
-/// The steps of the server's `verbs/write.rs`, without admission and storage.
+/// Also checks that the update ends the same if it shares its unchanged parts with the stored text, as a patch does.
 fn update(resource: &Resource, subresource: &str, sent: &Value, old: &Value) -> Result<Written, ApiError> {
-    let mut written = decoded(resource, sent)?;
-    let new = &mut written.object;
+    let written = decoded(resource, sent)?;
+    let mut owned = old.clone();
+    track_update(
+        resource.schema(),
+        None,
+        &mut owned,
+        &writer("creator", resource, ""),
+    );
+    let text = owned.to_string();
+    let [parsed, stored] =
+        [jsontree::parse, jsontree::parse_lazily].map(|read| read(text.as_bytes()).expect("JSON"));
+    let [whole, shared] = [
+        (written.object.clone(), &parsed),
+        (sharing(&written.object, &stored), &stored),
+    ]
+    .map(|(new, old)| {
+        let changed = change(resource, subresource, new, old, Some("updater"))?;
+        Ok::<_, ApiError>((changed.object, changed.warnings))
+    });
+    assert_eq!(shared, whole, "{sent}");
+    let mut changed = change(resource, subresource, written.object, old, None)?;
+    changed.warnings.extend(written.warnings);
+    Ok(changed)
+}
+
+/// Returns `value` with the parts of `old` in place of equal ones.
+fn sharing(value: &Value, old: &Value) -> Value {
+    match value {
+        _ if value == old => old.clone(),
+        Value::Object(map) => map
+            .iter()
+            .map(|(name, below)| (name.clone(), sharing(below, &old[name])))
+            .collect(),
+        Value::Array(items) => items
+            .iter()
+            .enumerate()
+            .map(|(index, item)| sharing(item, &old[index]))
+            .collect(),
+        _ => value.clone(),
+    }
+}
+
+fn writer<'a>(manager: &'a str, resource: &Resource, subresource: &'a str) -> Writer<'a> {
+    Writer {
+        manager,
+        api_version: "v1",
+        subresource,
+        now: NOW,
+        reset: reset_fields(resource, subresource),
+    }
+}
+
+/// The steps of the server's `verbs/write.rs`, without admission and storage. Fields are tracked if there is a `manager`.
+fn change(
+    resource: &Resource,
+    subresource: &str,
+    mut object: Value,
+    old: &Value,
+    manager: Option<&str>,
+) -> Result<Written, ApiError> {
+    let new = &mut object;
     metadata::begin_update(new, old, resource)?;
-    resource.strategy.default(new);
+    resource.strategy.default_update(new, old);
+    if let Some(manager) = manager {
+        track_update(
+            resource.schema(),
+            Some(old),
+            new,
+            &writer(manager, resource, subresource),
+        );
+    }
     if subresource.is_empty() {
         resource.strategy.prepare_for_update(new, old);
     } else {
@@ -218,9 +286,9 @@ fn update(resource: &Resource, subresource: &str, sent: &Value, old: &Value) -> 
     resource.strategy.set_timestamps(new, Some(old), NOW);
     limits::check(new, Some(old), resource)?;
     metadata::validate_change(new, old, resource, subresource)?;
-    written.warnings.extend(match subresource {
+    let warnings = match subresource {
         "status" => resource.strategy.status_warnings(new, old),
         _ => resource.strategy.warnings(new, Some(old)),
-    });
-    Ok(written)
+    };
+    Ok(Written { object, warnings })
 }

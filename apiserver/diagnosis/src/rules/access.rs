@@ -5,9 +5,9 @@ use crate::finding::Finding;
 use crate::report::Reference;
 use crate::source::Attempt;
 use crate::words::count;
+use jsontree::Value;
 use kubeview::View;
 use kubeview::certificates_v1::CertificateSigningRequest;
-use serde_json::Value;
 
 /// Programs try once or twice to find out what they may do.
 const REPEATS: u64 = 3;

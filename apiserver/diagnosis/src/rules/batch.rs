@@ -7,10 +7,10 @@ use crate::kind;
 use crate::plane::{CONTROLLERS, lease_of};
 use crate::references::pod_selector;
 use crate::words::{Meaning, count, explain, labelled, list, span};
+use jsontree::Value;
 use kubeview::View;
 use kubeview::batch_v1::{CronJob, Job};
 use kubeview::core_v1::Pod;
-use serde_json::Value;
 
 #[rustfmt::skip]
 const FAILURES: &[Meaning] = &[

@@ -6,9 +6,9 @@ use crate::finding::Finding;
 use crate::kind;
 use crate::report::{Log, Reference};
 use crate::words::{Meaning, count, explain, meaning, scalar, span};
+use jsontree::Value;
 use kubeview::View;
 use kubeview::core_v1::{Container, ContainerStatus, Pod};
-use serde_json::Value;
 
 /// A container that has run for this many seconds has recovered. The kubelet resets its back-off after the same time.
 const RECOVERED: i64 = 600;

@@ -5,12 +5,12 @@ use crate::finding::Finding;
 use crate::kind;
 use crate::references::pod_selector;
 use crate::source::Lookup;
+use jsontree::Value;
 use kuberules::built_in::{DNS_NAME, NAMESPACE, Part};
 use kuberules::dns_settings::{CustomNames, Forwarding, KEYS};
 use kuberules::selector::Selector;
 use kubeview::View;
 use kubeview::core_v1::{ConfigMap, Pod};
-use serde_json::Value;
 use std::collections::BTreeMap;
 
 /// Whether this is the Service of the built-in DNS server, which needs no endpoints.

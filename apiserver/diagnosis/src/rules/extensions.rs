@@ -8,10 +8,10 @@ use crate::references::needs;
 use crate::report::Reference;
 use crate::source::{Attempt, Lookup};
 use crate::words::{Meaning, labelled, list, meaning};
+use jsontree::Value;
 use kubeview::View;
 use kubeview::admissionregistration_v1::ValidatingWebhookConfiguration;
 use kubeview::core_v1::Service;
-use serde_json::Value;
 
 /// Fewer failed calls in a row are only a warning.
 const REPEATS: u64 = 3;

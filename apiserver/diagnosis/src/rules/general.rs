@@ -10,10 +10,10 @@ use crate::references::{claims, needs, template};
 use crate::report::Reference;
 use crate::source::Lookup;
 use crate::words::{labelled, list, span};
+use jsontree::Value;
 use kubeview::core_v1::{PersistentVolume, Pod};
 use kubeview::meta_v1::Condition;
 use kubeview::{List, Map, Read, View};
-use serde_json::Value;
 
 /// The endings of condition types that should be false. They are tried first, because of `NotReady`.
 const BAD: &str = "Failed Failure Failing Error Errors Degraded Stalled Pressure Unavailable Unhealthy NotReady Invalid \

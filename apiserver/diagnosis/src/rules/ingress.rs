@@ -5,10 +5,10 @@ use crate::finding::Finding;
 use crate::kind;
 use crate::references::backends;
 use crate::words::{list, span};
+use jsontree::Value;
 use kubeview::View;
 use kubeview::core_v1::{Secret, Service};
 use kubeview::networking_v1::{Ingress, IngressServiceBackend};
-use serde_json::Value;
 
 /// A certificate is a problem this many seconds before it expires.
 const EXPIRES_SOON: i64 = 2 * 86_400;

@@ -8,10 +8,10 @@ use crate::references::{needs, pod_selector};
 use crate::report::Reference;
 use crate::source::Attempt;
 use crate::words::{Meaning, count, explain, scalar, span};
+use jsontree::Value;
 use kubeview::View;
 use kubeview::core_v1::ResourceQuota;
 use kubeview::policy_v1::PodDisruptionBudget;
-use serde_json::Value;
 
 #[rustfmt::skip]
 const SCALING: &[Meaning] = &[

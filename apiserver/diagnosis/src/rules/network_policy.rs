@@ -8,11 +8,11 @@ use crate::kind;
 use crate::references::pod_selector;
 use crate::report::Reference;
 use crate::words::{labelled, list};
+use jsontree::Value;
 use kuberules::built_in::Part;
 use kubeview::core_v1::{Pod, Service};
 use kubeview::networking_v1::{NetworkPolicy, NetworkPolicyPeer, NetworkPolicyPort};
 use kubeview::{List, View};
-use serde_json::Value;
 
 const RULE: &str = "network-policy";
 /// So many pods of a policy are examined.

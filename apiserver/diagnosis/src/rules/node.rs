@@ -7,10 +7,10 @@ use crate::kind;
 use crate::report::Reference;
 use crate::source::Attempt;
 use crate::words::{Meaning, explain, list, span};
+use jsontree::Value;
 use kuberules::status::NETWORK_PLUGIN_FAILS;
 use kubeview::View;
 use kubeview::core_v1::Node;
-use serde_json::Value;
 
 const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
 const CHECK: &str = "Check that the machine is up and reaches the API servers; run `trireme doctor` on it.";

@@ -11,9 +11,9 @@ use crate::references::claims;
 use crate::report::{Log, Reference};
 use crate::source::Lookup;
 use crate::words::{Meaning, explain, labelled, list, span};
+use jsontree::Value;
 use kubeview::View;
 use kubeview::core_v1::{Container, ContainerStatus, Pod};
-use serde_json::Value;
 
 /// For this many seconds, a pod that its node has evicted or rejected matters although it has been replaced.
 const REMEMBERED: i64 = 600;

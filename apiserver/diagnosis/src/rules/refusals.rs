@@ -6,9 +6,9 @@ use crate::finding::Finding;
 use crate::references::pod_selector;
 use crate::report::Reference;
 use crate::words::list;
+use jsontree::Value;
 use kubeview::View;
 use kubeview::core_v1::{Pod, Service};
-use serde_json::Value;
 use std::net::SocketAddr;
 
 /// A node repeats its warning after 30 s, and from the 20th on after 5 minutes. These limits allow for lost and late

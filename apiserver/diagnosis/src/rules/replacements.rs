@@ -6,12 +6,12 @@ use crate::finding::Finding;
 use crate::kind;
 use crate::references::template;
 use crate::report::{Reference, Severity};
+use jsontree::Value;
 use kuberules::built_in::{NAMESPACE, Part};
 use kuberules::selector::Selector;
 use kubeview::View;
 use kubeview::apps_v1::DaemonSet;
 use kubeview::core_v1::{Container, PodSpec, Service};
-use serde_json::Value;
 
 /// The parts that need a replacement while they are off.
 pub const ESSENTIAL_PARTS: [Part; 2] = [Part::ServiceProxy, Part::Dns];

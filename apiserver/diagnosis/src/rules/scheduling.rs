@@ -7,10 +7,10 @@ use crate::plane::{SCHEDULER, lease_of};
 use crate::references::claims;
 use crate::report::Reference;
 use crate::words::{Meaning, explain, labelled, list, scalar};
+use jsontree::Value;
 use kuberules::selector::Selector;
 use kubeview::core_v1::{PersistentVolumeClaim, Pod, PodAffinityTerm, PodSpec};
 use kubeview::{List, View};
-use serde_json::Value;
 
 const RULE: &str = "unschedulable";
 /// So many nodes are searched for one that isn't ready.

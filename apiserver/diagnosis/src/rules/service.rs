@@ -10,13 +10,13 @@ use crate::plane::{CONTROLLERS, lease_of};
 use crate::references::{pod_selector, template};
 use crate::report::Reference;
 use crate::words::{labelled, list, scalar};
+use jsontree::Value;
 use kuberules::built_in::Part;
 use kuberules::selector::Selector;
 use kubeview::View;
 use kubeview::apps_v1::Deployment;
 use kubeview::core_v1::{ContainerPort, Pod, Service, ServicePort};
 use kubeview::discovery_v1::EndpointSlice;
-use serde_json::Value;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 

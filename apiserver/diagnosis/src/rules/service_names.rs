@@ -8,9 +8,9 @@ use crate::references::template;
 use crate::report::Reference;
 use crate::source::Lookup;
 use crate::words::list;
+use jsontree::Value;
 use kubeview::View;
 use kubeview::core_v1::{Pod, PodSpec, Service};
-use serde_json::Value;
 
 const RULE: &str = "service-name";
 /// So many names of one workload are checked.

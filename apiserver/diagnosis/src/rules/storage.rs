@@ -5,12 +5,12 @@ use crate::finding::Finding;
 use crate::kind;
 use crate::source::Lookup;
 use crate::words::{list, scalar};
+use jsontree::Value;
 use kuberules::built_in::Part;
 use kuberules::folder_volumes::DEFAULT_CLASS;
 use kubeview::core_v1::{PersistentVolume, PersistentVolumeClaim};
 use kubeview::storage_v1::{StorageClass, VolumeAttachment};
 use kubeview::{Map, View};
-use serde_json::Value;
 
 const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
 /// So many volumes are compared with a claim.

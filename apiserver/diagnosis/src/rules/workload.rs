@@ -9,11 +9,11 @@ use crate::references::pod_selector;
 use crate::report::Reference;
 use crate::source::Lookup;
 use crate::words::{Meaning, explain};
+use jsontree::Value;
 use kubeview::View;
 use kubeview::admissionregistration_v1::ValidatingWebhookConfiguration;
 use kubeview::apps_v1::{DaemonSet, Deployment, StatefulSet};
 use kubeview::core_v1::Service;
-use serde_json::Value;
 
 #[rustfmt::skip]
 const REFUSALS: &[Meaning] = &[

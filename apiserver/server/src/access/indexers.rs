@@ -78,8 +78,10 @@ async fn sync_index(state: &State, group: &str, resource: &str, progress: &Mutex
                     known.remove(&entry.key);
                 }
                 (_, Some(entry), _) => {
-                    state.authorizer.upsert(resource, entry);
-                    known.insert(entry.key.clone(), Arc::clone(entry));
+                    let indexed = known.insert(entry.key.clone(), Arc::clone(entry));
+                    if !indexed.is_some_and(|indexed| entry.grants_the_same_as(&indexed)) {
+                        state.authorizer.upsert(resource, entry);
+                    }
                 }
                 _ => {}
             }

@@ -11,8 +11,8 @@ use crate::user::UserInfo;
 use apiserver_cel::{Authorizer, Check, Decision};
 use apiserver_core::admission::policy::{ParamRef, Params};
 use apiserver_core::{GroupVersionKind, Resource};
+use jsontree::Value;
 use parking_lot::Mutex;
-use serde_json::Value;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

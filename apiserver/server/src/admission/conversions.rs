@@ -6,8 +6,8 @@
 
 use crate::state::State;
 use apiserver_core::{ApiError, GroupVersionKind, Resource, conversion};
+use jsontree::Value;
 use parking_lot::Mutex;
-use serde_json::Value;
 
 #[derive(Default)]
 pub(super) struct Conversions {

@@ -14,7 +14,7 @@ use apiserver_core::options::FieldValidation;
 use apiserver_core::patch::{PatchType, patch};
 use apiserver_core::{ApiError, GroupVersionKind, Resource};
 use diagnosis_core::{Attempt, kind};
-use serde_json::{Value, json};
+use jsontree::{Value, json};
 use std::sync::Arc;
 use tokio::time::Instant;
 
@@ -120,7 +120,7 @@ pub(super) async fn mutate(
                 order.webhooks.changed();
             }
             writer.annotations.add_detail(format!("patch.{key_suffix}"), || {
-                let patch: Value = kubeschema::json::parse(&change).unwrap_or_default();
+                let patch: Value = jsontree::parse(&change).unwrap_or_default();
                 json!({"configuration": webhook.configuration, "webhook": webhook.name, "patch": patch,
                     "patchType": "JSONPatch"})
             });

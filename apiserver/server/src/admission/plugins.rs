@@ -6,7 +6,7 @@ use crate::state::State;
 use crate::writer::Writer;
 use apiserver_core::admission::{Context, Request};
 use apiserver_core::{ApiError, Resource, names, tree};
-use serde_json::Value;
+use jsontree::Value;
 use std::borrow::Cow;
 
 /// Runs the mutating plugins.

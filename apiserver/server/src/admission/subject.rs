@@ -8,9 +8,9 @@ use crate::user::UserInfo;
 use crate::writer::Writer;
 use apiserver_core::admission::{Review, User};
 use apiserver_core::{ApiError, GroupVersionKind, Resource, tree};
+use jsontree::Value;
 use kubeview::View;
 use kubeview::meta_v1::TypeMeta;
-use serde_json::Value;
 use std::sync::Arc;
 
 pub(super) struct Subject<'a> {

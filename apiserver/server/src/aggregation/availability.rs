@@ -13,9 +13,9 @@ use apiserver_core::{ApiError, Resource};
 use bytes::Bytes;
 use http::header::{ACCEPT, ETAG, HOST, IF_NONE_MATCH};
 use http::{Request, StatusCode};
+use jsontree::Value;
 use kubeview::View;
 use kubeview::apiregistration_v1::APIService;
-use serde_json::Value;
 use std::time::Duration;
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -71,7 +71,7 @@ async fn list_of_resources(remote: &Remote, stream: support::BoxedIo) -> Result<
     let path = format!("/apis/{}/{}", remote.group, remote.version);
     match get(remote, stream, &path, "").await? {
         (StatusCode::OK, _, body) => {
-            kubeschema::json::parse(&body).map_err(|error| ApiError::service_unavailable(error.to_string()))
+            jsontree::parse(&body).map_err(|error| ApiError::service_unavailable(error.to_string()))
         }
         (status, ..) => Err(ApiError::service_unavailable(format!("bad status {status}"))),
     }

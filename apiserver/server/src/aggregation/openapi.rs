@@ -5,7 +5,7 @@ use super::{GroupVersion, Remote, availability};
 use crate::state::{CachedDocument, State};
 use apiserver_core::openapi::part;
 use http::StatusCode;
-use serde_json::Value;
+use jsontree::Value;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -55,7 +55,7 @@ async fn read(state: &State, remote: &Remote, etag: &str) -> Fetched {
         availability::get(remote, stream, "/openapi/v2", etag).await
     };
     let why = match read.await {
-        Ok((StatusCode::OK, etag, body)) => match kubeschema::json::parse(&body) {
+        Ok((StatusCode::OK, etag, body)) => match jsontree::parse(&body) {
             Ok(document) => return Fetched::New(etag, part(&document, &remote.group, &remote.version)),
             Err(error) => error.to_string(),
         },

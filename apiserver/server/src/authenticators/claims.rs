@@ -8,7 +8,7 @@ use crate::user::UserInfo;
 use anyhow::{Context as _, bail, ensure};
 use apiserver_cel::{Env, Program, Run, Type, Value as CelValue};
 use apiserver_core::tree;
-use serde_json::{Value, json};
+use jsontree::{Value, json};
 use std::collections::BTreeMap;
 
 /// The clock skew in seconds that is tolerated for the `nbf` claim.
@@ -332,7 +332,7 @@ fn listed(value: &Value) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::{Claims, OidcConfig, reads};
-    use serde_json::{Value, json};
+    use jsontree::{Value, json};
 
     fn config() -> OidcConfig {
         OidcConfig {
@@ -374,7 +374,7 @@ mod tests {
     }
 
     fn read(jwt: Value) -> anyhow::Result<Claims> {
-        Claims::read(&serde_json::from_value(jwt)?)
+        Claims::read(&jsontree::from_value(jwt)?)
     }
 
     fn jwt() -> Value {

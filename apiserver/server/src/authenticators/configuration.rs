@@ -175,11 +175,11 @@ mod tests {
     fn issuers_and_anonymous_access_are_configured() {
         let authority = CertificateAuthority::generate("test", jiff::Timestamp::now()).expect("an authority");
         let jwt = |url: &str| {
-            serde_json::json!({"issuer": {"url": url, "audiences": ["a"], "certificateAuthority": authority.cert_pem()},
+            jsontree::json!({"issuer": {"url": url, "audiences": ["a"], "certificateAuthority": authority.cert_pem()},
                 "claimMappings": {"username": {"claim": "sub", "prefix": ""}}})
         };
-        let document = |jwt: &[serde_json::Value]| {
-            serde_json::json!({"apiVersion": "apiserver.config.k8s.io/v1", "kind": "AuthenticationConfiguration",
+        let document = |jwt: &[jsontree::Value]| {
+            jsontree::json!({"apiVersion": "apiserver.config.k8s.io/v1", "kind": "AuthenticationConfiguration",
                 "jwt": jwt, "anonymous": {"enabled": true, "conditions": [{"path": "/livez"}]}})
             .to_string()
         };

@@ -10,9 +10,9 @@ use anyhow::Context as _;
 use apiserver_core::tree;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use jsontree::Value;
 use jsonwebtoken::jwk::JwkSet;
 use jsonwebtoken::{Algorithm, DecodingKey, Validation};
-use serde_json::Value;
 use std::time::Duration;
 use support::Env;
 use support::tls::{ClientTls, Trust};
@@ -131,7 +131,7 @@ impl Oidc {
     pub(crate) async fn authenticate(&self, token: &str) -> Option<UserInfo> {
         // The claims are read without verification here, only to find the issuer.
         let body = token.split('.').nth(1)?;
-        let claims: Value = kubeschema::json::parse(&URL_SAFE_NO_PAD.decode(body).ok()?).ok()?;
+        let claims: Value = jsontree::parse(&URL_SAFE_NO_PAD.decode(body).ok()?).ok()?;
         if tree::text(&claims, &["iss"]) != self.issuer {
             return None;
         }
@@ -186,7 +186,7 @@ impl Oidc {
 
     async fn fetch_keys(&self) -> anyhow::Result<JwkSet> {
         let discovery = self.get(&self.discovery).await?;
-        let discovery: Value = kubeschema::json::parse(&discovery)?;
+        let discovery: Value = jsontree::parse(&discovery)?;
         let named = tree::text(&discovery, &["issuer"]);
         anyhow::ensure!(
             named == self.issuer,

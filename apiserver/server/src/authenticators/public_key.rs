@@ -4,9 +4,9 @@
 use crate::private_key::{self, KeyError};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use jsontree::{Value, json};
 use jsonwebtoken::{Algorithm, DecodingKey, Validation};
 use rcgen::PublicKeyData as _;
-use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use x509_parser::oid_registry::{OID_EC_P256, OID_NIST_EC_P384};
 use x509_parser::prelude::{FromDer as _, X509Certificate};

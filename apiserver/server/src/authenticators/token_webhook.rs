@@ -5,9 +5,9 @@
 use crate::user::{UserInfo, owned};
 use crate::webhook::{ResponseCache, ReviewServer};
 use anyhow::ensure;
+use jsontree::{Value, json};
 use kubeview::View;
 use kubeview::authentication_v1::TokenReview;
-use serde_json::{Value, json};
 use std::path::PathBuf;
 use std::time::Duration;
 use support::Env;
@@ -120,7 +120,7 @@ fn owner(
 #[cfg(test)]
 mod tests {
     use super::owner;
-    use serde_json::{Value, json};
+    use jsontree::{Value, json};
 
     fn good_for(status: &Value, audiences: &[&str]) -> Result<Option<Vec<String>>, String> {
         let audiences: Vec<String> = audiences.iter().map(|&audience| audience.to_owned()).collect();

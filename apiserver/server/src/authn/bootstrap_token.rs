@@ -8,9 +8,9 @@ use crate::user::UserInfo;
 use apiserver_core::ApiError;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use jsontree::Value;
 use kubeview::View;
 use kubeview::core_v1::Secret;
-use serde_json::Value;
 use subtle::ConstantTimeEq as _;
 
 const SECRET_TYPE: &str = "bootstrap.kubernetes.io/token";
@@ -82,7 +82,7 @@ fn user_of(object: &Value, id: &str, secret: &str, now: jiff::Timestamp) -> Opti
 mod tests {
     use super::{is_bootstrap_token, user_of};
     use base64::Engine as _;
-    use serde_json::{Value, json};
+    use jsontree::{Value, json};
 
     fn secret(expiration: &str, groups: &str) -> Value {
         let encode = |text: &str| base64::engine::general_purpose::STANDARD.encode(text);

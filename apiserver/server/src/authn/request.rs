@@ -181,7 +181,7 @@ mod tests {
 
     #[test]
     fn the_user_of_a_certificate_has_its_fingerprint_and_its_id() {
-        let expected = serde_json::json!({"username": "ann", "uid": "7", "groups": ["dev", "system:authenticated"],
+        let expected = jsontree::json!({"username": "ann", "uid": "7", "groups": ["dev", "system:authenticated"],
             "extra": {"authentication.kubernetes.io/credential-id": ["X509SHA256=00ff"]}});
         assert_eq!(user_with(&["7"]).unwrap().to_json(), expected);
         assert_eq!(user_with(&[]).unwrap().uid, "");

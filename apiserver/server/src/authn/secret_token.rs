@@ -4,31 +4,19 @@
 //! Follows pkg/serviceaccount/legacy.go (Kubernetes 1.36).
 
 use crate::authenticators::SecretClaims;
-use crate::cache::Outline;
 use crate::objects::exists_and_passes;
 use crate::state::State;
 use crate::user::{UserInfo, service_account_groups};
 use apiserver_core::{ApiError, tree};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use jsontree::Value;
 use kubeview::core_v1::Secret;
 use kubeview::{Object, View};
-use serde_json::Value;
-use std::sync::LazyLock;
 use subtle::ConstantTimeEq as _;
 
 /// The label with which the clean-up controller invalidates an unused token before it deletes the Secret.
 const INVALID_SINCE: &str = "kubernetes.io/legacy-token-invalid-since";
-
-/// The fields of the Secret and the ServiceAccount that are checked for every request.
-static CHECKED: LazyLock<Outline> = LazyLock::new(|| {
-    Outline::new([
-        "metadata.uid",
-        "metadata.deletionTimestamp",
-        "metadata.labels",
-        "data.token",
-    ])
-});
 
 /// Returns the token's user, or `None` if the token has been revoked.
 pub(super) async fn authenticate(
@@ -47,16 +35,8 @@ pub(super) async fn authenticate(
         lives(secret) && is_same && tree::label(secret, INVALID_SINCE).is_none()
     };
     let same_account = |account: &Value| lives(account) && tree::uid(account) == claims.account_uid;
-    let good = exists_and_passes(state, "secrets", namespace, &claims.secret, &CHECKED, same_token).await?
-        && exists_and_passes(
-            state,
-            "serviceaccounts",
-            namespace,
-            account,
-            &CHECKED,
-            same_account,
-        )
-        .await?;
+    let good = exists_and_passes(state, "secrets", namespace, &claims.secret, same_token).await?
+        && exists_and_passes(state, "serviceaccounts", namespace, account, same_account).await?;
     Ok(good.then(|| UserInfo {
         username: claims.sub.clone(),
         uid: claims.account_uid.clone(),

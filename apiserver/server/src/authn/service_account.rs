@@ -4,23 +4,17 @@
 //! Follows pkg/serviceaccount/{jwt,claims}.go (Kubernetes 1.36).
 
 use crate::authenticators::ObjectRef;
-use crate::cache::Outline;
 use crate::objects::exists_and_passes;
 use crate::state::State;
 use crate::user::{UserInfo, service_account_groups};
 use apiserver_core::{ApiError, tree};
 use jiff::{SignedDuration, Timestamp};
+use jsontree::Value;
 use kubeview::{Object, View};
-use serde_json::Value;
 use std::collections::BTreeMap;
-use std::sync::LazyLock;
 
 /// How long a token stays valid after the `deletionTimestamp` of an object that it is bound to.
 const DELETION_LEEWAY: SignedDuration = SignedDuration::from_secs(60);
-
-/// The fields of a bound object that are checked for every request.
-static CHECKED: LazyLock<Outline> =
-    LazyLock::new(|| Outline::new(["metadata.uid", "metadata.deletionTimestamp"]));
 
 /// Returns the token's user and those of `audiences` that the token has, or `None` if the token is invalid.
 pub(super) async fn authenticate(
@@ -111,7 +105,7 @@ async fn exists(
     wanted: &ObjectRef,
 ) -> Result<bool, ApiError> {
     let same = |object: &Value| tree::uid(object) == wanted.uid && !is_deleted(object, state.now());
-    exists_and_passes(state, resource, namespace, &wanted.name, &CHECKED, same).await
+    exists_and_passes(state, resource, namespace, &wanted.name, same).await
 }
 
 /// Whether the object's `deletionTimestamp` is more than `DELETION_LEEWAY` in the past. A finalizer or a lost node can

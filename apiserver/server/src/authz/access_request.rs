@@ -5,7 +5,7 @@ use apiserver_core::authorization::Attributes;
 use apiserver_core::label_selector::Operator;
 use apiserver_core::request_info::query_value;
 use apiserver_core::{RequestInfo, field_selector, label_selector};
-use serde_json::{Value, json};
+use jsontree::{Value, json};
 
 /// The attributes of a request to authorize. This is the owned form of `Attributes`, without the user.
 #[derive(Debug, Clone, Default)]

@@ -1,13 +1,12 @@
 //! The indexes of the RBAC and Node authorizers.
 
-use crate::cache::{Entry, Outline};
+use crate::cache::Entry;
 use apiserver_core::ApiError;
 use apiserver_core::authorization::{
     Attributes, Decision, NodeAuthorizer, NodeGraph, RbacIndex, Rule, Subject, rules_of,
 };
 use kubeview::{Object, View};
 use parking_lot::RwLock;
-use std::sync::LazyLock;
 use std::time::Duration;
 use support::panics;
 use tokio::sync::watch;
@@ -26,8 +25,6 @@ pub(crate) const INDEXED: [(&str, &str); 8] = [
 ];
 /// How long an authorization check waits for the indexes at start-up.
 const READY_TIMEOUT: Duration = Duration::from_secs(15);
-
-static POD: LazyLock<Outline> = LazyLock::new(|| Outline::new(NodeGraph::POD_PATHS));
 
 pub(crate) struct Authorizer {
     rbac: RwLock<RbacIndex>,
@@ -107,11 +104,10 @@ impl Authorizer {
     }
 
     fn index(&self, resource: &str, entry: &Entry) {
-        let object = match resource {
-            "pods" if entry.node().is_none() => return self.remove(resource, &entry.namespace, &entry.name),
-            "pods" => entry.outlined(&POD),
-            _ => entry.value(),
-        };
+        if resource == "pods" && entry.node().is_none() {
+            return self.remove(resource, &entry.namespace, &entry.name);
+        }
+        let object = entry.value();
         let mut graph = self.graph.write();
         match resource {
             "pods" => graph.upsert_pod(&object),

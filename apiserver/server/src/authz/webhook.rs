@@ -8,9 +8,9 @@ use crate::webhook::{ResponseCache, ReviewServer};
 use anyhow::ensure;
 use apiserver_cel::{Env as Expressions, Program, Run, Type, Value as CelValue};
 use apiserver_core::authorization::Decision;
+use jsontree::{Value, json};
 use kubeview::View;
 use kubeview::authorization_v1::{SubjectAccessReview, SubjectAccessReviewSpec};
-use serde_json::{Value, json};
 use std::path::PathBuf;
 use std::time::Duration;
 use support::Env;
@@ -186,7 +186,7 @@ mod tests {
     use super::{AccessRequest, UserInfo, decision, spec};
     use apiserver_core::RequestInfo;
     use apiserver_core::authorization::Decision;
-    use serde_json::json;
+    use jsontree::json;
 
     #[test]
     fn a_request_becomes_a_review_with_its_selectors() {

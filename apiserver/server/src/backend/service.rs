@@ -5,10 +5,10 @@ use crate::cache::Filter;
 use crate::state::State;
 use crate::store::read_object;
 use apiserver_core::{ApiError, Reason};
+use jsontree::Value;
 use kubeview::View;
 use kubeview::core_v1::{Pod, Service};
 use kubeview::discovery_v1::EndpointSlice;
-use serde_json::Value;
 use std::sync::Arc;
 use support::BoxedIo;
 

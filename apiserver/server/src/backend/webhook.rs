@@ -4,7 +4,7 @@ use crate::state::State;
 use crate::webhook::{Connection, Message, Route, Target, open, post, read_target};
 use bytes::Bytes;
 use http::StatusCode;
-use serde_json::Value;
+use jsontree::Value;
 use std::time::Duration;
 use support::traces::Span;
 
@@ -31,8 +31,9 @@ pub(crate) async fn call_webhook(
         span.fail("the webhook call failed".to_owned());
     }
     match response {
-        Ok(Ok((status, response))) if status.is_success() => kubeschema::json::parse(&response)
-            .map_err(|error| format!("failed to decode the response: {error}")),
+        Ok(Ok((status, response))) if status.is_success() => {
+            jsontree::parse(&response).map_err(|error| format!("failed to decode the response: {error}"))
+        }
         Ok(Ok((StatusCode::NOT_FOUND, _))) => {
             Err("the server could not find the requested resource".to_owned())
         }

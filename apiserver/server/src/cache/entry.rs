@@ -1,20 +1,20 @@
 //! One cached object: its bytes as clients get them, and the few fields that selectors read.
 
-use super::json::{Form, Json, Scanned, WITHOUT_MANAGED_FIELDS};
+use super::json::{Form, Json};
 use super::pool::{Labels, Pool};
-use super::scan::{Outline, Scanner};
 use super::stored_bytes;
-use crate::ledger::Cost;
+use crate::ledger::{Cost, Extent};
 use crate::store::{Defect, read_object};
+use apiserver_core::authorization::NodeGraph;
 use apiserver_core::custom::Crd;
-use apiserver_core::defaults;
 use apiserver_core::field_selector::FieldRule;
+use apiserver_core::{defaults, tree};
 use bytes::Bytes;
+use jsontree::Value;
 use kubeview::{Object, View};
 use parking_lot::Mutex;
-use serde_json::Value;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, LazyLock, OnceLock};
+use std::sync::{Arc, OnceLock};
 
 /// The field by which objects and watchers are indexed.
 pub(crate) const NODE_NAME: &str = "spec.nodeName";
@@ -22,42 +22,37 @@ pub(crate) const NODE_NAME: &str = "spec.nodeName";
 const NUMEROUS: [&str; 2] = ["Pod", "Node"];
 
 /// What other nodes need to route to a Node.
-static ROUTES: LazyLock<Outline> = LazyLock::new(|| {
-    let mut outline = Outline::new([
-        "kind",
-        "apiVersion",
-        "metadata.name",
-        "metadata.uid",
-        "metadata.creationTimestamp",
-        "spec.podCIDR",
-        "spec.podCIDRs",
-        "status.addresses",
-    ]);
-    outline.reach(["metadata", "annotations", "trireme.io/wireguard-public-key"]);
-    outline
-});
+const ROUTES: &[&[&str]] = &[
+    &["kind"],
+    &["apiVersion"],
+    &["metadata", "name"],
+    &["metadata", "uid"],
+    &["metadata", "creationTimestamp"],
+    &["metadata", "annotations", "trireme.io/wireguard-public-key"],
+    &["spec", "podCIDR"],
+    &["spec", "podCIDRs"],
+    &["status", "addresses"],
+];
 
 /// What other nodes need to know of a Pod that their NetworkPolicies select as a peer.
-static PEER: LazyLock<Outline> = LazyLock::new(|| {
-    Outline::new([
-        "kind",
-        "apiVersion",
-        "metadata.name",
-        "metadata.namespace",
-        "metadata.uid",
-        "metadata.labels",
-        "spec.nodeName",
-        "spec.hostNetwork",
-        "spec.containers.name",
-        "spec.containers.ports",
-        "spec.initContainers.name",
-        "spec.initContainers.ports",
-        "spec.initContainers.restartPolicy",
-        "status.phase",
-        "status.podIP",
-        "status.podIPs",
-    ])
-});
+const PEER: &[&[&str]] = &[
+    &["kind"],
+    &["apiVersion"],
+    &["metadata", "name"],
+    &["metadata", "namespace"],
+    &["metadata", "uid"],
+    &["metadata", "labels"],
+    &["spec", "nodeName"],
+    &["spec", "hostNetwork"],
+    &["spec", "containers", "name"],
+    &["spec", "containers", "ports"],
+    &["spec", "initContainers", "name"],
+    &["spec", "initContainers", "ports"],
+    &["spec", "initContainers", "restartPolicy"],
+    &["status", "phase"],
+    &["status", "podIP"],
+    &["status", "podIPs"],
+];
 
 /// Decodes the stored objects of one resource.
 pub(crate) struct Decoding {
@@ -66,16 +61,7 @@ pub(crate) struct Decoding {
     rule: FieldRule,
     /// The selectable fields, other than `metadata.name` and `metadata.namespace`.
     field_names: Arc<[String]>,
-    /// The type of the first built-in object.
-    usual: OnceLock<UsualType>,
     pool: Mutex<Pool>,
-}
-
-struct UsualType {
-    api_version: String,
-    kind: String,
-    /// The fields that selectors read, and the structs that objects of earlier releases may lack.
-    outline: Outline,
 }
 
 impl Decoding {
@@ -86,39 +72,16 @@ impl Decoding {
             field_names: names.map(str::to_owned).collect(),
             crd,
             rule,
-            usual: OnceLock::new(),
             pool: Mutex::default(),
         }
     }
 
-    /// Reads a built-in object without building its tree. Returns `None` if its bytes can't be served as they are.
-    fn scan<'a>(&self, stored: &'a [u8]) -> Option<Scanned<'a>> {
-        let usual = self.usual.get()?;
-        let mut scanned = Scanned::read(stored, Scanner::new(stored)?, &usual.outline)?;
-        let object = Object::new(&scanned.value);
-        let is_usual = object.api_version() == usual.api_version && object.kind() == usual.kind;
-        (is_usual && !scanned.has_resource_version && !defaults::complete(&mut scanned.value))
-            .then_some(scanned)
-    }
-
     /// Adds what a stored object lacks. Returns whether it changed.
     fn complete(&self, value: &mut Value) -> bool {
-        if let Some(crd) = &self.crd {
-            return crd.complete(value);
+        match &self.crd {
+            Some(crd) => crd.complete(value),
+            None => defaults::complete(value),
         }
-        self.usual.get_or_init(|| {
-            let (api_version, kind) = (Object::new(value).api_version(), Object::new(value).kind());
-            let mut outline = Outline::new(self.rule.sources().chain(["apiVersion", "kind"]));
-            for path in defaults::completed_paths(api_version, kind) {
-                outline.reach(path);
-            }
-            UsualType {
-                api_version: api_version.to_owned(),
-                kind: kind.to_owned(),
-                outline,
-            }
-        });
-        defaults::complete(value)
     }
 }
 
@@ -150,15 +113,12 @@ pub(crate) struct Entry {
     pub is_settled: AtomicBool,
     json: Json,
     keeps_tree: bool,
+    /// Whether this is a Pod for which the node authorizer reads only the spec.
+    grants_by_spec: bool,
     /// The decoded object. It is only set for objects that the server itself reads repeatedly.
     decoded: OnceLock<Arc<Value>>,
     /// A Node as [`ROUTES`] reduces it, or a Pod as [`PEER`] does.
     reduction: OnceLock<Option<Box<Json>>>,
-}
-
-/// Finds the metadata in a text that the parser has accepted.
-fn scan_parsed(text: &[u8]) -> Option<Scanned<'_>> {
-    Scanned::read(text, Scanner::of_parsed(text)?, &Outline::default())
 }
 
 impl Entry {
@@ -168,41 +128,43 @@ impl Entry {
         revision: i64,
         decoding: &Decoding,
     ) -> Result<Self, Defect> {
-        if let Some(scanned) = decoding.scan(stored) {
-            return Ok(Self::new(key, &scanned.value, &scanned, revision, decoding));
-        }
         let mut value = read_object(stored)?;
-        if !decoding.complete(&mut value)
-            && let Some(scanned) = scan_parsed(stored).filter(|scanned| !scanned.has_resource_version)
-        {
-            return Ok(Self::new(key, &value, &scanned, revision, decoding));
-        }
-        let completed = stored_bytes(&value);
-        let scanned = scan_parsed(&completed).ok_or(Defect::Malformed)?;
-        Ok(Self::new(key, &value, &scanned, revision, decoding))
-    }
-
-    fn new(key: String, value: &Value, scanned: &Scanned<'_>, revision: i64, decoding: &Decoding) -> Self {
-        let (object, mut pool) = (Object::new(value), decoding.pool.lock());
-        let names = Arc::clone(&decoding.field_names);
+        // Completing may count as an edit although it adds nothing, so it gets a copy.
+        let mut completed = value.clone();
+        let is_complete = !decoding.complete(&mut completed);
+        let json = |value: &Value| Json::new(value, revision, &mut decoding.pool.lock());
+        let json = match is_complete.then(|| json(&value)).flatten() {
+            Some(json) => json,
+            None => {
+                value = read_object(&stored_bytes(&completed))?;
+                json(&value).ok_or(Defect::Malformed)?
+            }
+        };
+        let (object, names) = (Object::new(&value), Arc::clone(&decoding.field_names));
         let values = names
             .iter()
-            .map(|name| decoding.rule.value_of(name, value).into());
+            .map(|name| decoding.rule.value_of(name, &value).into());
         let values = values.collect();
-        Self {
+        Ok(Self {
             key,
             namespace: object.metadata().namespace().to_owned(),
             name: object.metadata().name().to_owned(),
-            labels: pool.labels(scanned.labels),
+            labels: decoding.pool.lock().labels(object.metadata().labels()),
             fields: Fields { names, values },
             revision,
-            cost: scanned.extent.cost(object.kind()),
-            json: Json::new(scanned, revision, &mut pool),
+            cost: Extent::of(&value).cost(object.kind()),
+            json,
             keeps_tree: !NUMEROUS.contains(&object.kind()),
+            grants_by_spec: object.kind() == "Pod" && NodeGraph::reads_only_spec(&value),
             is_settled: AtomicBool::new(false),
             decoded: OnceLock::new(),
             reduction: OnceLock::new(),
-        }
+        })
+    }
+
+    /// Whether two versions of a Pod certainly grant their node the same access.
+    pub(crate) fn grants_the_same_as(&self, other: &Self) -> bool {
+        self.grants_by_spec && other.grants_by_spec && self.json.has_spec_of(&other.json)
     }
 
     /// The node to which the object is bound, if selectors can ask for it.
@@ -220,15 +182,9 @@ impl Entry {
         }
     }
 
+    /// Returns the object, whose parts are parsed when they are read.
     pub(crate) fn value(&self) -> Value {
-        kubeschema::json::parse(&self.json()).unwrap_or(Value::Null)
-    }
-
-    /// Decodes only the parts of the object that `outline` names. `managedFields` are never among them.
-    pub(crate) fn outlined(&self, outline: &Outline) -> Value {
-        let json = self.json.joined(WITHOUT_MANAGED_FIELDS, self.revision);
-        let value = Scanner::of_parsed(&json).and_then(|mut scanner| scanner.value(outline));
-        value.unwrap_or(Value::Null)
+        jsontree::parse_lazily(&self.json()).unwrap_or(Value::Null)
     }
 
     /// The length of [`Self::json`].
@@ -272,9 +228,9 @@ impl Entry {
 
     fn reduction(&self) -> &Json {
         let reduction = self.reduction.get_or_init(|| {
-            let outline = if self.namespace.is_empty() { &ROUTES } else { &PEER };
-            let text = stored_bytes(&self.outlined(outline));
-            let json = Json::new(&scan_parsed(&text)?, self.revision, &mut Pool::default());
+            let paths = if self.namespace.is_empty() { ROUTES } else { PEER };
+            let reduced = read_object(&stored_bytes(&tree::pick(&self.value(), paths))).ok()?;
+            let json = Json::new(&reduced, self.revision, &mut Pool::default())?;
             Some(Box::new(json))
         });
         reduction.as_deref().unwrap_or(&self.json)

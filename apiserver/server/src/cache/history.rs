@@ -180,7 +180,7 @@ mod tests {
     use super::{Arc, Event, Filter, History, Instant};
     use crate::cache::{Decoding, Entry, stored_bytes};
     use apiserver_core::field_selector::FieldRule;
-    use serde_json::json;
+    use jsontree::json;
 
     #[tokio::test]
     async fn a_watch_of_one_namespace_resumes_without_visiting_the_events_of_others() {

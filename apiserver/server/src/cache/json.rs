@@ -1,10 +1,9 @@
 //! The JSON of a cached object. Its forms for clients are cut from these bytes, without parsing them again.
 
 use super::pool::Pool;
-use super::scan::{Outline, Scanner};
-use crate::ledger::Extent;
 use bytes::Bytes;
-use serde_json::{Map, Value};
+use jsontree::{Map, Value};
+use kubeview::{Object, View};
 use std::ops::Range;
 
 /// Objects of this size are kept in one piece, so that they are sent without a copy.
@@ -28,85 +27,6 @@ pub(crate) const WITHOUT_MANAGED_FIELDS: Form = Form {
     metadata_version: None,
 };
 
-/// What one pass over a stored object has found.
-#[derive(Default)]
-pub(super) struct Scanned<'a> {
-    text: &'a [u8],
-    /// The outlined parts of the object.
-    pub value: Value,
-    /// The text of `metadata.labels`.
-    pub labels: &'a [u8],
-    pub has_resource_version: bool,
-    pub extent: Extent,
-    metadata: Range<usize>,
-    /// The member `managedFields`, from after the `{` or `,` before it.
-    managed_fields: Option<Range<usize>>,
-    field_sets: Vec<Range<usize>>,
-}
-
-impl<'a> Scanned<'a> {
-    /// Returns `None` unless `text`, at whose start `scanner` is, is an object with metadata.
-    pub(super) fn read(text: &'a [u8], mut scanner: Scanner<'a>, outline: &Outline) -> Option<Self> {
-        let mut found = Self::default();
-        let mut object = Map::new();
-        scanner.members(|scanner, name, _| match name {
-            "metadata" if found.metadata.is_empty() => {
-                let metadata = found.read_metadata(scanner)?;
-                object.insert(name.to_owned(), metadata.into());
-                Some(())
-            }
-            "metadata" => None,
-            _ => scanner.member(outline, name, &mut object),
-        })?;
-        found.text = &text[..scanner.position()];
-        found.extent = Extent {
-            bytes: found.text.len() as u64,
-            items: scanner.seen,
-        };
-        found.value = object.into();
-        (scanner.peek().is_none() && found.value["metadata"]["name"].is_string()).then_some(found)
-    }
-
-    fn read_metadata(&mut self, scanner: &mut Scanner<'a>) -> Option<Map<String, Value>> {
-        let (start, mut metadata) = (scanner.position(), Map::new());
-        scanner.members(|scanner, name, before| {
-            match name {
-                "name" | "namespace" => {
-                    metadata.insert(name.to_owned(), scanner.value(&Outline::default())?);
-                }
-                "labels" => self.labels = scanner.skip()?,
-                "managedFields" if scanner.peek()? == b'[' => {
-                    let seen = scanner.seen;
-                    scanner.items(|scanner| self.read_manager(scanner))?;
-                    scanner.seen = seen;
-                    self.managed_fields = Some(before..scanner.position());
-                }
-                _ => {
-                    self.has_resource_version |= name == "resourceVersion";
-                    scanner.skip()?;
-                }
-            }
-            Some(())
-        })?;
-        self.metadata = start..scanner.position();
-        Some(metadata)
-    }
-
-    fn read_manager(&mut self, scanner: &mut Scanner<'a>) -> Option<()> {
-        if scanner.peek()? != b'{' {
-            return scanner.skip().map(drop);
-        }
-        scanner.members(|scanner, name, _| {
-            let length = scanner.skip()?.len();
-            if name == "fieldsV1" && length >= MIN_SHARED_BYTES {
-                self.field_sets
-                    .push(scanner.position() - length..scanner.position());
-            }
-            Some(())
-        })
-    }
-}
-
 /// An object's text with its resourceVersion. All ranges are positions in the concatenation of `parts`.
 #[derive(Debug)]
 pub(super) struct Json {
@@ -118,24 +38,30 @@ pub(super) struct Json {
     version: Range<usize>,
     /// The member `managedFields` with the comma before it. It is an empty range in the metadata if there is none.
     managed_fields: Range<usize>,
+    /// Empty if there is none.
+    spec: Range<usize>,
 }
 
 impl Json {
-    pub(super) fn new(scanned: &Scanned<'_>, revision: i64, pool: &mut Pool) -> Self {
+    /// Returns `None` unless `object` is an unedited compact text, with metadata and without a resourceVersion.
+    pub(super) fn new(object: &Value, revision: i64, pool: &mut Pool) -> Option<Self> {
         const NAME: &str = "\"resourceVersion\":\"";
-        let (text, inside) = (scanned.text, scanned.metadata.start + 1);
-        let member = format!("{NAME}{revision}\",");
-        let shared: &[_] = if text.len() < LARGE_BYTES {
-            &scanned.field_sets
-        } else {
-            &[]
-        };
+        let text = object.as_object()?.text()?.as_bytes();
+        let fields = object["metadata"].as_object()?;
+        let metadata = fields
+            .span()
+            .filter(|_| !fields.contains_key("resourceVersion"))?;
+        let (inside, member) = (metadata.start + 1, format!("{NAME}{revision}\","));
+        let managers = Object::new(object).metadata().managed_fields().iter();
+        let sets = managers.take_while(|_| text.len() < LARGE_BYTES);
+        let sets = sets.filter_map(|manager| manager.fields_v1()?.as_object()?.span());
+        let shared: Vec<_> = sets.filter(|set| set.len() >= MIN_SHARED_BYTES).collect();
         let shared_bytes: usize = shared.iter().map(ExactSizeIterator::len).sum();
         let mut own = Vec::with_capacity(text.len() + member.len() - shared_bytes);
         own.extend_from_slice(&text[..inside]);
         own.extend_from_slice(member.as_bytes());
         let (mut copied, mut cuts) = (inside, Vec::new());
-        for set in shared {
+        for set in &shared {
             own.extend_from_slice(&text[copied..set.start]);
             cuts.push(own.len());
             copied = set.end;
@@ -148,16 +74,30 @@ impl Json {
         }
         parts.push(own.slice(start..));
         let (added, version_end) = (member.len(), inside + member.len() - "\",".len());
-        let managed_fields = scanned.managed_fields.as_ref();
-        Self {
+        let moved = |at: usize| if at < inside { at } else { at + added };
+        let spec = object["spec"].as_object().and_then(Map::span).unwrap_or_default();
+        Some(Self {
             parts: parts.into(),
             revision,
-            metadata: scanned.metadata.start..scanned.metadata.end + added,
+            metadata: metadata.start..moved(metadata.end),
             version: inside + NAME.len()..version_end,
-            managed_fields: managed_fields.map_or(version_end..version_end, |member| {
-                member.start + added - 1..member.end + added
-            }),
-        }
+            managed_fields: fields
+                .span_of("managedFields")
+                .map_or(version_end..version_end, |member| {
+                    moved(member.start) - 1..moved(member.end)
+                }),
+            spec: moved(spec.start)..moved(spec.end),
+        })
+    }
+
+    /// Whether both objects have a spec, and its texts are equal.
+    pub(super) fn has_spec_of(&self, other: &Self) -> bool {
+        let [own, theirs] = [self, other].map(|json| {
+            let mut pieces = Vec::new();
+            json.write_range(json.spec.clone(), &mut |piece| pieces.push(piece));
+            pieces
+        });
+        !own.is_empty() && own == theirs
     }
 
     pub(super) fn len(&self) -> usize {

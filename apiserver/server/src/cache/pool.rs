@@ -2,7 +2,7 @@
 //! `managedFields`.
 
 use bytes::Bytes;
-use kubeview::{Map, Read};
+use kubeview::Map;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -33,19 +33,18 @@ impl Pool {
         set
     }
 
-    /// Returns the labels whose JSON is `text`. An empty text has none.
-    pub(super) fn labels(&mut self, text: &[u8]) -> Labels {
+    /// `labels` is a part of an unedited text.
+    pub(super) fn labels(&mut self, labels: Map<'_, &str>) -> Labels {
+        let text = labels.raw().and_then(|labels| labels.as_object()?.text());
+        let text = text.unwrap_or_default().as_bytes();
         if let Some(known) = self.labels.get(text) {
             return Arc::clone(known);
         }
         self.grow(MAP_BYTES + text.len());
-        let value = kubeschema::json::parse(text).ok();
-        let labels = Map::<&str>::read(value.as_ref()).iter();
-        let labels: Labels = Arc::new(
-            labels
-                .map(|(key, value)| (key.to_owned(), value.to_owned()))
-                .collect(),
-        );
+        let owned = labels
+            .iter()
+            .map(|(key, value)| (key.to_owned(), value.to_owned()));
+        let labels: Labels = Arc::new(owned.collect());
         self.labels.insert(text.into(), Arc::clone(&labels));
         labels
     }
@@ -72,7 +71,11 @@ mod tests {
         let used = pool.field_set(b"used");
         for number in 0..10_000 {
             pool.field_set(format!("{number:01000}").as_bytes());
-            pool.labels(format!(r#"{{"a":"{number}"}}"#).as_bytes());
+            let labels = jsontree::parse_lazily(format!(r#"{{"a":"{number}"}}"#).as_bytes()).unwrap();
+            assert_eq!(
+                pool.labels(kubeview::Read::read(Some(&labels)))["a"],
+                number.to_string()
+            );
         }
         assert!(pool.field_sets.len() + pool.labels.len() < 1000);
         assert_eq!(pool.field_set(b"used").as_ptr(), used.as_ptr());

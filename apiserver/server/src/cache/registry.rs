@@ -15,6 +15,11 @@ use tokio_util::task::TaskTracker;
 
 /// How long a reader waits for a cache to catch up, as upstream (cacher: blockTimeout).
 const FRESH_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a get waits for a cache to catch up before it reads the store.
+const GET_TIMEOUT: Duration = Duration::from_millis(100);
+/// With fewer other gets in progress, a get reads the store. That takes one round trip, and a cache that is behind takes
+/// two. They only pay off if several gets share them.
+const SHARING_GETS: usize = 3;
 /// How long a reader waits for a cache to complete its initial list.
 const READY_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -28,6 +33,33 @@ pub(crate) struct Caches {
     by_prefix: Mutex<BTreeMap<String, Running>>,
     /// The number of built-in resources whose caches are stale.
     stale: watch::Sender<usize>,
+    /// Each get in progress holds a clone.
+    gets: Arc<()>,
+}
+
+/// A get in progress.
+pub(crate) struct Get<'a> {
+    caches: &'a Caches,
+    counted: Arc<()>,
+}
+
+impl Get<'_> {
+    /// Returns the cache for the keys below `prefix` once it is as fresh as after [`Caches::fresh`]. Returns `None` if
+    /// reading the store is faster.
+    pub(crate) async fn fresh_cache(&self, prefix: &str) -> Result<Option<Arc<WatchCache>>, ApiError> {
+        let Caches { store, rewinds, .. } = self.caches;
+        // One reference is that of `Caches`, and one is this get's.
+        let is_shared = Arc::strong_count(&self.counted) - 2 >= SHARING_GETS && store.knows_progress();
+        let cache = is_shared.then(|| self.caches.running(prefix)).flatten();
+        let Some(cache) = cache.filter(|cache| cache.revision() > 0 && !cache.is_stale()) else {
+            return Ok(None);
+        };
+        let revision = store.shared_revision().await?;
+        // This comes second, because that read may have shown that the store has gone back.
+        let is_refilled = *cache.rewinds.borrow() >= *rewinds.borrow();
+        let is_fresh = is_refilled && cache.wait_until(revision, GET_TIMEOUT).await.is_ok();
+        Ok(is_fresh.then_some(cache))
+    }
 }
 
 struct Running {
@@ -54,6 +86,7 @@ impl Caches {
             tasks: TaskTracker::new(),
             by_prefix: Mutex::default(),
             stale: watch::Sender::new(0),
+            gets: Arc::default(),
         }
     }
 
@@ -104,6 +137,13 @@ impl Caches {
     pub(crate) fn running(&self, prefix: &str) -> Option<Arc<WatchCache>> {
         let caches = self.by_prefix.lock();
         Some(Arc::clone(&caches.get(prefix)?.cache))
+    }
+
+    pub(crate) fn begin_get(&self) -> Get<'_> {
+        Get {
+            caches: self,
+            counted: Arc::clone(&self.gets),
+        }
     }
 
     /// Stops the cache for the keys below `prefix` and ends its watches. Called when a CRD changes or is deleted.

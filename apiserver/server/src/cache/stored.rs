@@ -1,8 +1,8 @@
 //! The bytes of an object in the store.
 
+use apiserver_core::tree;
 use bytes::Bytes;
-use serde::Serializer as _;
-use serde_json::{Map, Value};
+use jsontree::Value;
 
 const METADATA: &[u8] = b"\"metadata\":{";
 /// How many leading bytes are searched for `metadata`. Only the short `kind` and `apiVersion` come before it.
@@ -10,40 +10,28 @@ const SEARCH: usize = 512;
 
 /// Serializes an object for the store: `kind`, `apiVersion` and `metadata` first, without the resourceVersion.
 pub(crate) fn stored_bytes(value: &Value) -> Vec<u8> {
-    let empty = Map::new();
-    let object = value.as_object().unwrap_or(&empty);
-    let mut bytes = Vec::with_capacity(4096);
-    let mut first = true;
-    let mut field = |key: &str, value: &Value| {
-        bytes.push(if first { b'{' } else { b',' });
-        first = false;
-        serde_json::to_writer(&mut bytes, key).expect("writing to memory");
-        bytes.push(b':');
-        let written = match value {
-            Value::Object(metadata) if key == "metadata" => {
-                let kept = metadata
-                    .iter()
-                    .filter(|(name, _)| name.as_str() != "resourceVersion");
-                serde_json::Serializer::new(&mut bytes).collect_map(kept)
-            }
-            _ => serde_json::to_writer(&mut bytes, value),
-        };
-        written.expect("a JSON tree has string keys only");
-    };
     const FIRST: [&str; 3] = ["kind", "apiVersion", "metadata"];
-    for key in FIRST {
-        if let Some(value) = object.get(key) {
-            field(key, value);
+    let mut members = Vec::from_iter(value.as_object().into_iter().flatten());
+    members.sort_by_key(|(name, _)| {
+        FIRST
+            .iter()
+            .position(|first| first == name)
+            .unwrap_or(FIRST.len())
+    });
+    let mut text = String::with_capacity(4096);
+    text.push('{');
+    for (index, (name, value)) in members.into_iter().enumerate() {
+        let mut value = value.clone();
+        if name == "metadata" {
+            tree::remove(&mut value, &["resourceVersion"]);
         }
+        text.push_str(if index == 0 { "" } else { "," });
+        Value::from(name.as_str()).write(&mut text);
+        text.push(':');
+        value.write(&mut text);
     }
-    for (key, value) in object.iter().filter(|(key, _)| !FIRST.contains(&key.as_str())) {
-        field(key, value);
-    }
-    if first {
-        return b"{}".to_vec();
-    }
-    bytes.push(b'}');
-    bytes
+    text.push('}');
+    text.into_bytes()
 }
 
 /// Adds the resourceVersion to stored bytes without decoding them.
@@ -62,7 +50,7 @@ pub(crate) fn with_resource_version(stored: &[u8], revision: i64) -> Bytes {
 #[cfg(test)]
 mod tests {
     use super::{stored_bytes, with_resource_version};
-    use serde_json::{Value, json};
+    use jsontree::{Value, json};
 
     #[test]
     fn only_the_objects_own_resource_version_is_left_out() {

@@ -7,9 +7,9 @@ use apiserver_core::table::{partial_list, partial_object};
 use apiserver_core::{ApiError, Resource};
 use http::header::{ETAG, IF_NONE_MATCH, RETRY_AFTER, VARY};
 use http::{HeaderMap, HeaderValue, StatusCode};
+use jsontree::{Value, json};
 use kubeview::View as _;
 use kubeview::meta_v1::TypeMeta;
-use serde_json::{Value, json};
 
 /// The default for clients without an `Accept` header.
 pub(crate) const PLAIN: Accepted = Accepted {

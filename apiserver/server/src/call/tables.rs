@@ -3,9 +3,9 @@
 use super::Call;
 use apiserver_core::table::{IncludeObject, SCALES, TableOptions, list_table, printer_for};
 use apiserver_core::{ApiError, Resource};
+use jsontree::{Value, json};
 use kubeview::View as _;
 use kubeview::meta_v1::TypeMeta;
-use serde_json::{Value, json};
 
 /// Reads the table options of a request.
 ///

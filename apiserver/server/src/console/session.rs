@@ -15,8 +15,8 @@ use apiserver_core::deletion::rfc3339;
 use apiserver_core::{ApiError, Reason};
 use http::StatusCode;
 use jiff::Timestamp;
+use jsontree::json;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 use sha2::{Digest as _, Sha256};
 use std::time::Duration;
 

@@ -2,7 +2,7 @@
 
 use crate::state::State;
 use crate::store_health::{evaluate, observe};
-use serde_json::{Value, json};
+use jsontree::{Value, json};
 
 /// Reports the health of the store's members. Only this API server's endpoints are queried, so the report also shows
 /// which members this API server uses.

@@ -9,8 +9,8 @@ use diagnosis_core::kind::{self, Kind};
 use diagnosis_core::{
     Context, ESSENTIAL_PARTS, Findings, Gap, Lookup, Reference, Source, examine, is_settled, plane, related,
 };
+use jsontree::Value;
 use kuberules::built_in;
-use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -10,7 +10,7 @@ use apiserver_core::ApiError;
 use apiserver_core::deletion::rfc3339;
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, StatusCode};
-use serde_json::{Value, json};
+use jsontree::{Value, json};
 use std::collections::BTreeMap;
 
 const COMPONENT: &str = "apiserver";

@@ -17,7 +17,7 @@ use apiserver_core::history::{Entry, Listing, Moment, PATH, Subject, without_sec
 use apiserver_core::request_info::{query_value, truthy};
 use apiserver_core::{ApiError, Reason, RequestInfo};
 use futures::future::try_join_all;
-use serde_json::json;
+use jsontree::json;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;

@@ -164,6 +164,6 @@ fn a_file_of_an_earlier_release_gives_its_records() {
         .load(writes.into(), |_, value| values.push(value.to_vec()))
         .expect("loaded");
     assert!(values[0].is_empty(), "the first write created it");
-    let created: serde_json::Value = serde_json::from_slice(&values[1]).expect("JSON");
+    let created: jsontree::Value = serde_json::from_slice(&values[1]).expect("JSON");
     assert_eq!(created["spec"]["names"]["plural"], "boats");
 }

@@ -9,7 +9,7 @@ use http::{HeaderValue, StatusCode};
 use http_body::{Body as _, Frame};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt as _, Full, StreamBody};
-use serde_json::Value;
+use jsontree::Value;
 use std::io;
 
 pub(crate) type Body = UnsyncBoxBody<Bytes, io::Error>;
@@ -61,9 +61,10 @@ pub(crate) fn encode(value: &Value, encoding: Encoding) -> Vec<u8> {
             bytes
         }
         Encoding::Json | Encoding::Protobuf => {
-            let mut bytes = serde_json::to_vec(value).expect("a JSON tree has string keys only");
-            bytes.push(b'\n');
-            bytes
+            let mut text = String::with_capacity(256);
+            value.write(&mut text);
+            text.push('\n');
+            text.into_bytes()
         }
     }
 }

@@ -1,8 +1,8 @@
 //! Estimates the memory of an object in a server: its JSON in the watch cache, and its decoded copies in the controllers
 //! and the scheduler.
 
+use jsontree::Value;
 use kubeview::{Object, View};
-use serde_json::Value;
 use std::ops::{Add, Sub};
 
 /// The cache's entry, the garbage collector's node, and the indexes.
@@ -72,35 +72,15 @@ impl Tariff {
 }
 
 impl Extent {
-    /// Measures a tree. The length is approximate for numbers and escapes.
     pub(crate) fn of(object: &Value) -> Self {
-        let mut extent = Self::default();
-        extent.include(object, Object::new(object).metadata().managed_fields().as_slice());
-        extent
-    }
-
-    fn include(&mut self, value: &Value, managed_fields: &[Value]) {
-        match value {
-            Value::Object(members) => {
-                self.bytes += 2;
-                self.items.objects += 1;
-                self.items.values += members.len() as u64;
-                for (name, member) in members {
-                    self.bytes += name.len() as u64 + 4;
-                    self.include(member, managed_fields);
-                }
-            }
-            Value::Array(list) => {
-                let before = self.items;
-                self.bytes += list.len() as u64 + 1;
-                self.items.values += list.len() as u64;
-                list.iter().for_each(|item| self.include(item, managed_fields));
-                if std::ptr::eq(list.as_slice(), managed_fields) {
-                    self.items = before;
-                }
-            }
-            Value::String(text) => self.bytes += text.len() as u64 + 2,
-            Value::Null | Value::Bool(_) | Value::Number(_) => self.bytes += 4,
+        let managed_fields = Object::new(object).metadata().managed_fields().raw();
+        let (size, managed) = (object.size(), managed_fields.map(Value::size).unwrap_or_default());
+        Self {
+            bytes: size.bytes as u64,
+            items: Items {
+                objects: (size.objects - managed.objects) as u64,
+                values: (size.values - managed.values) as u64,
+            },
         }
     }
 

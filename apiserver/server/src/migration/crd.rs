@@ -2,7 +2,7 @@
 //!
 //! Follows apiextensions-apiserver/pkg/apis/apiextensions/v1/conversion.go (Kubernetes 1.36).
 
-use serde_json::{Map, Value};
+use jsontree::{Map, Value};
 
 /// The fields of the spec that apply to all versions, and their names in each version of `v1`.
 const SHARED: [(&str, &str); 4] = [
@@ -13,7 +13,7 @@ const SHARED: [(&str, &str); 4] = [
 ];
 
 /// Moves the fields of a `v1beta1` spec to their places in `v1`.
-pub(super) fn spec_to_v1(spec: &mut Map<String, Value>) {
+pub(super) fn spec_to_v1(spec: &mut Map) {
     spec.remove("version");
     // The field defaults to true in `v1beta1`, and to false in `v1`.
     if spec.remove("preserveUnknownFields") != Some(false.into()) {
@@ -33,14 +33,14 @@ pub(super) fn spec_to_v1(spec: &mut Map<String, Value>) {
             ("conversionReviewVersions", "conversionReviewVersions"),
         ];
         let moved = moved.map(|(old, new)| Some((new.to_owned(), conversion.remove(old)?)));
-        let webhook: Map<String, Value> = moved.into_iter().flatten().collect();
+        let webhook: Map = moved.into_iter().flatten().collect();
         if !webhook.is_empty() {
             conversion.insert("webhook".to_owned(), webhook.into());
         }
     }
 }
 
-fn objects_in(list: Option<&mut Value>) -> impl Iterator<Item = &mut Map<String, Value>> {
+fn objects_in(list: Option<&mut Value>) -> impl Iterator<Item = &mut Map> {
     let items = list.and_then(Value::as_array_mut).into_iter().flatten();
     items.filter_map(Value::as_object_mut)
 }

@@ -4,10 +4,10 @@
 
 use crate::state::State;
 use apiserver_core::{ApiError, GroupVersionKind, Resource};
+use jsontree::{Value, json};
 use kubeview::apiextensions_v1::{ConversionReview, WebhookConversion};
 use kubeview::meta_v1::{ObjectMeta, TypeMeta};
 use kubeview::{Object, View};
-use serde_json::{Value, json};
 use std::pin::Pin;
 use std::time::Duration;
 
@@ -53,8 +53,9 @@ async fn convert_batch(
     api_version: &str,
 ) -> Result<Vec<Value>, String> {
     let uid = state.env.random.uuid();
-    let review = json!({"apiVersion": "apiextensions.k8s.io/v1", "kind": "ConversionReview",
-        "request": {"uid": uid, "desiredAPIVersion": api_version, "objects": originals}});
+    let mut review = json!({"apiVersion": "apiextensions.k8s.io/v1", "kind": "ConversionReview",
+        "request": {"uid": uid, "desiredAPIVersion": api_version}});
+    review["request"]["objects"] = originals.as_slice().into();
     let client = WebhookConversion::new(webhook).get_as(WebhookConversion::CLIENT_CONFIG);
     let mut reply = call(state, client, &review).await?;
     read(&mut reply, &uid, &originals, api_version)
@@ -126,7 +127,7 @@ fn restored(converted: &Value, original: &Value, api_version: &str) -> Result<Va
 #[cfg(test)]
 mod tests {
     use super::read;
-    use serde_json::{Value, json};
+    use jsontree::{Value, json};
 
     fn reply(objects: Value) -> Value {
         json!({"response": {"uid": "u", "result": {"status": "Success"}, "convertedObjects": objects}})

@@ -2,11 +2,11 @@
 //! a crash, and creates the missing reservations of existing Services.
 
 use super::{PORTS, address, address_key, port_key, used_ports};
-use crate::cache::{Filter, Outline};
+use crate::cache::Filter;
 use crate::state::State;
 use apiserver_core::service_ip::released;
 use apiserver_core::{ApiError, tree};
-use serde_json::{Value, json};
+use jsontree::{Value, json};
 use std::collections::BTreeMap;
 
 const ADDRESSES: &str = "/registry/networking.k8s.io/ipaddresses/";
@@ -25,10 +25,9 @@ pub(crate) async fn repair(state: &State, suspects: &mut BTreeMap<String, i64>) 
             reserved.insert(String::from_utf8_lossy(&stored.key).into_owned(), stored);
         }
     }
-    let outline = Outline::new(["metadata.name", "metadata.namespace", "spec"]);
     for entry in entries {
         tokio::task::consume_budget().await;
-        let service = entry.outlined(&outline);
+        let service = entry.value();
         let mut missing = Vec::new();
         for ip in released(None, &service).ips {
             if reserved.remove(&address_key(ip)).is_none() {

@@ -13,10 +13,10 @@ use apiserver_core::options::DeleteOptions;
 use apiserver_core::{ApiError, Reason, tree};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use jsontree::{Value, json};
 use kubeview::View;
 use kubeview::core_v1::Secret;
 use kubeview::meta_v1::ObjectMeta;
-use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -167,7 +167,7 @@ async fn fill(state: &State, secret: &Value) -> Result<(), ApiError> {
 #[cfg(test)]
 mod tests {
     use super::completed;
-    use serde_json::json;
+    use jsontree::json;
 
     #[test]
     fn a_secret_gets_what_it_lacks_and_keeps_its_token() {

@@ -7,10 +7,10 @@
 //! same names, so that documentation and tools written for it apply.
 
 use apiserver_core::tree;
+use jsontree::{Value, json};
 use kubeview::View;
 use kubeview::meta_v1::ObjectMeta;
 use kubeview::rbac_v1::{ClusterRole, RoleBinding, RoleRef};
-use serde_json::{Value, json};
 
 /// Prefix of the default roles that upstream makes for each controller.
 const CONTROLLER_ROLES: &str = "system:controller:";
@@ -112,7 +112,7 @@ pub(super) fn metrics_role() -> Value {
             json!("true"),
         )
     };
-    let labels: serde_json::Map<_, _> = ["admin", "edit", "view"].map(aggregated).into_iter().collect();
+    let labels: jsontree::Map = ["admin", "edit", "view"].map(aggregated).into_iter().collect();
     json!({
         "metadata": {"name": "trireme:metrics-reader", "labels": labels},
         "rules": [{"apiGroups": ["metrics.k8s.io"], "resources": ["nodes", "pods"],
@@ -172,7 +172,7 @@ fn binding(name: &str, role: &str, (kind, subject): (&str, &str)) -> Value {
 #[cfg(test)]
 mod tests {
     use super::controllers_role;
-    use serde_json::json;
+    use jsontree::json;
 
     #[test]
     fn the_controllers_have_the_sum_of_the_permissions_of_upstreams() {

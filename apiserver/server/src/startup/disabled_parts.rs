@@ -4,8 +4,8 @@ use crate::state::State;
 use crate::verbs::change_existing;
 use crate::writer::Writer;
 use apiserver_core::{ApiError, tree};
+use jsontree::Value;
 use kuberules::built_in::{ANNOTATION, Disabled, NAMESPACE};
-use serde_json::Value;
 
 pub(super) async fn seed(state: &State, given: Disabled) -> Result<(), ApiError> {
     if given.is_empty() {

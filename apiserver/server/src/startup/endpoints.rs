@@ -7,7 +7,7 @@ use crate::state::State;
 use crate::verbs::{Next, Ownership, change_object};
 use crate::writer::Writer;
 use apiserver_core::ApiError;
-use serde_json::{Value, json};
+use jsontree::{Value, json};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;

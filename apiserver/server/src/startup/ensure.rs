@@ -6,9 +6,9 @@ use crate::verbs::{Ownership, create_object};
 use crate::writer::Writer;
 use apiserver_core::{ApiError, Reason, Resource, tree};
 use futures::TryStreamExt as _;
+use jsontree::Value;
 use kubeview::View;
 use kubeview::meta_v1::TypeMeta;
-use serde_json::Value;
 use std::collections::BTreeSet;
 
 /// The number of concurrent creations. The store commits them as a batch.

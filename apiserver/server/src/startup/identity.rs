@@ -4,9 +4,9 @@ use crate::state::State;
 use crate::verbs::{Next, Ownership, change_object};
 use crate::writer::Writer;
 use apiserver_core::ApiError;
+use jsontree::{Value, json};
 use kubeview::View;
 use kubeview::coordination_v1::{Lease, LeaseSpec};
-use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
 const LIVES_SECONDS: i64 = 3600;

@@ -7,9 +7,9 @@ use crate::state::State;
 use crate::verbs::change_existing;
 use crate::writer::Writer;
 use apiserver_core::ApiError;
+use jsontree::{Value, json};
 use kubeview::View;
 use kubeview::apiregistration_v1::{APIService, APIServiceStatus};
-use serde_json::{Value, json};
 
 pub(super) async fn mark_available(state: &State) -> Result<(), ApiError> {
     let services = state.built_in("apiregistration.k8s.io", "apiservices")?;

@@ -12,10 +12,10 @@ use crate::verbs::change_existing;
 use crate::writer::Writer;
 use apiserver_core::authorization::{EscalationCheck, rules_of};
 use apiserver_core::{ApiError, tree};
+use jsontree::Value;
 use kubeview::meta_v1::ObjectMeta;
 use kubeview::rbac_v1::{ClusterRole, RoleBinding};
 use kubeview::{Object, View};
-use serde_json::Value;
 use std::collections::BTreeMap;
 
 const AUTOUPDATE: &str = "rbac.authorization.kubernetes.io/autoupdate";
@@ -106,7 +106,7 @@ fn completed(present: &Value, desired: &Value) -> Option<Value> {
 #[cfg(test)]
 mod tests {
     use super::completed;
-    use serde_json::json;
+    use jsontree::json;
 
     #[test]
     fn what_was_taken_away_comes_back_and_what_was_added_stays() {

@@ -1,8 +1,8 @@
 //! What this replica knows about aggregated API servers.
 
 use crate::prometheus::{declare, sample};
+use jsontree::Value;
 use parking_lot::{Mutex, RwLock};
-use serde_json::Value;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

@@ -7,8 +7,8 @@ use apiserver_core::admission::Plugin;
 use apiserver_core::admission::policy::mutating::MutatingPolicy;
 use apiserver_core::admission::policy::validating::ValidatingPolicy;
 use apiserver_core::admission::webhook::Webhook;
+use jsontree::Value;
 use parking_lot::RwLock;
-use serde_json::Value;
 use std::sync::{Arc, OnceLock};
 
 const GROUP: &str = "admissionregistration.k8s.io";

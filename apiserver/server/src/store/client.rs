@@ -1,6 +1,7 @@
 //! Unary calls to the store. Writes are in [`super::write`].
 
 use super::endpoints::{Endpoint, Endpoints};
+use super::shared_revision::SharedRevision;
 use super::{Codec, Connectivity, EncryptionProviders, StoreError};
 use crate::config::StoreConfig;
 use bytes::Bytes;
@@ -53,6 +54,7 @@ pub(crate) struct Page {
 pub(crate) struct StoreClient {
     pub(super) endpoints: Endpoints,
     progress: OnceCell<bool>,
+    shared_revision: SharedRevision,
     /// The known compaction revision. The history before it is gone.
     compacted: AtomicI64,
     pub(super) injected_bug: InjectedBug,
@@ -67,6 +69,7 @@ impl StoreClient {
         Self {
             endpoints: Endpoints::new(config, Codec::new(&keys, env.random.clone()), env),
             progress: OnceCell::new(),
+            shared_revision: SharedRevision::default(),
             compacted: AtomicI64::new(0),
             injected_bug: env.injected_bug,
             notes_authors: AtomicBool::new(false),
@@ -177,6 +180,11 @@ impl StoreClient {
         Ok(revision_of(self.range(request).await?.header.as_ref()))
     }
 
+    /// Like [`Self::current_revision`], but concurrent calls share a request. So a call may take two round trips.
+    pub(crate) async fn shared_revision(&self) -> Result<i64, StoreError> {
+        self.shared_revision.get(self.current_revision()).await
+    }
+
     /// Reads up to `limit` keys (0: all) in `[start, end)` at `revision` (0: the current one).
     pub(crate) async fn list(
         &self,
@@ -277,7 +285,7 @@ impl StoreClient {
     }
 
     /// Whether [`StoreClient::supports_progress`] has already returned true.
-    pub(super) fn knows_progress(&self) -> bool {
+    pub(crate) fn knows_progress(&self) -> bool {
         self.progress.get() == Some(&true)
     }
 

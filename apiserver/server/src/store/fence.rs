@@ -7,12 +7,12 @@
 
 use bytes::Bytes;
 use jiff::Timestamp;
+use jsontree::{Value, json};
 use kubeview::View;
 use kubeview::coordination_v1::Lease;
 use kubeview::meta_v1::{ObjectMeta, TypeMeta};
 use proto::etcdserverpb::Compare;
 use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
-use serde_json::{Value, json};
 
 /// The annotation that marks a Lease as used for a leader election whose leader fences its writes.
 const ELECTION: &str = "trireme/lease-duration-ms";
@@ -115,7 +115,7 @@ fn beginning(holder: &str, acquired: &str) -> String {
 mod tests {
     use super::{ELECTION, Fence, term_first};
     use crate::cache::with_resource_version;
-    use serde_json::{Value, json};
+    use jsontree::{Value, json};
 
     const TIME: &str = "2026-01-01T00:00:00.500000Z";
 

@@ -1,8 +1,6 @@
 //! Parses stored objects and classifies unreadable values. No error contains any part of a value.
 
-use serde::Deserialize;
-use serde::de::IgnoredAny;
-use serde_json::Value;
+use jsontree::Value;
 
 /// Why a stored value is unreadable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -41,25 +39,10 @@ impl Defect {
     }
 }
 
+/// Checks the whole value. Its parts are parsed when they are read.
 pub(crate) fn read_object(value: &[u8]) -> Result<Value, Defect> {
-    let object = kubeschema::json::parse(value).ok();
+    let object = jsontree::parse_lazily(value).ok();
     object
         .filter(|object| object["metadata"]["name"].is_string())
         .ok_or_else(|| Defect::classify(value))
-}
-
-/// Checks a value that is sent to the client without decoding. This is much cheaper than [`read_object`].
-pub(crate) fn check_object(value: &[u8]) -> Result<(), Defect> {
-    #[derive(Deserialize)]
-    struct Object {
-        metadata: Metadata,
-    }
-    #[derive(Deserialize)]
-    struct Metadata {
-        name: Option<IgnoredAny>,
-    }
-    match serde_json::from_slice::<Object>(value) {
-        Ok(object) if object.metadata.name.is_some() => Ok(()),
-        _ => Err(Defect::classify(value)),
-    }
 }

@@ -7,11 +7,11 @@ use crate::objects::fetch_core;
 use crate::state::State;
 use apiserver_core::request_info::{query_pairs, query_value, truthy};
 use apiserver_core::{ApiError, FieldError, FieldPath, RequestInfo, tree};
+use jsontree::Value;
 use kuberules::status::is_terminal_phase;
 use kubestream::remote_command::Streams;
 use kubeview::core_v1::{Node, Pod, PodSpec};
 use kubeview::{List, View};
-use serde_json::Value;
 
 const DEFAULT_CONTAINER: &str = "kubectl.kubernetes.io/default-container";
 
@@ -218,7 +218,7 @@ fn join_query(path: &str, params: &[String]) -> String {
 #[cfg(test)]
 mod tests {
     use super::container;
-    use serde_json::json;
+    use jsontree::json;
 
     #[test]
     fn a_container_must_be_named_when_there_are_several() {

@@ -12,10 +12,10 @@ use apiserver_core::options::{WriteKind, WriteOptions};
 use apiserver_core::{
     ApiError, FieldError, FieldPath, GroupResource, GroupVersionKind, Resource, status, tree,
 };
+use jsontree::{Value, json};
 use kubeview::View;
 use kubeview::core_v1::{Binding, Pod, PodCondition, PodSpec, PodStatus};
 use kubeview::meta_v1::ObjectMeta;
-use serde_json::{Value, json};
 
 fn kind() -> GroupVersionKind {
     GroupVersionKind::new("", "v1", "Binding")

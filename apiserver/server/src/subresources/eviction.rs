@@ -18,12 +18,12 @@ use apiserver_core::{
 use bytes::Bytes;
 use diagnosis_core::Attempt;
 use diagnosis_core::kind::DISRUPTION_BUDGET;
+use jsontree::{Value, json};
 use kubeschema::protobuf;
 use kubeview::View;
 use kubeview::core_v1::{Pod, PodCondition, PodStatus};
 use kubeview::meta_v1::{Condition, ObjectMeta, TypeMeta};
 use kubeview::policy_v1::{Eviction, PodDisruptionBudget, PodDisruptionBudgetStatus};
-use serde_json::{Value, json};
 
 /// The maximum size of `disruptedPods`. More entries mean that the controller is behind (upstream:
 /// MaxDisruptedPodSize).
@@ -163,7 +163,8 @@ fn newest_version(body: &Bytes, kind: &GroupVersionKind) -> Bytes {
         };
     }
     // The YAML parser also reads JSON.
-    match yaml::Document::parse(body).and_then(|document| document.root.to_json()) {
+    let parsed = yaml::Document::parse(body).and_then(|document| document.root.to_json());
+    match parsed.map(Value::from) {
         Ok(mut eviction) if TypeMeta::new(&eviction).api_version() == OLD => {
             TypeMeta::edit(&mut eviction).set(TypeMeta::API_VERSION, kind.api_version());
             eviction.to_string().into()
@@ -364,7 +365,7 @@ fn why_exhausted(status: PodDisruptionBudgetStatus<'_>) -> String {
 #[cfg(test)]
 mod tests {
     use super::{GroupVersionKind, newest_version, protobuf, spent};
-    use serde_json::json;
+    use jsontree::json;
 
     #[test]
     fn an_eviction_of_the_old_version_is_one_of_the_new_in_every_form() {
@@ -381,7 +382,7 @@ mod tests {
         ] {
             let new = newest_version(&text.as_bytes().to_vec().into(), &kind);
             assert_eq!(
-                serde_json::from_slice::<serde_json::Value>(&new).expect("JSON"),
+                serde_json::from_slice::<jsontree::Value>(&new).expect("JSON"),
                 eviction
             );
         }

@@ -13,7 +13,7 @@ use crate::writer::Writer;
 use apiserver_core::options::{WriteKind, WriteOptions};
 use apiserver_core::patch::PatchType;
 use apiserver_core::{ApiError, GroupVersionKind, Resource};
-use serde_json::Value;
+use jsontree::Value;
 
 fn kind() -> GroupVersionKind {
     GroupVersionKind::new("autoscaling", "v1", "Scale")

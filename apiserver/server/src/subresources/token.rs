@@ -13,11 +13,11 @@ use apiserver_core::options::{WriteKind, WriteOptions};
 use apiserver_core::{
     ApiError, FieldError, FieldPath, GroupResource, GroupVersionKind, Resource, deletion, tree,
 };
+use jsontree::{Value, json};
 use kubeview::View;
 use kubeview::authentication_v1::{TokenRequest, TokenRequestSpec};
 use kubeview::core_v1::Pod;
 use kubeview::meta_v1::ObjectMeta;
-use serde_json::{Value, json};
 
 const DEFAULT_SECONDS: i64 = 3600;
 const MIN_SECONDS: i64 = 600;

@@ -6,8 +6,8 @@ use crate::state::State;
 use crate::writer::Writer;
 use apiserver_core::{ApiError, Resource, deletion, metadata, tree};
 use diagnosis_core::{Attempt, kind};
+use jsontree::Value;
 use kubeview::{Object, View};
-use serde_json::Value;
 use std::time::Duration;
 
 /// A refused client waits this long, which slows one down that ignores `Retry-After`. Components don't wait, because

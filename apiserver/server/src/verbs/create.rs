@@ -14,9 +14,9 @@ use crate::writer::Writer;
 use apiserver_core::options::{WriteKind, WriteOptions};
 use apiserver_core::{ApiError, Resource, limits, metadata, tree};
 use http::StatusCode;
+use jsontree::Value;
 use kubeview::certificates_v1::{CertificateSigningRequest, CertificateSigningRequestSpec};
 use kubeview::{Object, View};
-use serde_json::Value;
 
 /// How many generated names are tried before the creation fails (upstream's RetryGenerateName).
 const NAME_ATTEMPTS: usize = 8;
@@ -157,10 +157,7 @@ fn name_requester(request: &mut Value, writer: &Writer) {
     }
     spec.set(CertificateSigningRequestSpec::GROUPS, user.groups.clone());
     if !user.extra.is_empty() {
-        spec.set(
-            CertificateSigningRequestSpec::EXTRA,
-            serde_json::json!(user.extra),
-        );
+        spec.set(CertificateSigningRequestSpec::EXTRA, jsontree::json!(user.extra));
     }
 }
 
@@ -168,7 +165,7 @@ fn name_requester(request: &mut Value, writer: &Writer) {
 mod tests {
     use super::ours;
     use crate::store::Stored;
-    use serde_json::json;
+    use jsontree::json;
 
     /// The response was lost and the pod was bound meanwhile. The same UID must not go to a second pod with another
     /// generated name.

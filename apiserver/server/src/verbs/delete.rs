@@ -12,7 +12,7 @@ use crate::writer::Writer;
 use apiserver_core::deletion::{self, DeletionOutcome};
 use apiserver_core::options::{DeleteOptions, FieldValidation, WriteOptions};
 use apiserver_core::{ApiError, GroupVersionKind, Resource, status, tree};
-use serde_json::Value;
+use jsontree::Value;
 
 /// Upstream's warning, from `pkg/registry/batch/job/storage/storage.go` (1.36).
 const JOBS_KEEP_PODS: &str = "child pods are preserved by default when jobs are deleted; set \
@@ -113,7 +113,7 @@ fn options_kind(call: &Call) -> GroupVersionKind {
             .map(|envelope| envelope.api_version)
             .ok()
     } else {
-        let value = kubeschema::json::parse(&call.body).ok();
+        let value = jsontree::parse(&call.body).ok();
         value.and_then(|value| Some(value.get("apiVersion")?.as_str()?.to_owned()))
     };
     match api_version.as_deref() {

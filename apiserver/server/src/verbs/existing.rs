@@ -11,7 +11,7 @@ use crate::objects::{parse, to_served_version};
 use crate::state::State;
 use crate::store::Stored;
 use apiserver_core::{ApiError, Resource};
-use serde_json::Value;
+use jsontree::Value;
 use std::sync::Arc;
 
 /// A stored object, converted to the requested version.
@@ -141,8 +141,13 @@ async fn cached(
     let Some(entry) = cached_entry(state, resource, namespace, name) else {
         return Ok(None);
     };
+    // The cache has completed the object.
+    let value = match resource.needs_conversion() {
+        true => to_served_version(state, entry.value(), resource).await?,
+        false => entry.value(),
+    };
     Ok(Some(Existing {
-        value: to_served_version(state, entry.value(), resource).await?,
+        value,
         revision: entry.revision,
         lease: 0,
         is_stale: false,

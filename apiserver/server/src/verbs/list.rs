@@ -13,9 +13,9 @@ use apiserver_core::continue_token::ContinueToken;
 use apiserver_core::options::ListOptions;
 use apiserver_core::resource_version::{ReadAt, for_list};
 use apiserver_core::{ApiError, Resource};
+use jsontree::{Value, json};
 use kubeview::View;
 use kubeview::meta_v1::ListMeta;
-use serde_json::{Value, json};
 use std::sync::Arc;
 
 /// The most keys in one store read. With selectors, many keys may have to be read for a few matches.

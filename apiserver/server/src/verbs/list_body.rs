@@ -15,10 +15,10 @@ use apiserver_core::{ApiError, GroupVersionKind, Resource, tree};
 use bytes::Bytes;
 use futures::StreamExt as _;
 use http::StatusCode;
+use jsontree::{Value, json};
 use kubeschema::protobuf;
 use kubeview::View as _;
 use kubeview::meta_v1::TypeMeta;
-use serde_json::{Value, json};
 use std::sync::Arc;
 
 /// Lists of at least this size are streamed. Smaller ones are sent in one piece with a `Content-Length`.
@@ -115,8 +115,8 @@ enum Item {
 impl Item {
     fn value(&self, form: Form) -> Value {
         let value = match self {
-            Self::Stored(entry) => kubeschema::json::parse(&entry.json_as(form, entry.revision)),
-            Self::Converted(json) => kubeschema::json::parse(json.as_bytes()),
+            Self::Stored(entry) => jsontree::parse(&entry.json_as(form, entry.revision)),
+            Self::Converted(json) => jsontree::parse(json.as_bytes()),
         };
         value.expect("the item was checked when it was read from the store")
     }
@@ -291,7 +291,7 @@ impl Format {
         for index in 0..=items.len() {
             let part = match index.checked_sub(1) {
                 None => head.clone(),
-                Some(item) => json!({self.shape.field(): [self.value(&items[item])]}),
+                Some(item) => Value::from_iter([(self.shape.field(), [self.value(&items[item])])]),
             };
             let sealed = protobuf::encode_as(&kind, &part).ok()?;
             message.extend_from_slice(protobuf::open(&sealed).ok()?.raw);

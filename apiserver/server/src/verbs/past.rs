@@ -17,7 +17,7 @@ use apiserver_core::options::ListOptions;
 use apiserver_core::request_info::query_value;
 use apiserver_core::{ApiError, Reason, Resource};
 use bytes::Bytes;
-use serde_json::{Value, json};
+use jsontree::{Value, json};
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;

@@ -9,9 +9,9 @@ use crate::writer::Writer;
 use apiserver_core::options::{WriteKind, WriteOptions};
 use apiserver_core::patch::PatchType;
 use apiserver_core::{ApiError, Resource};
+use jsontree::Value;
 use kubeview::meta_v1::ObjectMeta;
 use kubeview::{Object, View};
-use serde_json::Value;
 
 pub(crate) async fn patch(state: &State, resource: &Resource, call: &mut Call) -> Result<Response, ApiError> {
     let kind = PatchType::from_media_type(&call.content_type(), resource)?;

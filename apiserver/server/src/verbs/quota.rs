@@ -11,7 +11,7 @@ use crate::verbs::{Next, Ownership, change_object};
 use crate::writer::Writer;
 use apiserver_core::admission::QuotaCharge;
 use apiserver_core::{ApiError, Resource, tree};
-use serde_json::Value;
+use jsontree::Value;
 use std::sync::Arc;
 use std::time::Duration;
 use support::Backoff;
@@ -219,7 +219,7 @@ mod tests {
     use super::passes_uncharged;
     use apiserver_core::Registry;
     use apiserver_core::admission::QuotaCharge;
-    use serde_json::json;
+    use jsontree::json;
     use std::sync::Arc;
 
     #[test]

@@ -9,8 +9,8 @@ use crate::writer::Writer;
 use apiserver_core::apply::Blanks;
 use apiserver_core::options::{WriteKind, WriteOptions};
 use apiserver_core::{ApiError, Resource, tree};
+use jsontree::Value;
 use kubeview::{Object, View};
-use serde_json::Value;
 
 pub(crate) async fn update(
     state: &State,

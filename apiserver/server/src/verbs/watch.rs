@@ -20,7 +20,7 @@ use apiserver_core::{ApiError, Resource};
 use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, StatusCode};
-use serde_json::{Value, json};
+use jsontree::{Value, json};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -248,7 +248,7 @@ impl WatchView {
         if let Some(form) = self.final_form {
             return Ok(event.line(change, form));
         }
-        let value = kubeschema::json::parse(&event.object(change, self.form)).map_err(ApiError::internal)?;
+        let value = jsontree::parse(&event.object(change, self.form)).map_err(ApiError::internal)?;
         let value = to_served_version(&self.state, value, &self.resource).await?;
         let object = self.view_of(value)?;
         Ok(self.encode(change.name(), &object))

@@ -17,7 +17,7 @@ use crate::store::Put;
 use crate::writer::Writer;
 use apiserver_core::{ApiError, Resource, deletion, limits, metadata, owner_references, resource_lists};
 use http::StatusCode;
-use serde_json::Value;
+use jsontree::Value;
 use std::time::Duration;
 
 /// The number of attempts without a delay. Later attempts wait for a random time, so that writers stop colliding.
@@ -258,7 +258,12 @@ pub(super) async fn mutate(
     ownership: &Ownership,
 ) -> Result<(), ApiError> {
     resource_lists::round(new, old, resource);
-    resource.strategy.default(new);
+    match old {
+        // As upstream, a binding only adds the node to the stored pod.
+        Some(_) if writer.subresource == "binding" => {}
+        Some(old) => resource.strategy.default_update(new, old),
+        None => resource.strategy.default(new),
+    }
     writer.warnings.extend(owner_references::deduplicate(new, false));
     match ownership {
         Ownership::Update => crate::ownership::update(new, old, resource, writer),

@@ -8,7 +8,7 @@ use crate::objects::set_resource_version;
 use apiserver_core::{ApiError, Resource};
 use bytes::Bytes;
 use http::StatusCode;
-use serde_json::Value;
+use jsontree::Value;
 
 /// An object in the version of the request.
 ///
@@ -56,7 +56,7 @@ impl Written {
     pub(crate) fn into_tree(self) -> Result<Value, ApiError> {
         match self {
             Self::Tree(tree) => Ok(tree),
-            Self::Json(json) => kubeschema::json::parse(&json)
+            Self::Json(json) => jsontree::parse_lazily(&json)
                 .map_err(|error| ApiError::internal(format!("failed to decode the written object: {error}"))),
         }
     }

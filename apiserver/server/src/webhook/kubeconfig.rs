@@ -9,9 +9,9 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http::{HeaderValue, StatusCode, Uri};
+use jsontree::Value;
 use kubeconfig::{Kubeconfig, Pem, User};
 use parking_lot::Mutex;
-use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use support::tls::{ClientTls, Identity, Trust};
@@ -204,7 +204,7 @@ impl ReviewServer {
                 left -= 1;
                 let (status, response) = self.exchange(&body).await?;
                 if status.is_success() {
-                    return kubeschema::json::parse(&response)
+                    return jsontree::parse(&response)
                         .map_err(|error| format!("failed to decode the response: {error}"));
                 }
                 // These statuses are retried, as in upstream's `DefaultShouldRetry`.
@@ -266,7 +266,7 @@ impl std::fmt::Debug for ReviewServer {
 #[cfg(test)]
 mod tests {
     use super::{Kubeconfig, ReviewServer};
-    use serde_json::{Value, json};
+    use jsontree::{Value, json};
     use std::path::Path;
     use support::Env;
 

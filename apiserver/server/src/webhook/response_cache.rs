@@ -1,7 +1,7 @@
 //! A cache of webhook responses. Identical concurrent requests share one call.
 
+use jsontree::Value;
 use parking_lot::Mutex;
-use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -72,7 +72,7 @@ impl<T: Clone> ResponseCache<T> {
 #[cfg(test)]
 mod tests {
     use super::ResponseCache;
-    use serde_json::json;
+    use jsontree::json;
     use std::cell::Cell;
     use std::time::Duration;
 

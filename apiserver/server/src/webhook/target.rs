@@ -2,9 +2,9 @@
 
 use base64::Engine as _;
 use http::Uri;
+use jsontree::Value;
 use kubeview::View;
 use kubeview::admissionregistration_v1::WebhookClientConfig;
-use serde_json::Value;
 
 const HTTPS: i64 = 443;
 
@@ -74,7 +74,7 @@ pub(crate) fn read(config: &Value) -> Result<(Target, String), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use jsontree::json;
 
     #[test]
     fn services_and_urls_are_targets() {

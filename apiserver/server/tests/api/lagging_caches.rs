@@ -1,4 +1,4 @@
-//! Admission on a server whose store watches are stalled, while its reads and writes work.
+//! Admission and gets on a server whose store watches are stalled, while its reads and writes work.
 
 use crate::cluster::Cluster;
 use futures::StreamExt as _;
@@ -10,11 +10,15 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use serde_json::json;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
 use support::{BoxedIo, Listener, Network, TokioNetwork};
 
-/// Relays gRPC, and drops the responses of watches once the flag is set.
-struct StalledWatches(Arc<AtomicBool>);
+/// The delay of a distant store. Concurrent gets overlap during it.
+const READ_DELAY: Duration = Duration::from_millis(20);
+
+/// Relays gRPC, and drops the responses of watches once the flag is set. It also counts and delays reads.
+struct StalledWatches(Arc<AtomicBool>, Arc<AtomicUsize>);
 
 #[async_trait::async_trait]
 impl Network for StalledWatches {
@@ -24,10 +28,18 @@ impl Network for StalledWatches {
         let handshake = hyper::client::conn::http2::handshake::<_, _, Incoming>(TokioExecutor::new(), store);
         let (sender, connection) = handshake.await.map_err(io::Error::other)?;
         tokio::spawn(connection);
-        let stalled = Arc::clone(&self.0);
+        let (stalled, reads) = (Arc::clone(&self.0), Arc::clone(&self.1));
         let relay = service_fn(move |request: Request<Incoming>| {
             let (mut sender, stalled) = (sender.clone(), Arc::clone(&stalled));
+            let reads = request
+                .uri()
+                .path()
+                .ends_with("/Range")
+                .then(|| reads.fetch_add(1, Ordering::SeqCst));
             async move {
+                if reads.is_some() {
+                    tokio::time::sleep(READ_DELAY).await;
+                }
                 let watches = request.uri().path().ends_with("/Watch");
                 let (parts, body) = sender.send_request(request).await?.into_parts();
                 let frames = BodyStream::new(body)
@@ -53,7 +65,7 @@ impl Network for StalledWatches {
 async fn a_policy_that_the_cache_lacks_is_not_taken_for_absent() {
     let mut cluster = Cluster::start().await;
     let stalled = Arc::new(AtomicBool::new(false));
-    cluster.network = Arc::new(StalledWatches(Arc::clone(&stalled)));
+    cluster.network = Arc::new(StalledWatches(Arc::clone(&stalled), Arc::default()));
     cluster.add_server().await;
     let (current, behind) = (cluster.client(), cluster.client_to(1, Some(&cluster.admin())));
     let path = |namespace: &str, resource: &str| format!("/api/v1/namespaces/{namespace}/{resource}");
@@ -102,4 +114,40 @@ async fn a_policy_that_the_cache_lacks_is_not_taken_for_absent() {
     let replies = futures::future::join_all(paths.iter().map(|path| behind.post(path, pod.clone()))).await;
     let codes: Vec<u16> = replies.iter().map(|(code, _)| *code).collect();
     assert_eq!(codes, [201, 403, 504, 504], "{replies:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn concurrent_gets_share_reads_and_see_every_acknowledged_write() {
+    const ALL: &str = "/api/v1/namespaces/default/configmaps";
+    const ROUNDS: usize = 6;
+    const GETS: usize = 40;
+    let mut cluster = Cluster::start().await;
+    let (stalled, reads) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
+    cluster.network = Arc::new(StalledWatches(Arc::clone(&stalled), Arc::clone(&reads)));
+    cluster.add_server().await;
+    let (writer, reader) = (cluster.client(), cluster.client_to(1, Some(&cluster.admin())));
+    assert_eq!(reader.get(ALL).await.0, 200, "the list fills the cache");
+    let one = format!("{ALL}/one");
+    // Even rounds create the object, and odd ones delete it.
+    let round = async |round: usize| {
+        let expected = if round.is_multiple_of(2) {
+            let object = json!({"metadata": {"name": "one"}, "data": {"round": round.to_string()}});
+            Some(writer.create(ALL, object).await)
+        } else {
+            assert_eq!(writer.json(http::Method::DELETE, &one, &json!({})).await.0, 200);
+            None
+        };
+        for (code, object) in futures::future::join_all((0..GETS).map(|_| reader.get(&one))).await {
+            assert_eq!((code != 404).then_some(object), expected, "round {round}");
+        }
+    };
+    let before = reads.load(Ordering::SeqCst);
+    for number in 0..ROUNDS {
+        round(number).await;
+    }
+    let reads = reads.load(Ordering::SeqCst) - before;
+    assert!(reads < ROUNDS * GETS, "{reads} reads");
+    // The cache now misses this creation.
+    stalled.store(true, Ordering::SeqCst);
+    round(ROUNDS).await;
 }

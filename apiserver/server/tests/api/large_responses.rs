@@ -47,12 +47,11 @@ async fn list(client: &Client, accept: &str, query: &str) -> Value {
         body = plain.into();
     }
     match accept {
-        YAML => {
-            apiserver_core::field_validation::parse_yaml(&body, None)
-                .expect("YAML")
-                .value
-        }
-        PROTOBUF => kubeschema::protobuf::decode(&body).expect("protobuf").1,
+        YAML => apiserver_core::field_validation::parse_yaml(&body, None)
+            .expect("YAML")
+            .value
+            .into(),
+        PROTOBUF => kubeschema::protobuf::decode(&body).expect("protobuf").1.into(),
         _ => serde_json::from_slice(&body).expect("JSON"),
     }
 }

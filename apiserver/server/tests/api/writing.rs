@@ -273,7 +273,9 @@ async fn protobuf_bodies_are_read_as_generated_clients_send_them() {
     let cluster = Cluster::start().await;
     let client = cluster.client();
     let protobuf = [("content-type", "application/vnd.kubernetes.protobuf")];
-    let encode = |value: &Value| Bytes::from(kubeschema::protobuf::encode(value).expect("a built-in kind"));
+    let encode = |value: &Value| {
+        Bytes::from(kubeschema::protobuf::encode(&value.clone().into()).expect("a built-in kind"))
+    };
     let map = json!({"kind": "ConfigMap", "apiVersion": "v1", "metadata": {"name": "p"}, "data": {"k": "v"}});
     let (status, _, body) = client.send(Method::POST, MAPS, &protobuf, encode(&map)).await;
     assert_eq!(status.as_u16(), 201, "{body:?}");

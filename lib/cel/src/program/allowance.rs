@@ -7,7 +7,7 @@
 use crate::error::EvalError;
 use crate::pattern::{MAX_SIZE, OutOfSteps, Pattern, Steps};
 use crate::value::{Key, List, MapValue, Value};
-use serde_json::Value as Json;
+use jsontree::Value as Json;
 
 /// The maximum total size in bytes of the values that one expression creates. By comparison, a request is at most 3
 /// MiB.
@@ -153,7 +153,7 @@ fn json_weight(json: &Json) -> usize {
     VALUE + contents
 }
 
-fn fields_weight(fields: &serde_json::Map<String, Json>) -> usize {
+fn fields_weight(fields: &jsontree::Map) -> usize {
     fields
         .iter()
         .map(|(name, value)| name.len() + json_weight(value))

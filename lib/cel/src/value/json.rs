@@ -7,7 +7,7 @@ use crate::time::{self, Time};
 use crate::types::Type;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use serde_json::Value as Json;
+use jsontree::Value as Json;
 
 impl<'a> Value<'a> {
     /// Converts JSON without a schema: timestamps stay strings, and whole numbers become integers.

@@ -5,18 +5,12 @@ use super::{MAX_DEPTH, ProtobufError, scalars};
 use crate::schema::{AnyKind, Field, Presence, Scalar, Table, Type, TypeDef, TypeId, WireTarget};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use serde_json::{Map, Value};
+use jsontree::{Map, Value};
 
 type Result<T> = std::result::Result<T, ProtobufError>;
 
 /// Adds the fields of one message to `out`.
-pub(super) fn message(
-    table: &Table,
-    def: &TypeDef,
-    bytes: &[u8],
-    depth: usize,
-    out: &mut Map<String, Value>,
-) -> Result<()> {
+pub(super) fn message(table: &Table, def: &TypeDef, bytes: &[u8], depth: usize, out: &mut Map) -> Result<()> {
     if depth > MAX_DEPTH {
         return Err(ProtobufError::TooDeep);
     }
@@ -43,13 +37,7 @@ fn wrong_wire(field: &str, item: &Item) -> ProtobufError {
     }
 }
 
-fn field(
-    table: &Table,
-    field: &Field,
-    item: &Item,
-    depth: usize,
-    out: &mut Map<String, Value>,
-) -> Result<()> {
+fn field(table: &Table, field: &Field, item: &Item, depth: usize, out: &mut Map) -> Result<()> {
     match &field.ty {
         Type::List { wrapped: true, .. } => {
             let items = wrapped_strings(&field.json, item)?;
@@ -206,7 +194,7 @@ fn nested(table: &Table, id: TypeId, bytes: &[u8], depth: usize) -> Result<Value
 
 /// Parses the JSON text that the field `name` holds.
 pub(super) fn json(name: &str, text: &[u8]) -> Result<Value> {
-    crate::json::parse(text).map_err(|error| ProtobufError::Json {
+    jsontree::parse(text).map_err(|error| ProtobufError::Json {
         field: name.to_owned(),
         reason: error.to_string(),
     })

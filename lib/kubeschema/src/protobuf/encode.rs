@@ -4,7 +4,7 @@ use super::{MAX_DEPTH, ProtobufError, scalars, writer};
 use crate::schema::{AnyKind, Field, Scalar, Table, Type, TypeDef, WireTarget};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use serde_json::{Map, Value};
+use jsontree::{Map, Value};
 
 type Result<T> = std::result::Result<T, ProtobufError>;
 
@@ -12,7 +12,7 @@ type Result<T> = std::result::Result<T, ProtobufError>;
 pub(super) fn message(
     table: &Table,
     def: &TypeDef,
-    object: &Map<String, Value>,
+    object: &Map,
     depth: usize,
     out: &mut Vec<u8>,
 ) -> Result<()> {

@@ -3,7 +3,7 @@
 use super::reader::{Item, Reader};
 use super::{ProtobufError, decode as decoding, encode as encoding, writer};
 use crate::schema::{GroupVersionKind, Schema};
-use serde_json::{Map, Value};
+use jsontree::{Map, Value};
 
 const MAGIC: &[u8; 4] = b"k8s\0";
 

@@ -4,7 +4,7 @@ use super::ProtobufError;
 use super::reader::{Item, Reader};
 use super::writer;
 use crate::time;
-use serde_json::{Number, Value};
+use jsontree::{Number, Value};
 
 /// Decodes a time: `{1: seconds, 2: nanos}`. An empty message is the zero time.
 pub(super) fn read_time(bytes: &[u8], micros: bool) -> Result<Option<Value>, ProtobufError> {

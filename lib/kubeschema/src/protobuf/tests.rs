@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::GroupVersionKind;
-use serde_json::{Value, json};
+use jsontree::{Value, json};
 
 /// `[number, bytes]` as a length-delimited field.
 fn nested(number: u32, body: &[u8]) -> Vec<u8> {

@@ -1,7 +1,7 @@
 //! Modifies the JSON of a Kubernetes object through typed fields.
 
 use super::{Field, Read, View, child};
-use serde_json::{Map, Value};
+use jsontree::{Map, Value};
 use std::marker::PhantomData;
 
 /// Mutable access to the JSON of the API struct `V`. It has a method for each field that holds a struct or a list of
@@ -49,7 +49,7 @@ impl<'a, V: View<'static>> Edit<'a, V> {
     }
 
     /// Creates the struct if it is absent, and returns its fields.
-    pub fn ensure(&mut self) -> &mut Map<String, Value> {
+    pub fn ensure(&mut self) -> &mut Map {
         let path = self.path.iter();
         path.fold(object(self.base), |parent, name| object(entry(parent, name)))
     }
@@ -60,14 +60,14 @@ impl<'a, V: View<'static>> Edit<'a, V> {
 
     /// Sets a field if it is absent. This is Go's `if x == nil`.
     pub fn set_default(&mut self, field: Field<V>, value: impl Into<Value>) {
-        if self.raw_mut(field).is_none() {
+        if self.get(field).is_none() {
             self.set(field, value);
         }
     }
 
     /// Sets a field if it is absent, `""` or 0. This is Go's `if x == ""` or `if x == 0`.
     pub fn set_if_zero(&mut self, field: Field<V>, value: impl Into<Value>) {
-        if self.raw_mut(field).is_none_or(|old| *old == "" || *old == 0) {
+        if self.get(field).is_none_or(|old| *old == "" || *old == 0) {
             self.set(field, value);
         }
     }
@@ -80,7 +80,7 @@ impl<'a, V: View<'static>> Edit<'a, V> {
     /// Gives a field the value that it has in `source`, or removes it if it is absent there.
     pub fn copy_from(&mut self, source: V::With<'_>, field: Field<V>) {
         match child(source.raw(), field.name()) {
-            Some(value) if self.raw_mut(field).is_some_and(|own| own == value) => {}
+            Some(value) if self.get(field) == Some(value) => {}
             Some(value) => self.set(field, value.clone()),
             None => drop(self.remove(field)),
         }
@@ -92,7 +92,7 @@ impl<'a, V: View<'static>> Edit<'a, V> {
     }
 
     /// Returns the entries of a map, which is created if it is absent.
-    pub fn map_mut(&mut self, field: Field<V>) -> &mut Map<String, Value> {
+    pub fn map_mut(&mut self, field: Field<V>) -> &mut Map {
         object(entry(self.ensure(), field.name()))
     }
 
@@ -125,6 +125,10 @@ impl<'a, V: View<'static>> Edit<'a, V> {
         Self { base, path, view }
     }
 
+    fn get(&self, field: Field<V>) -> Option<&Value> {
+        child(self.view().raw(), field.name())
+    }
+
     fn existing(&mut self) -> Option<&mut Value> {
         self.path.iter().copied().fold(Some(&mut *self.base), child_mut)
     }
@@ -134,11 +138,11 @@ fn child_mut<'a>(parent: Option<&'a mut Value>, name: &str) -> Option<&'a mut Va
     parent?.get_mut(name).filter(|value| !value.is_null())
 }
 
-fn entry<'a>(parent: &'a mut Map<String, Value>, name: &str) -> &'a mut Value {
+fn entry<'a>(parent: &'a mut Map, name: &str) -> &'a mut Value {
     parent.entry(name).or_insert(Value::Null)
 }
 
-fn object(value: &mut Value) -> &mut Map<String, Value> {
+fn object(value: &mut Value) -> &mut Map {
     if !value.is_object() {
         *value = Value::Object(Map::new());
     }

@@ -1,7 +1,7 @@
 //! What callers see of quantities: sums, order, whole units and thousandths.
 
+use jsontree::json;
 use quantity::{Quantity, milli, whole};
-use serde_json::json;
 
 fn q(text: &str) -> Quantity {
     text.parse().expect("a quantity")

@@ -2,13 +2,13 @@
 //!
 //! v1 has fields only for CPU utilization. The rest is in annotations, as JSON in a format of its own.
 
+use jsontree::{Value, json};
 use kubeview::autoscaling_v2::{
     HorizontalPodAutoscaler as Hpa, HorizontalPodAutoscalerSpec as HpaSpec,
     HorizontalPodAutoscalerStatus as HpaStatus, MetricSpec, MetricStatus,
 };
 use kubeview::meta_v1::ObjectMeta;
 use kubeview::{Field, View, autoscaling_v1 as v1};
-use serde_json::{Value, json};
 
 use crate::tree;
 
@@ -343,7 +343,7 @@ pub(super) fn to_v2(object: &mut Value) {
             .raw_mut(ObjectMeta::ANNOTATIONS)?
             .as_object_mut()?
             .remove(key)?;
-        let mut value = kubeschema::json::parse(text.as_str()?.as_bytes()).ok()?;
+        let mut value = jsontree::parse(text.as_str()?.as_bytes()).ok()?;
         convert(&mut value);
         let mut holder = Value::Null;
         tree::set(&mut holder, &path, value);
@@ -387,7 +387,7 @@ pub(super) fn to_v2(object: &mut Value) {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use jsontree::json;
 
     use super::{METRICS, to_v1, to_v2};
 

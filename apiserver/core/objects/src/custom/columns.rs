@@ -1,7 +1,7 @@
 //! Prints custom resources with their CRD's printer columns (`pkg/registry/customresource/tableconvertor`, 1.36).
 
+use jsontree::{Value, json};
 use serde::Deserialize;
-use serde_json::{Value, json};
 
 use super::json_path::JsonPath;
 use crate::table::{TableOptions, human_duration};

@@ -3,13 +3,13 @@
 
 use std::collections::BTreeSet;
 
+use jsontree::{Value, json};
 use kubeview::apiextensions_v1::{
     CustomResourceDefinition as Crd, CustomResourceDefinitionCondition as Condition,
     CustomResourceDefinitionNames as Names, CustomResourceDefinitionStatus as Status,
 };
 use kubeview::meta_v1::ObjectMeta;
 use kubeview::{Object, View};
-use serde_json::{Value, json};
 
 use crate::field_error::{aggregate, quote};
 use crate::tree;

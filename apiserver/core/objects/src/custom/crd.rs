@@ -3,9 +3,9 @@
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
+use jsontree::Value;
 use kubeschema::{Schema, Table};
 use serde::Deserialize;
-use serde_json::Value;
 
 use super::columns::{ColumnDefinition, Columns};
 use super::conditions::{UsedNames, is_protected};

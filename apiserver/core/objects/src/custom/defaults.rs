@@ -1,8 +1,8 @@
 //! Checks the defaults in a CRD's schema against that schema (`pkg/apiserver/schema/defaulting/validation.go`, 1.36).
 
+use jsontree::{Value, json};
 use kubeview::View;
 use kubeview::apiextensions_v1::JSONSchemaProps as Props;
-use serde_json::{Value, json};
 
 use super::schema::{Node, subschema};
 use super::{embedded, rules, validation};

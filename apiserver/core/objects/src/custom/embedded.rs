@@ -1,8 +1,8 @@
 //! Validates the type and the metadata of embedded resources (`pkg/apiserver/schema/objectmeta`, 1.36).
 
+use jsontree::{Map, Value};
 use kubeview::View;
 use kubeview::meta_v1::{ManagedFieldsEntry, ObjectMeta};
-use serde_json::{Map, Value};
 
 use super::schema::Node;
 use crate::field_error::{ErrorList, FieldError, FieldPath, invalid};
@@ -23,7 +23,7 @@ pub(super) fn validate(node: &Node, value: &Value, path: &FieldPath) -> ErrorLis
     errors
 }
 
-pub(super) fn resource(map: &Map<String, Value>, path: &FieldPath) -> ErrorList {
+pub(super) fn resource(map: &Map, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     embedded_type(map, path, &mut errors);
     match map.get("metadata") {
@@ -94,7 +94,7 @@ fn managed_fields(entry: ManagedFieldsEntry<'_>, path: &FieldPath, errors: &mut 
     }
 }
 
-fn embedded_type(map: &Map<String, Value>, path: &FieldPath, errors: &mut ErrorList) {
+fn embedded_type(map: &Map, path: &FieldPath, errors: &mut ErrorList) {
     for field in ["apiVersion", "kind"] {
         let at = path.child(field);
         match map.get(field) {

@@ -3,7 +3,7 @@
 //!
 //! Follows `client-go/util/jsonpath` (1.36) for simple paths. Unions, steps in slices and recursive descent aren't supported.
 
-use serde_json::Value;
+use jsontree::Value;
 
 /// A parsed JSONPath.
 #[derive(Clone, Debug, PartialEq)]
@@ -227,5 +227,5 @@ fn literal(text: &str) -> Option<Value> {
             return Some(Value::String(inner.replace('\\', "")));
         }
     }
-    kubeschema::json::parse(text.as_bytes()).ok()
+    jsontree::parse(text.as_bytes()).ok()
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::{Map, Value};
+use jsontree::{Map, Value};
 
 use super::schema::{ListType, Node};
 use crate::field_error::{ErrorList, FieldError, FieldPath};
@@ -35,7 +35,7 @@ fn identity(item: &Value, keys: &[String]) -> Value {
     let fields = keys
         .iter()
         .filter_map(|key| Some((key.clone(), item.get(key)?.clone())));
-    Value::Object(fields.collect::<Map<_, _>>())
+    Value::Object(fields.collect::<Map>())
 }
 
 /// Reports each duplicate value once, at its second occurrence.

@@ -2,8 +2,8 @@
 //!
 //! Each function returns whether it changed anything. Follows `pkg/apiserver/schema/{pruning,defaulting}` (1.36).
 
+use jsontree::Value;
 use kubeschema::{Schema, Shape, Type};
-use serde_json::Value;
 
 use super::schema::Node;
 

@@ -2,9 +2,9 @@
 //! (`pkg/apiserver/schema/cel/validation.go`, 1.36).
 
 use apiserver_cel::{CompileError, Decl, Env, EvalError, Program, Run, Type, Value as CelValue};
+use jsontree::Value;
 use kubeview::View;
 use kubeview::apiextensions_v1::{JSONSchemaProps as Props, ValidationRule};
-use serde_json::Value;
 
 use super::field_path;
 use super::schema::Node;

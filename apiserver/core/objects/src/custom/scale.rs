@@ -1,7 +1,7 @@
 //! The fields of a custom resource that its `scale` subresource shows.
 
+use jsontree::Value;
 use serde::Deserialize;
-use serde_json::Value;
 
 use crate::field_error::{ErrorList, FieldError, FieldPath};
 use crate::tree;

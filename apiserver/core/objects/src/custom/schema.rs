@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use apiserver_cel::{Pattern as Regex, PatternError};
+use jsontree::Value;
 use kubeschema::{Schema, Shape};
 use kubeview::apiextensions_v1::JSONSchemaProps as Props;
 use kubeview::{Field, List, View};
-use serde_json::Value;
 
 use super::rules::Rules;
 use crate::field_error::FieldPath;

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use jsontree::Value;
 use kubeview::meta_v1::ObjectMeta;
 use kubeview::{Object, View};
-use serde_json::Value;
 
 use super::crd::CustomVersion;
 use super::{embedded, lists, rules, validation};

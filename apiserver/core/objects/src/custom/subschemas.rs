@@ -4,9 +4,9 @@
 //! Upstream does so when it decodes. Here it is a step of its own that knows the old object, because a stored CRD may
 //! have such a flaw and must stay writable.
 
+use jsontree::Value;
 use kubeview::View;
 use kubeview::apiextensions_v1::CustomResourceDefinition as Crd;
-use serde_json::Value;
 
 use super::normal_schema;
 use crate::field_validation::TypeError;
@@ -60,7 +60,7 @@ fn whole(schema: &Value) -> Result<(), TypeError> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use jsontree::json;
 
     use super::*;
 

@@ -1,7 +1,7 @@
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use serde_json::{Value, json};
+use jsontree::{Value, json};
 
 use super::conditions::{self, UsedNames};
 use super::json_path::JsonPath;

@@ -5,7 +5,7 @@
 //! (`CRDValidationRatcheting`).
 
 use apiserver_cel::Steps;
-use serde_json::Value;
+use jsontree::Value;
 
 use super::format;
 use super::schema::{Checks, ListType, Node};

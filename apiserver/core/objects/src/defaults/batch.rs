@@ -1,8 +1,8 @@
 //! Defaults of jobs (`pkg/apis/batch/v1/defaults.go`, 1.36).
 
+use jsontree::Value;
 use kubeview::batch_v1::{CronJob, CronJobSpec, Job, JobSpec, PodFailurePolicyOnPodConditionsPattern};
 use kubeview::{Edit, View};
-use serde_json::Value;
 
 use super::pod;
 

@@ -1,11 +1,11 @@
 //! Defaults of DRA ResourceClaims and ResourceSlices (`pkg/apis/resource/v1/defaults.go`, 1.36).
 
+use jsontree::Value;
 use kubeview::resource_v1::{
     Counter, CounterSet, Device, DeviceCounterConsumption, DeviceTaint, DeviceToleration, ExactDeviceRequest,
     ResourceClaim, ResourceClaimSpec, ResourceSlice,
 };
 use kubeview::{Edit, Items, View};
-use serde_json::Value;
 
 pub(super) fn claim(object: &mut Value) {
     let mut claim = ResourceClaim::edit(object);

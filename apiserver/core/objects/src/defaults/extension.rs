@@ -1,6 +1,7 @@
 //! Defaults of webhook configurations, admission policies, CRDs and APIServices
 //! (`pkg/apis/admissionregistration/v1/defaults.go` and siblings, 1.36).
 
+use jsontree::{Value, json};
 use kubeview::admissionregistration_v1::{
     MatchResources, MutatingWebhook, MutatingWebhookConfiguration, NamedRuleWithOperations,
     RuleWithOperations, ServiceReference, ValidatingAdmissionPolicy, ValidatingAdmissionPolicyBinding,
@@ -12,7 +13,6 @@ use kubeview::apiextensions_v1::{
 };
 use kubeview::apiregistration_v1::APIService;
 use kubeview::{Edit, View};
-use serde_json::{Value, json};
 
 pub(super) fn apply(group: &str, plural: &str, object: &mut Value) {
     match (group, plural) {

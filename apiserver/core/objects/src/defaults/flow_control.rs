@@ -1,11 +1,11 @@
 //! Defaults of FlowSchemas and PriorityLevelConfigurations (`pkg/apis/flowcontrol/v1/defaults.go`).
 
+use jsontree::Value;
 use kubeview::View;
 use kubeview::flowcontrol_v1::{
     ExemptPriorityLevelConfiguration, FlowSchema, FlowSchemaSpec, LimitedPriorityLevelConfiguration,
     PriorityLevelConfiguration, QueuingConfiguration,
 };
-use serde_json::Value;
 
 pub(super) fn flow_schema(object: &mut Value) {
     let mut schema = FlowSchema::edit(object);

@@ -1,10 +1,10 @@
 //! Defaults of network policies and ingress classes (`pkg/apis/networking/v1/defaults.go`, 1.36).
 
+use jsontree::Value;
 use kubeview::View;
 use kubeview::networking_v1::{
     IngressClass, IngressClassParametersReference, NetworkPolicy, NetworkPolicyPort, NetworkPolicySpec,
 };
-use serde_json::Value;
 
 pub(super) fn network_policy(object: &mut Value) {
     let mut policy = NetworkPolicy::edit(object);

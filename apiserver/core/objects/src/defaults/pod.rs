@@ -2,6 +2,7 @@
 
 use std::sync::LazyLock;
 
+use jsontree::{Value, json};
 use kuberules::resources::{Side, is_huge_page, is_pod_level};
 use kubeview::core_v1::{
     Container, ContainerPort, DownwardAPIVolumeFile, EmptyDirVolumeSource, GRPCAction, HTTPGetAction,
@@ -10,7 +11,6 @@ use kubeview::core_v1::{
 };
 use kubeview::{Edit, View};
 use regex::Regex;
-use serde_json::{Value, json};
 
 use super::{add_missing, canonicalize, storage};
 use crate::pod::SpecResources;
@@ -38,6 +38,13 @@ pub(super) fn pod(object: &mut Value) {
         spec.set(PodSpec::TERMINATION_GRACE_PERIOD_SECONDS, 1);
     }
     pod_ips(pod.status());
+}
+
+/// Defaults the status of an updated pod.
+pub(super) fn status(new: &mut Value, old: &Value) {
+    if !new["status"].shares(&old["status"]) {
+        pod_ips(Pod::edit(new).status());
+    }
 }
 
 /// Defaults pod-level resources from those of the containers (`defaultHugePagePodLimits`, `defaultPodRequests`).

@@ -1,11 +1,11 @@
 //! Defaults of Services and EndpointSlices (`pkg/apis/core/v1/defaults.go`, 1.36).
 
+use jsontree::Value;
 use kubeview::View;
 use kubeview::core_v1::{
     ClientIPConfig, EndpointPort, Endpoints, LoadBalancerIngress, Service, ServicePort, ServiceSpec,
 };
 use kubeview::discovery_v1::{self, EndpointSlice};
-use serde_json::Value;
 
 pub(super) fn service(object: &mut Value) {
     let mut service = Service::edit(object);

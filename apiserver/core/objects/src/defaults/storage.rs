@@ -1,5 +1,6 @@
 //! Defaults of PersistentVolumes, PVCs, StorageClasses and CSIDrivers (`pkg/apis/{core,storage}/v1/defaults.go`, 1.36).
 
+use jsontree::Value;
 use kubeview::core_v1::{
     AzureDiskVolumeSource, HostPathVolumeSource, ISCSIVolumeSource, PersistentVolume, PersistentVolumeClaim,
     PersistentVolumeClaimSpec, PersistentVolumeClaimStatus, PersistentVolumeSpec, PersistentVolumeStatus,
@@ -7,7 +8,6 @@ use kubeview::core_v1::{
 };
 use kubeview::storage_v1::{CSIDriver, CSIDriverSpec, StorageClass, VolumeAttachment};
 use kubeview::{Edit, View};
-use serde_json::Value;
 
 use super::canonicalize;
 

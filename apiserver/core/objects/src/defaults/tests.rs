@@ -1,5 +1,5 @@
 use super::apply;
-use serde_json::{Value, json};
+use jsontree::{Value, json};
 
 fn defaulted(group: &str, plural: &str, mut object: Value) -> Value {
     apply(group, plural, &mut object);

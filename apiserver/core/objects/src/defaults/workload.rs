@@ -1,5 +1,6 @@
 //! Defaults of workloads (`pkg/apis/apps/v1/defaults.go`, `pkg/apis/autoscaling/v2/defaults.go`, 1.36).
 
+use jsontree::{Value, json};
 use kubeview::apps_v1::{
     DaemonSet, DaemonSetSpec, DaemonSetUpdateStrategy, Deployment, DeploymentSpec, DeploymentStrategy,
     ReplicaSet, ReplicaSetSpec, RollingUpdateDaemonSet, RollingUpdateDeployment,
@@ -14,7 +15,6 @@ use kubeview::core_v1::{
 };
 use kubeview::meta_v1::ObjectMeta;
 use kubeview::{Edit, View};
-use serde_json::{Value, json};
 
 use super::{batch, inherited, pod, storage};
 use crate::{GroupVersionKind, conversion};

@@ -6,8 +6,8 @@
 
 use std::collections::BTreeMap;
 
+use jsontree::{Map, Value};
 use kubeschema::{Field, ListKind, Presence, Scalar, Schema, Shape};
-use serde_json::{Map, Value};
 
 const ZERO_TIME: &str = "0001-01-01T00:00:00";
 
@@ -15,22 +15,22 @@ const ZERO_TIME: &str = "0001-01-01T00:00:00";
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Blanks {
     /// The fields of this struct that are blank, with the value that Go writes for each.
-    fields: Map<String, Value>,
+    fields: Map,
     /// The blanks further down, by field name, map key or list index.
     below: BTreeMap<String, Blanks>,
     clears_owners: bool,
 }
 
 impl Blanks {
-    /// Finds the blanks of an object that hasn't been normalized.
-    pub fn of(object: &Value, schema: Option<Schema<'_>>) -> Self {
+    /// Finds the blanks of an object that hasn't been normalized. What it shares with `old` has none.
+    pub fn of(object: &Value, old: &Value, schema: Option<Schema<'_>>) -> Self {
         let Some(schema) = schema.filter(|schema| is_built_in(*schema)) else {
             return Self::default();
         };
         let owners = object["metadata"]["managedFields"].as_array();
         Self {
             clears_owners: owners.is_some_and(Vec::is_empty),
-            ..Self::find(object, schema, false)
+            ..Self::find(object, old, schema, false)
         }
     }
 
@@ -65,10 +65,11 @@ impl Blanks {
         }
     }
 
-    fn find(value: &Value, schema: Schema<'_>, in_atomic: bool) -> Self {
+    fn find(value: &Value, old: &Value, schema: Schema<'_>, in_atomic: bool) -> Self {
         let in_atomic = in_atomic || is_declared_atomic(schema);
         let mut found = Self::default();
         match (schema.shape(), value) {
+            _ if value.shares(old) => {}
             (Shape::Object(object), Value::Object(map)) => {
                 for (name, below) in map.iter().filter(|(_, below)| may_have_blanks(below)) {
                     let Some((field, schema)) = object.field(name) else {
@@ -76,18 +77,18 @@ impl Blanks {
                     };
                     match blank(below, field, schema, in_atomic) {
                         Some(blank) => drop(found.fields.insert(name.clone(), blank)),
-                        None => found.add(name, Self::find(below, schema, in_atomic)),
+                        None => found.add(name, Self::find(below, &old[name], schema, in_atomic)),
                     }
                 }
             }
             (Shape::List { item, .. }, Value::Array(list)) => {
                 for (index, below) in list.iter().enumerate().filter(|(_, below)| below.is_object()) {
-                    found.add(index, Self::find(below, item, in_atomic));
+                    found.add(index, Self::find(below, &old[index], item, in_atomic));
                 }
             }
             (Shape::Map { value, .. }, Value::Object(map)) => {
                 for (key, below) in map.iter().filter(|(_, below)| below.is_object()) {
-                    found.add(key, Self::find(below, value, in_atomic));
+                    found.add(key, Self::find(below, &old[key], value, in_atomic));
                 }
             }
             _ => {}

@@ -2,9 +2,9 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use jsontree::{Map, Number, Value};
 use kubeschema::{AnyKind, ObjectRef, Presence, Scalar, Schema, Shape, time};
 use quantity::Quantity;
-use serde_json::{Map, Number, Value};
 
 use crate::field_error::quote;
 
@@ -21,7 +21,16 @@ pub struct TypeError(pub(crate) String);
 /// # Errors
 /// Fails on the first value of a wrong type in a part that has a built-in schema.
 pub fn normalize(value: &mut Value, schema: Schema<'_>) -> Result<(), TypeError> {
-    Normalizer::default().value(value, schema)
+    normalize_change(value, &Value::Null, schema)
+}
+
+/// Like [`normalize`], for an edited copy of `old`, which is in normal form. It skips what both share at the same path.
+/// That a part comes from `old` isn't enough: a JSON patch can move it to a field of another type.
+///
+/// # Errors
+/// The same as [`normalize`].
+pub fn normalize_change(value: &mut Value, old: &Value, schema: Schema<'_>) -> Result<(), TypeError> {
+    Normalizer::default().value(value, old, schema)
 }
 
 /// Normalizes an object, and tracks the current field for error messages.
@@ -44,17 +53,21 @@ impl<'s> Normalizer<'s> {
         ))
     }
 
-    fn value(&mut self, value: &mut Value, schema: Schema<'s>) -> Result<(), TypeError> {
+    fn value(&mut self, value: &mut Value, old: &Value, schema: Schema<'s>) -> Result<(), TypeError> {
+        if value.shares(old) {
+            return Ok(());
+        }
         let custom = is_custom(schema);
         match (schema.shape(), value) {
             (Shape::Any(_), _) => Ok(()),
-            (Shape::Object(object), Value::Object(map)) => self.object(map, object, custom),
+            (Shape::Object(object), Value::Object(map)) => self.object(map, old, object, custom),
             (Shape::List { item, .. }, Value::Array(list)) => list
                 .iter_mut()
-                .try_for_each(|entry| self.item(entry, item, custom)),
+                .enumerate()
+                .try_for_each(|(index, entry)| self.item(entry, &old[index], item, custom)),
             (Shape::Map { value: inner, .. }, Value::Object(map)) => map
-                .values_mut()
-                .try_for_each(|entry| self.item(entry, inner, custom)),
+                .iter_mut()
+                .try_for_each(|(key, entry)| self.item(entry, &old[key], inner, custom)),
             // Schema validation checks the types of a custom resource later.
             _ if custom => Ok(()),
             (Shape::Scalar(scalar), value) => self.scalar(value, scalar),
@@ -63,18 +76,25 @@ impl<'s> Normalizer<'s> {
     }
 
     /// Normalizes a list item or map value. In a built-in type, `null` becomes the zero value, as in Go.
-    fn item(&mut self, value: &mut Value, schema: Schema<'s>, custom: bool) -> Result<(), TypeError> {
+    fn item(
+        &mut self,
+        value: &mut Value,
+        old: &Value,
+        schema: Schema<'s>,
+        custom: bool,
+    ) -> Result<(), TypeError> {
         if value.is_null() && !custom {
             *value = zero_of(schema);
             return Ok(());
         }
-        self.value(value, schema)
+        self.value(value, old, schema)
     }
 
     /// Drops the unknown fields of a struct. For built-in types, also drops nulls and zero values.
     fn object(
         &mut self,
-        map: &mut Map<String, Value>,
+        map: &mut Map,
+        old: &Value,
         object: ObjectRef<'s>,
         custom: bool,
     ) -> Result<(), TypeError> {
@@ -94,7 +114,7 @@ impl<'s> Normalizer<'s> {
                 return custom;
             }
             self.path.push(&field.json);
-            failed = self.value(value, schema).err();
+            failed = self.value(value, &old[key], schema).err();
             self.path.pop();
             custom || !is_zero(value, schema, field.presence) || is_invalid_if_empty(object, key)
         });

@@ -1,11 +1,11 @@
 //! Parses JSON and YAML, and finds duplicate and unknown fields in the same pass, in document order.
 
 use std::collections::BTreeSet;
-use std::fmt;
+use std::fmt::{self, Write as _};
 
+use jsontree::{Map, Number, Value};
 use kubeschema::{Schema, Shape};
 use serde::de::{self, DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
-use serde_json::{Map, Number, Value};
 
 /// Problems beyond this number are not listed (`sigs.k8s.io/json`: `maxStrictErrors`).
 const MAX_PROBLEMS: usize = 100;
@@ -165,7 +165,7 @@ fn field_schema<'s>(schema: Option<Schema<'s>>, field: &str) -> FieldSchema<'s> 
 }
 
 /// Sets a field of `map`, whose schema is `holder`. Go decodes a repeated field of a struct into its earlier value.
-fn set_field(map: &mut Map<String, Value>, key: String, value: Value, holder: Option<Schema<'_>>) {
+fn set_field(map: &mut Map, key: String, value: Value, holder: Option<Schema<'_>>) {
     let mergeable = || {
         let holder = holder.filter(|holder| std::ptr::eq(holder.table(), kubeschema::builtin()))?;
         let (_, schema) = holder.object()?.field(&key)?;
@@ -190,10 +190,10 @@ impl<'de> Visitor<'de> for Seed<'_, '_> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut access: A) -> Result<Value, A::Error> {
-        let mut map = Map::new();
-        let mut seen = BTreeSet::new();
+        let (mut map, mut unknown) = (Map::new(), BTreeSet::new());
         while let Some(key) = access.next_key::<String>()? {
-            if !seen.insert(key.clone()) {
+            let is_repeated = map.contains_key(&key) || unknown.contains(&key);
+            if is_repeated {
                 self.problems.push("duplicate", &key);
             }
             let schema = match field_schema(self.schema, &key) {
@@ -201,6 +201,7 @@ impl<'de> Visitor<'de> for Seed<'_, '_> {
                 FieldSchema::Unknown => {
                     self.problems.push("unknown", &key);
                     access.next_value::<IgnoredAny>()?;
+                    unknown.insert(key);
                     continue;
                 }
             };
@@ -215,7 +216,11 @@ impl<'de> Visitor<'de> for Seed<'_, '_> {
             };
             let value = access.next_value_seed(seed)?;
             self.problems.path.truncate(length);
-            set_field(&mut map, key, value, self.schema);
+            if is_repeated {
+                set_field(&mut map, key, value, self.schema);
+            } else {
+                map.insert(key, value);
+            }
         }
         Ok(Value::Object(map))
     }
@@ -225,7 +230,7 @@ impl<'de> Visitor<'de> for Seed<'_, '_> {
         let mut list = Vec::new();
         let length = self.problems.path.len();
         loop {
-            self.problems.path.push_str(&format!("[{}]", list.len()));
+            let _ = write!(self.problems.path, "[{}]", list.len());
             let seed = Seed {
                 schema,
                 problems: &mut *self.problems,

@@ -1,5 +1,5 @@
 use super::*;
-use serde_json::json;
+use jsontree::json;
 
 fn deployment() -> GroupVersionKind {
     GroupVersionKind::new("apps", "v1", "Deployment")

@@ -1,8 +1,8 @@
 //! The deprecated annotations that set the AppArmor profiles of containers.
 
+use jsontree::{Value, json};
 use kubeview::View;
 use kubeview::core_v1::{Container, PodTemplateSpec};
-use serde_json::{Value, json};
 
 /// The prefix of the annotation. The container's name follows it.
 pub const ANNOTATION: &str = "container.apparmor.security.beta.kubernetes.io/";

@@ -4,11 +4,11 @@
 //! can't reference anything that would grant access. An unknown volume source counts as a reference.
 //! Follows `VisitPodSecretNames` and `HasAPIObjectReference` in `pkg/api/pod/util.go` of Kubernetes 1.36.
 
+use jsontree::Value;
 use kubeview::core_v1::{
     Container, Pod, PodSpec, ProjectedVolumeSource, RBDVolumeSource, Volume, VolumeProjection,
 };
 use kubeview::{Field, List, View};
-use serde_json::Value;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
@@ -265,7 +265,7 @@ fn sources<'a>(holder: impl View<'a>) -> impl Iterator<Item = (&'a str, &'a Valu
 #[cfg(test)]
 mod tests {
     use super::{Kind, references};
-    use serde_json::{Value, json};
+    use jsontree::{Value, json};
 
     fn names(pod: &Value, kind: Kind) -> Vec<String> {
         let found = references(pod)

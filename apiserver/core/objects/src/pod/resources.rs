@@ -1,11 +1,11 @@
 //! Lets the `kuberules` crate read the resource requests and limits of a pod that is given as JSON.
 
+use jsontree::Value;
 use kuberules::qos::QosClass;
 use kuberules::resources::{Amounts, Container, ContainerKind, Options, PodResources, Side, has_pod_level};
 use kubeview::core_v1::{Pod, PodSpec, ResourceRequirements};
 use kubeview::{Map, View};
 use quantity::Quantity;
-use serde_json::Value;
 
 /// The resources in a pod's spec.
 pub struct SpecResources<'a>(pub PodSpec<'a>);

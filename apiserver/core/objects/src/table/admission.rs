@@ -77,7 +77,7 @@ fn param_kind(parameter: ParamKind<'_>) -> String {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use jsontree::json;
 
     use super::*;
 

@@ -2,8 +2,8 @@
 
 use super::cell::UNKNOWN;
 use jiff::Timestamp;
+use jsontree::Value;
 use kubeview::{Object, View};
-use serde_json::Value;
 
 /// Formats a duration with at most two units, such as `5s`, `3m20s` or `2d3h`. Longer durations are less precise.
 pub fn human_duration(seconds: i64) -> String {

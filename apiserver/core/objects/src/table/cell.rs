@@ -1,9 +1,9 @@
 //! Formats the values that the tables of several kinds show.
 
+use jsontree::Value;
 use kubeview::core_v1::PodSpec;
 use kubeview::meta_v1::LabelSelector;
 use kubeview::{Map, Object, View};
-use serde_json::Value;
 
 /// The text for an absent value.
 pub const NONE: &str = "<none>";
@@ -12,7 +12,7 @@ pub const UNKNOWN: &str = "<unknown>";
 
 /// Builds the cells of a row from values of different types.
 macro_rules! cells {
-    ($($cell:expr),* $(,)?) => { vec![$(serde_json::Value::from($cell)),*] };
+    ($($cell:expr),* $(,)?) => { vec![$(jsontree::Value::from($cell)),*] };
 }
 pub(super) use cells;
 

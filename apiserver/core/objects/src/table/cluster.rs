@@ -5,6 +5,7 @@ use super::cell::{NONE, cells, name, or};
 use super::{AGE, Column, NAME, Printer, boolean, column, integer, wide};
 use crate::tree;
 use jiff::Timestamp;
+use jsontree::Value;
 use kubeview::apiregistration_v1::APIService;
 use kubeview::certificates_v1::{CertificateSigningRequest, CertificateSigningRequestStatus};
 use kubeview::coordination_v1::Lease;
@@ -12,7 +13,6 @@ use kubeview::core_v1::{ComponentStatus, Event, Namespace};
 use kubeview::node_v1::RuntimeClass;
 use kubeview::scheduling_v1::PriorityClass;
 use kubeview::{View, events_v1};
-use serde_json::Value;
 
 pub const NAMESPACES: Printer = Printer {
     columns: &[NAME, column("Status"), AGE],

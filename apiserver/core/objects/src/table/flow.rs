@@ -3,12 +3,12 @@
 use super::age::age;
 use super::cell::{NONE, cells, name, or};
 use super::{AGE, NAME, Printer, column};
+use jsontree::Value;
 use kubeview::View;
 use kubeview::flowcontrol_v1::{
     FlowSchema, LimitedPriorityLevelConfiguration as Limited, PriorityLevelConfiguration,
     QueuingConfiguration,
 };
-use serde_json::Value;
 
 pub const SCHEMAS: Printer = Printer {
     columns: &[

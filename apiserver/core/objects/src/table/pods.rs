@@ -4,10 +4,10 @@ use super::age::{age, human_duration};
 use super::cell::{NONE, cells, containers, images, labels, name, or};
 use super::{AGE, NAME, Printer, column, wide};
 use jiff::Timestamp;
+use jsontree::Value;
 use kuberules::status::is_terminal_phase;
 use kubeview::View;
 use kubeview::core_v1::{ContainerStateTerminated, ContainerStatus, Pod, PodTemplate};
-use serde_json::Value;
 
 pub const PODS: Printer = Printer {
     columns: &[
@@ -184,7 +184,7 @@ fn holds(pod: Pod<'_>, kind: &str) -> bool {
 mod tests {
     use super::PODS;
     use jiff::Timestamp;
-    use serde_json::{Value, json};
+    use jsontree::{Value, json};
 
     fn cells(pod: &Value) -> Vec<String> {
         let now = Timestamp::from_second(1_000).expect("in range");

@@ -2,8 +2,8 @@
 
 use super::{Column, ColumnKind, Printer};
 use jiff::Timestamp;
+use jsontree::{Map, Value, json};
 use kubeview::{Object, View};
-use serde_json::{Map, Value, json};
 
 /// How much of each object a table row includes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

@@ -63,7 +63,7 @@ fn port(port: ServicePort<'_>) -> String {
 mod tests {
     use super::SERVICES;
     use jiff::Timestamp;
-    use serde_json::json;
+    use jsontree::json;
 
     #[test]
     fn a_node_port_follows_its_port() {

@@ -2,7 +2,7 @@
 
 use super::printer_for;
 use jiff::Timestamp;
-use serde_json::{Value, json};
+use jsontree::{Value, json};
 
 fn cell(group: &str, resource: &str, column: &str, object: Value) -> Value {
     let printer = printer_for(group, resource);

@@ -7,6 +7,7 @@ use super::cell::{
 use super::{AGE, NAME, Printer, column, integer, wide};
 use crate::{GroupVersionKind, conversion};
 use jiff::Timestamp;
+use jsontree::Value;
 use kubeview::View;
 use kubeview::apps_v1::{ControllerRevision, DaemonSet, Deployment, ReplicaSet, StatefulSet};
 use kubeview::autoscaling_v1::Scale;
@@ -16,7 +17,6 @@ use kubeview::autoscaling_v2::{
 use kubeview::core_v1::ReplicationController;
 use kubeview::meta_v1::OwnerReference;
 use kubeview::policy_v1::PodDisruptionBudget;
-use serde_json::Value;
 
 pub const REPLICA_SETS: Printer = Printer {
     columns: &[

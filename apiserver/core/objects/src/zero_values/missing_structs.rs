@@ -4,9 +4,9 @@
 //! the rest of an object isn't visited.
 
 use super::{is_plain_struct, zero};
+use jsontree::Value;
 use kubeschema::{ObjectRef, Schema};
 use kubeview::{Object, View};
-use serde_json::Value;
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
@@ -37,50 +37,45 @@ struct Step {
 
 /// Adds the missing non-pointer structs to an object of a built-in kind. Returns whether any were added.
 pub fn add_structs(object: &mut Value) -> bool {
+    add_structs_to_change(object, &Value::Null)
+}
+
+/// Like [`add_structs`], for an edited copy of `old`, which has its structs.
+pub(crate) fn add_structs_to_change(object: &mut Value, old: &Value) -> bool {
     let given = Object::new(object);
     let steps = STEPS
         .get(given.api_version())
         .and_then(|kinds| kinds.get(given.kind()));
-    steps.is_some_and(|steps| add(object, steps))
+    let completed = steps.and_then(|steps| completed(object, old, steps));
+    completed.map(|completed| *object = completed).is_some()
 }
 
-/// Returns the paths that [`add_structs`] visits in an object of a built-in kind.
-pub(crate) fn struct_paths(api_version: &str, kind: &str) -> Vec<Vec<&'static str>> {
-    let steps = STEPS.get(api_version).and_then(|kinds| kinds.get(kind));
-    steps.map(|steps| paths(steps, &[])).unwrap_or_default()
-}
-
-fn paths(steps: &[Step], above: &[&'static str]) -> Vec<Vec<&'static str>> {
-    let of_step = |step: &Step| {
-        let path = [above, &[step.field]].concat();
-        if step.below.is_empty() {
-            vec![path]
-        } else {
-            paths(&step.below, &path)
-        }
-    };
-    steps.iter().flat_map(of_step).collect()
-}
-
-fn add(value: &mut Value, steps: &[Step]) -> bool {
-    let Value::Object(fields) = value else {
-        return false;
-    };
-    let mut added = false;
-    for step in steps {
-        match (fields.get_mut(step.field), &step.zero) {
-            (None | Some(Value::Null), Some(zero)) => {
-                fields.insert(step.field.to_owned(), zero.clone());
-                added = true;
+/// Returns `None` if nothing is missing.
+fn completed(value: &Value, old: &Value, steps: &[Step]) -> Option<Value> {
+    let mut copy = None;
+    match value {
+        _ if value.shares(old) => {}
+        Value::Array(items) => {
+            for (index, item) in items.iter().enumerate() {
+                if let Some(item) = completed(item, &old[index], steps) {
+                    copy.get_or_insert_with(|| value.clone())[index] = item;
+                }
             }
-            (Some(Value::Array(items)), _) => {
-                items.iter_mut().for_each(|item| added |= add(item, &step.below))
-            }
-            (Some(value), _) => added |= add(value, &step.below),
-            (None, None) => {}
         }
+        Value::Object(_) => {
+            for step in steps {
+                let below = match &value[step.field] {
+                    Value::Null => step.zero.clone(),
+                    below => completed(below, &old[step.field], &step.below),
+                };
+                if let Some(below) = below {
+                    copy.get_or_insert_with(|| value.clone())[step.field] = below;
+                }
+            }
+        }
+        _ => {}
     }
-    added
+    copy
 }
 
 /// `above` names the types that contain `object`. The only type that contains itself is the JSON schema of a CRD, which

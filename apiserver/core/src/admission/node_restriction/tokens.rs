@@ -5,11 +5,11 @@ use crate::authorization::Attributes;
 use apiserver_objects_core::pod::{self, Kind};
 use apiserver_objects_core::status::ApiError;
 use apiserver_objects_core::tree;
+use jsontree::Value;
 use kubeview::authentication_v1::TokenRequest;
 use kubeview::core_v1::{PersistentVolume, PersistentVolumeClaim, Pod, Volume};
 use kubeview::storage_v1::CSIDriver;
 use kubeview::{Field, View};
-use serde_json::Value;
 
 /// The RBAC verb that lets a node request tokens for further audiences. In such a rule, `resources` lists the audiences
 /// and `resourceNames` lists the service accounts.

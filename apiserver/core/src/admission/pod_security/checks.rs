@@ -4,9 +4,9 @@
 //! Names, order and texts are upstream's (`policy/check_*.go`), because users search the documentation for them.
 
 use super::policy::{LATEST, Level, Policy};
+use jsontree::Value;
 use kubeview::core_v1::{Container, LifecycleHandler, PodSpec, PodTemplateSpec, SecurityContext, Volume};
 use kubeview::{Field, Map, View};
-use serde_json::Value;
 use std::collections::BTreeSet;
 
 /// A violation: the reason and the affected fields.

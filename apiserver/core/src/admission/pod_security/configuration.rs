@@ -2,10 +2,10 @@
 //! Follows `pod-security-admission/admission/api` of Kubernetes 1.36.
 
 use super::policy::{self, Level, NONE, Policies, Policy};
+use jsontree::Value;
 use kubeview::View;
 use kubeview::core_v1::PodTemplateSpec;
 use serde::Deserialize;
-use serde_json::Value;
 
 const GROUP: &str = "pod-security.admission.config.k8s.io/";
 const KIND: &str = "PodSecurityConfiguration";
@@ -76,7 +76,7 @@ impl PodSecurityConfig {
     /// # Errors
     /// When the document is of another kind, or has an unknown field or an invalid value.
     pub fn read(document: &Value) -> Result<Self, PodSecurityConfigError> {
-        let document = Document::deserialize(document)?;
+        let document: Document = jsontree::from_value(document.clone())?;
         let version = document.api_version.strip_prefix(GROUP);
         if document.kind != KIND || !matches!(version, Some("v1" | "v1beta1" | "v1alpha1")) {
             return Err(PodSecurityConfigError::Kind);
@@ -139,7 +139,7 @@ fn read_policy(mode: &'static str, level: &str, version: &str) -> Result<Policy,
 #[cfg(test)]
 mod tests {
     use super::{PodSecurityConfig, policy};
-    use serde_json::{Value, json};
+    use jsontree::{Value, json};
 
     fn read(mut document: Value) -> Result<PodSecurityConfig, String> {
         document["apiVersion"] = json!("pod-security.admission.config.k8s.io/v1");

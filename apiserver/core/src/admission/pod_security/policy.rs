@@ -1,9 +1,9 @@
 //! The policies that a namespace's labels specify (`api/helpers.go`, `PolicyToEvaluate`).
 
 use apiserver_objects_core::{FieldError, FieldPath};
+use jsontree::Value;
 use kubeview::View;
 use kubeview::core_v1::Namespace;
-use serde_json::Value;
 
 /// The minor version of the standard that `latest` stands for.
 pub(super) const LATEST: u32 = 36;

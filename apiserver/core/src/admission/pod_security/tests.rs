@@ -1,8 +1,8 @@
 use super::policy::{self, Level, Policy};
 use super::{existing, is_significant, violations};
+use jsontree::{Value, json};
 use kubeview::View;
 use kubeview::core_v1::Pod;
-use serde_json::{Value, json};
 use std::sync::Arc;
 
 fn at(level: Level, minor: Option<u32>) -> Policy {

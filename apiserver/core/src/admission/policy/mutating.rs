@@ -10,10 +10,10 @@ use apiserver_objects_core::field_validation::Target;
 use apiserver_objects_core::options::FieldValidation;
 use apiserver_objects_core::status::{ApiError, Cause, Reason};
 use apiserver_objects_core::tree;
+use jsontree::Value;
 use kubeschema::Schema;
 use kubeview::View;
 use kubeview::admissionregistration_v1::MutatingAdmissionPolicy;
-use serde_json::Value;
 use std::sync::Arc;
 
 #[derive(Debug, Clone)]

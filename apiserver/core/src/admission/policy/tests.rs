@@ -5,7 +5,7 @@ use crate::admission::{Operation, Reinvocation, User};
 use crate::registry::test_resource;
 use apiserver_cel::{Check, Decision};
 use apiserver_objects_core::tree;
-use serde_json::json;
+use jsontree::json;
 use std::collections::BTreeMap;
 
 /// A fake cluster with one ConfigMap, whose authorizer allows only the verb `use` on `privileges`.

@@ -7,10 +7,10 @@ use crate::registry::Registry;
 use apiserver_cel::{Decl, Env, Type};
 use apiserver_objects_core::GroupVersionKind;
 use apiserver_objects_core::admission_env::typed_env;
+use jsontree::{Value, json};
 use kubeschema::{Scalar, Schema, Shape};
 use kubeview::View;
 use kubeview::admissionregistration_v1::{MatchResources, ValidatingAdmissionPolicy, Validation};
-use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 /// The maximum number of kinds that are checked.
@@ -134,7 +134,7 @@ fn decl(schema: Schema<'_>, within: &mut Vec<String>, depth: u32) -> Decl {
 mod tests {
     use super::warnings;
     use crate::registry::Registry;
-    use serde_json::json;
+    use jsontree::json;
 
     #[test]
     fn expressions_are_held_against_the_kinds_of_the_rules() {
@@ -148,10 +148,7 @@ mod tests {
             "object.spec.template.spec.containers.all(c, c.image.startsWith('x') && c.resources.limits['cpu'] != '1')",
             "object.metadata.creationTimestamp.getFullYear() > 2000",
         ] {
-            assert_eq!(
-                warnings(&policy(right), &registry),
-                Vec::<serde_json::Value>::new()
-            );
+            assert_eq!(warnings(&policy(right), &registry), Vec::<jsontree::Value>::new());
         }
         let found = warnings(&policy("object.spec.replica > 1"), &registry);
         assert_eq!(found[0]["fieldRef"], "spec.validations[0].expression");
@@ -165,6 +162,6 @@ mod tests {
             "resources": ["customresourcedefinitions"]});
         let spec = json!({"spec": {"matchConstraints": {"resourceRules": [rule]}, "validations": [
             {"expression": "object.spec.versions.all(v, v.schema.openAPIV3Schema.properties.all(p, p != ''))"}]}});
-        assert_eq!(warnings(&spec, &registry), Vec::<serde_json::Value>::new());
+        assert_eq!(warnings(&spec, &registry), Vec::<jsontree::Value>::new());
     }
 }

@@ -5,9 +5,9 @@ use crate::admission::expressions::{Expression, Inputs};
 use crate::admission::review::Review;
 use apiserver_cel::{Run, Value as CelValue};
 use apiserver_objects_core::status::{ApiError, Cause, Reason};
+use jsontree::{Value, json};
 use kubeview::View;
 use kubeview::admissionregistration_v1::{self as api, ValidatingAdmissionPolicy};
-use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -1,6 +1,6 @@
 use super::QuotaCharge;
 use crate::Registry;
-use serde_json::{Value, json};
+use jsontree::{Value, json};
 
 /// Returns the new usage or the rejection message, or `None` if the quota ignores the write.
 fn charged(

@@ -3,7 +3,7 @@
 use super::{CREATE_POD, Case, Cluster, pod, run_with};
 use crate::admission::{Objects, Operation, Plugin, PluginError, Plugins};
 use crate::authorization::Attributes;
-use serde_json::{Value, json};
+use jsontree::{Value, json};
 use std::sync::Arc;
 
 /// Runs the default plugins and `plugin`, and returns the message of a rejection.

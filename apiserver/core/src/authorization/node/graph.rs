@@ -2,11 +2,11 @@
 
 use apiserver_objects_core::pod::{self, Kind};
 use apiserver_objects_core::tree;
+use jsontree::Value;
 use kubeview::View;
 use kubeview::core_v1::{PersistentVolume, Pod, RBDPersistentVolumeSource};
 use kubeview::resource_v1::ResourceSlice;
 use kubeview::storage_v1::VolumeAttachment;
-use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The objects to which a pod gives its node access. All names are in the pod's namespace.
@@ -37,25 +37,13 @@ struct Volume {
 }
 
 impl NodeGraph {
-    /// The dotted paths that [`Self::upsert_pod`] reads. A path applies to each item of a list on its way.
-    pub const POD_PATHS: [&str; 16] = [
-        "metadata.name",
-        "metadata.namespace",
-        "metadata.annotations",
-        "spec.nodeName",
-        "spec.serviceAccountName",
-        "spec.imagePullSecrets",
-        "spec.resourceClaims",
-        "spec.volumes",
-        "spec.containers.env.valueFrom",
-        "spec.containers.envFrom",
-        "spec.initContainers.env.valueFrom",
-        "spec.initContainers.envFrom",
-        "spec.ephemeralContainers.env.valueFrom",
-        "spec.ephemeralContainers.envFrom",
-        "status.resourceClaimStatuses",
-        "status.extendedResourceClaimStatus",
-    ];
+    /// Whether the name and the spec of a pod decide what [`Self::upsert_pod`] grants for it.
+    pub fn reads_only_spec(pod: &Value) -> bool {
+        let status = Pod::new(pod).status();
+        !pod::is_mirror(pod)
+            && status.resource_claim_statuses().is_empty()
+            && !status.extended_resource_claim_status().is_set()
+    }
 
     /// Adds or updates a pod. A pod that isn't bound to a node grants no access.
     pub fn upsert_pod(&mut self, pod: &Value) {

@@ -1,9 +1,9 @@
 //! An RBAC `PolicyRule`, and the requests that it allows.
 
 use crate::authorization::Attributes;
+use jsontree::{Value, json};
 use kubeview::rbac_v1::{PolicyRule, Role};
 use kubeview::{List, View};
-use serde_json::{Value, json};
 
 const ALL: &str = "*";
 

@@ -4,9 +4,9 @@
 use apiserver_objects_core::field_error::{ErrorList, FieldError, FieldPath};
 use apiserver_strategies_core::validation;
 use ipnet::IpNet;
+use jsontree::Value;
 use kubeview::core_v1::ServiceSpec as Spec;
 use kubeview::{Edit, Field, List, View};
-use serde_json::Value;
 
 use super::family;
 

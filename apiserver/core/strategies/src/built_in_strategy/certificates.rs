@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use jsontree::Value;
 use kubeview::certificates_v1::{
     CertificateSigningRequest as Csr, CertificateSigningRequestCondition as Condition,
     CertificateSigningRequestSpec as CsrSpec, CertificateSigningRequestStatus as CsrStatus,
 };
 use kubeview::{Edit, View};
-use serde_json::Value;
 
 use super::hooks::reset;
 

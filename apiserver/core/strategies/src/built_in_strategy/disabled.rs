@@ -1,13 +1,13 @@
 //! Drops the fields of features that upstream has removed, or whose feature gate is off by default. An object that
 //! already has such a field keeps it. Follows `dropDisabledFields` in `pkg/registry/*/*/strategy.go` (1.36).
 
+use jsontree::Value;
 use kubeview::coordination_v1::{Lease, LeaseSpec};
 use kubeview::core_v1::{Node, NodeSpec, NodeStatus};
 use kubeview::discovery_v1::{Endpoint, EndpointSlice};
 use kubeview::resource_v1::{Device, DeviceAttribute, ResourceSlice};
 use kubeview::storage_v1::{CSIDriver, CSIDriverSpec};
 use kubeview::{Edit, Field, View};
-use serde_json::Value;
 
 use super::hooks::Resource;
 

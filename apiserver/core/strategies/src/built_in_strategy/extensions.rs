@@ -2,9 +2,9 @@
 
 use apiserver_objects_core::custom::conditions::remember_storage_version;
 use apiserver_objects_core::names;
+use jsontree::Value;
 use kubeview::View;
 use kubeview::apiextensions_v1::CustomResourceDefinition;
-use serde_json::Value;
 
 use super::hooks::{ALL_METADATA, Hooks, MetadataFields, Resource, keep_all_but_status};
 
@@ -71,7 +71,7 @@ impl Hooks for Extensions {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use jsontree::json;
 
     #[test]
     fn a_status_without_stored_versions_gets_the_storage_version() {

@@ -1,9 +1,9 @@
 //! The resource-specific parts of a built-in strategy. Each `Area` implements them in its own file.
 
 use apiserver_objects_core::tree;
+use jsontree::Value;
 use kubeview::meta_v1::ObjectMeta;
 use kubeview::{Field, Object, View};
-use serde_json::Value;
 
 /// A resource's group and plural name.
 pub(super) type Resource<'a> = (&'a str, &'a str);

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use apiserver_objects_core::field_error::FieldPath;
 use apiserver_objects_core::{defaults, names, tree};
+use jsontree::{Value, json};
 use kubeview::certificates_v1::CertificateSigningRequest as Csr;
 use kubeview::core_v1::{
     Namespace, NamespaceSpec, Node, NodeStatus, PersistentVolume, PersistentVolumeClaim,
@@ -12,7 +13,6 @@ use kubeview::core_v1::{
 use kubeview::meta_v1::ObjectMeta;
 use kubeview::resource_v1::{AllocatedDeviceStatus, ResourceClaim, ResourceClaimStatus};
 use kubeview::{Object, View};
-use serde_json::{Value, json};
 
 use super::disabled;
 use super::hooks::{ALL_METADATA, Hooks, MetadataFields, Resource, keep_all_but_status, reset};

@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use apiserver_objects_core::defaults::is_externally_accessible;
+use jsontree::{Value, json};
 use kubeview::core_v1::{Service, ServicePort, ServiceSpec, ServiceStatus};
 use kubeview::{Edit, Field, View};
-use serde_json::{Value, json};
 
 /// Keeps the allocated IPs and ports, unless the user requests others or the new Service type doesn't use them.
 pub(super) fn prepare_update(new: &mut Value, old: &Value) {

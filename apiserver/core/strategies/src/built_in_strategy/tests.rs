@@ -1,9 +1,9 @@
 use super::built_in;
 use apiserver_objects_core::defaults;
 use apiserver_objects_core::zero_values::{same_as, same_field};
+use jsontree::{Value, json};
 use kubeview::View;
 use kubeview::core_v1::PodSpec;
-use serde_json::{Value, json};
 
 fn created(group: &str, plural: &str, mut object: Value) -> Value {
     let strategy = built_in(group, plural);

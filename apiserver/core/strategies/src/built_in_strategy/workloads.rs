@@ -7,11 +7,11 @@ mod pod;
 use apiserver_objects_core::conversion::autoscaler::{SPEC_ANNOTATIONS, STATUS_ANNOTATIONS};
 use apiserver_objects_core::zero_values::same_as;
 use apiserver_objects_core::{names, tree};
+use jsontree::Value;
 use kubeview::apps_v1::DaemonSet;
 use kubeview::batch_v1::Job;
 use kubeview::meta_v1::{LabelSelector, ObjectMeta};
 use kubeview::{Object, View};
-use serde_json::Value;
 
 use super::hooks::{ALL_METADATA, Hooks, MetadataFields, Resource, keep_all_but_status};
 

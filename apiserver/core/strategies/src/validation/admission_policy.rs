@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use apiserver_cel::{Env, Type, escape};
 use apiserver_objects_core::admission_env;
 use apiserver_objects_core::field_error::{ErrorList, FieldError, FieldPath};
+use jsontree::Value;
 use kubeview::admissionregistration_v1::{
     ApplyConfiguration, AuditAnnotation, ExpressionWarning, MatchCondition, MatchResources,
     MutatingAdmissionPolicy, MutatingAdmissionPolicySpec, Mutation, ParamKind, ParamRef,
@@ -13,7 +14,6 @@ use kubeview::admissionregistration_v1::{
     Variable,
 };
 use kubeview::{Field, List, View};
-use serde_json::Value;
 
 use super::{check, extension};
 
@@ -417,7 +417,7 @@ fn actions(actions: List<'_, &str>, path: &FieldPath) -> ErrorList {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use jsontree::json;
 
     fn policy(change: &Value) -> Vec<String> {
         let mut policy = json!({"metadata": {"name": "p"}, "spec": {"failurePolicy": "Fail",

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 
 use apiserver_objects_core::field_error::{ErrorList, FieldError, FieldPath};
 use apiserver_objects_core::{GroupVersionKind, conversion};
+use jsontree::Value;
 use kubeview::autoscaling_v2::{
     ContainerResourceMetricSource, CrossVersionObjectReference, HPAScalingRules, HorizontalPodAutoscaler,
     HorizontalPodAutoscalerBehavior as Behavior, HorizontalPodAutoscalerStatus as Status, MetricIdentifier,
@@ -11,7 +12,6 @@ use kubeview::autoscaling_v2::{
 };
 use kubeview::{Field, View};
 use quantity::Quantity;
-use serde_json::Value;
 
 use super::{check, pod};
 use crate::validation::check::{items, supported};
@@ -290,7 +290,7 @@ fn scaling_rules(rules: HPAScalingRules<'_>, path: &FieldPath) -> ErrorList {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use jsontree::json;
 
     #[test]
     fn a_metric_has_only_one_target() {

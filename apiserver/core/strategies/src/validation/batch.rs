@@ -8,10 +8,10 @@ use apiserver_objects_core::field_error::{ErrorList, FieldError, FieldPath};
 use apiserver_objects_core::label_selector::{self, LabelSelector};
 use apiserver_objects_core::{names, tree};
 use jiff::tz::TimeZone;
+use jsontree::Value;
 use kubeview::batch_v1::{CronJob, CronJobSpec, Job, JobSpec, JobStatus};
 use kubeview::core_v1::{Affinity, Container, PodSpec, PodTemplateSpec};
 use kubeview::{Items, List, View};
-use serde_json::Value;
 
 use self::failure_policy::{failure_policy, success_policy};
 use super::{check, pod, workload};

@@ -6,12 +6,12 @@ use apiserver_objects_core::field_error::{ErrorList, FieldError, FieldPath};
 use apiserver_objects_core::names;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use jsontree::Value;
 use kubeview::certificates_v1::{
     CertificateSigningRequest, CertificateSigningRequestCondition as Condition,
     CertificateSigningRequestSpec as Spec,
 };
 use kubeview::{List, View};
-use serde_json::Value;
 use x509_parser::certification_request::X509CertificationRequest;
 use x509_parser::error::X509Error;
 use x509_parser::pem::{Pem, parse_x509_pem};

@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use apiserver_objects_core::field_error::{ErrorList, FieldError, FieldPath};
 use apiserver_objects_core::{label_selector, names, object_meta, tree};
+use jsontree::Value;
 use kubeview::meta_v1::ObjectMeta;
 use kubeview::{Field, List, Read, View};
 use quantity::Quantity;
-use serde_json::Value;
 
 pub(crate) use address::canonical_ip;
 pub(super) use address::{
@@ -181,7 +181,7 @@ pub(super) fn template_metadata(given: ObjectMeta<'_>, path: &FieldPath) -> Erro
         &path.child("labels"),
     ));
     for (name, value) in given.raw().and_then(Value::as_object).into_iter().flatten() {
-        let is_zero = value.is_null() || value == "" || (name == "generation" && value == 0);
+        let is_zero = value.is_null() || value == "" || (name == "generation" && *value == 0);
         if !is_zero && name != "labels" && name != "annotations" {
             // Upstream derives the path from the name of the field in Go.
             let name = if name == "uid" { "uID" } else { name };
@@ -388,7 +388,7 @@ fn collect_differences(old: Option<&Value>, new: Option<&Value>, path: &FieldPat
     }
     match (old, new) {
         (Some(Value::Object(a)), Some(Value::Object(b))) => {
-            let added = b.keys().filter(|key| !a.contains_key(*key));
+            let added = b.keys().filter(|key| !a.contains_key(key));
             for key in a.keys().chain(added) {
                 collect_differences(a.get(key), b.get(key), &path.child(key), lines);
             }
@@ -411,8 +411,8 @@ fn collect_differences(old: Option<&Value>, new: Option<&Value>, path: &FieldPat
 #[cfg(test)]
 mod tests {
     use super::*;
+    use jsontree::json;
     use kubeview::apps_v1::RollingUpdateDeployment as Update;
-    use serde_json::json;
 
     fn texts(errors: impl IntoIterator<Item = FieldError>) -> Vec<String> {
         errors.into_iter().map(|error| error.to_string()).collect()

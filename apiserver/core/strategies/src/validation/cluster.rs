@@ -1,11 +1,11 @@
 //! Validates Namespaces and Leases (`pkg/apis/core/validation`, `pkg/apis/coordination/validation`).
 
 use apiserver_objects_core::field_error::{ErrorList, FieldError, FieldPath};
+use jsontree::Value;
 use kuberules::built_in;
 use kubeview::View;
 use kubeview::coordination_v1::{Lease, LeaseSpec};
 use kubeview::core_v1::Namespace;
-use serde_json::Value;
 
 use super::{check, dispatch};
 

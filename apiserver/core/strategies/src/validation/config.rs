@@ -2,9 +2,9 @@
 
 use apiserver_objects_core::field_error::{ErrorList, FieldError, FieldPath};
 use base64::Engine;
+use jsontree::Value;
 use kubeview::core_v1::{ConfigMap, Secret};
 use kubeview::{Field, View};
-use serde_json::Value;
 
 use super::check;
 
@@ -85,9 +85,7 @@ pub(super) fn secret(object: &Value) -> ErrorList {
 
 fn is_json_object(base64: &str) -> bool {
     let decoded = base64::engine::general_purpose::STANDARD.decode(base64);
-    decoded.is_ok_and(|bytes| {
-        kubeschema::json::parse(&bytes).is_ok_and(|json| json.is_object() || json.is_null())
-    })
+    decoded.is_ok_and(|bytes| jsontree::parse(&bytes).is_ok_and(|json| json.is_object() || json.is_null()))
 }
 
 pub(super) fn config_map_update(new: &Value, old: &Value) -> ErrorList {
@@ -126,11 +124,11 @@ fn frozen<'a, V: View<'a>>(new: V, old: V, flag: Field<V>, fields: &[Field<V>]) 
 #[cfg(test)]
 mod tests {
     use base64::Engine as _;
-    use serde_json::json;
+    use jsontree::json;
 
     #[test]
     fn a_string_in_a_docker_configuration_is_not_read_as_another_document() {
-        let text = json!({kubeschema::json::RESERVED_KEY: "[".repeat(200)}).to_string();
+        let text = json!({jsontree::RESERVED_KEY: "[".repeat(200)}).to_string();
         let encoded = base64::engine::general_purpose::STANDARD.encode(text);
         let secret =
             json!({"type": "kubernetes.io/dockerconfigjson", "data": {".dockerconfigjson": encoded}});

@@ -18,13 +18,13 @@ use std::collections::BTreeSet;
 use apiserver_objects_core::custom::conditions::{APPROVAL, Approval, is_protected};
 use apiserver_objects_core::field_error::{ErrorList, FieldError, FieldPath};
 use apiserver_objects_core::names;
+use jsontree::Value;
 use kubeview::apiextensions_v1::{
     CustomResourceDefinition as Crd, CustomResourceDefinitionNames as Names,
     CustomResourceDefinitionSpec as Spec,
 };
 use kubeview::meta_v1::ObjectMeta;
 use kubeview::{Field, Object, View};
-use serde_json::Value;
 
 pub(super) use self::schema::unknown_formats;
 use self::schema::{Depth, Options};

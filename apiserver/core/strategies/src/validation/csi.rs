@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use apiserver_objects_core::field_error::{ErrorList, FieldError, FieldPath};
+use jsontree::Value;
 use kubeview::View;
 use kubeview::storage_v1::{
     CSIDriver, CSIDriverSpec, CSINode, CSINodeDriver, CSIStorageCapacity, VolumeAttachment,
     VolumeAttributesClass, VolumeNodeResources,
 };
 use quantity::Quantity;
-use serde_json::Value;
 
 use super::{check, storage};
 

@@ -10,12 +10,12 @@ use std::collections::BTreeSet;
 use apiserver_cel::{CompileError, Env, Program, SELECTOR_BUDGET, Type, device_env};
 use apiserver_objects_core::field_error::{ErrorList, FieldError, FieldPath};
 use apiserver_objects_core::names;
+use jsontree::Value;
 use kubeview::resource_v1::{
     DeviceClaim, DeviceClass, DeviceConstraint, DeviceRequest, DeviceSelector, DeviceToleration,
     ExactDeviceRequest, OpaqueDeviceConfiguration, ResourceClaim, ResourceClaimSpec, ResourceClaimTemplate,
 };
 use kubeview::{List, Read, View};
-use serde_json::Value;
 
 use super::{check, storage};
 

@@ -6,9 +6,9 @@ pub(super) mod workloads;
 
 use apiserver_objects_core::defaults;
 use apiserver_objects_core::field_error::{ErrorList, FieldError, FieldPath};
+use jsontree::Value;
 use kubeview::core_v1::PersistentVolumeClaim;
 use kubeview::{Field, Object, View};
-use serde_json::Value;
 
 use super::check;
 

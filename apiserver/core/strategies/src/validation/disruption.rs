@@ -1,11 +1,11 @@
 //! Validates PodDisruptionBudgets (`pkg/apis/policy/validation`).
 
 use apiserver_objects_core::field_error::{ErrorList, FieldError, FieldPath};
+use jsontree::Value;
 use kubeview::View;
 use kubeview::policy_v1::{
     PodDisruptionBudget, PodDisruptionBudgetSpec as BudgetSpec, PodDisruptionBudgetStatus as BudgetStatus,
 };
-use serde_json::Value;
 
 use super::check;
 

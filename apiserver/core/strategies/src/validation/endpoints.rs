@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use apiserver_objects_core::field_error::{ErrorList, FieldError, FieldPath};
+use jsontree::Value;
 use kubeview::core_v1::{EndpointAddress, Endpoints};
 use kubeview::discovery_v1::{EndpointHints, EndpointPort, EndpointSlice, ForZone};
 use kubeview::{List, View};
-use serde_json::Value;
 
 use super::check;
 

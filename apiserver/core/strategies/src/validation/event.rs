@@ -3,10 +3,10 @@
 //! `events.k8s.io` has stricter rules than the core group. As in upstream, its errors name the fields of the core group.
 
 use apiserver_objects_core::field_error::{ErrorList, FieldError, FieldPath};
+use jsontree::Value;
 use kubeview::View;
 use kubeview::core_v1::Event as CoreEvent;
 use kubeview::events_v1::Event;
-use serde_json::Value;
 
 use super::check;
 

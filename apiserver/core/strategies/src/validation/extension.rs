@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use apiserver_cel::{Url, UrlError, parse_url};
 use apiserver_objects_core::field_error::{ErrorList, FieldError, FieldPath, quote};
 use apiserver_objects_core::names;
+use jsontree::Value;
 use kubeview::admissionregistration_v1::{
     MutatingWebhook as Webhook, MutatingWebhookConfiguration, RuleWithOperations, ServiceReference,
     WebhookClientConfig,
 };
 use kubeview::{List, View};
-use serde_json::Value;
 
 use super::{admission_policy, check};
 

@@ -11,12 +11,12 @@ pub(super) use schema::schema;
 use super::check;
 use apiserver_objects_core::field_error::{ErrorList, FieldError, FieldPath};
 use apiserver_objects_core::{tree, zero_values};
+use jsontree::Value;
 use kubeview::View;
 use kubeview::flowcontrol_v1::{
     FlowSchema, FlowSchemaCondition, FlowSchemaSpec, PriorityLevelConfiguration,
     PriorityLevelConfigurationSpec,
 };
-use serde_json::Value;
 use std::collections::BTreeSet;
 
 pub(super) const GROUP: &str = "flowcontrol.apiserver.k8s.io";

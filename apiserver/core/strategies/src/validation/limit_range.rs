@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use apiserver_objects_core::field_error::{ErrorList, FieldError, FieldPath};
+use jsontree::Value;
 use kubeview::core_v1::{LimitRange, LimitRangeItem as Limit};
 use kubeview::{Field, Map, View};
 use quantity::Quantity;
-use serde_json::Value;
 
 use super::{check, pod};
 
@@ -144,7 +144,7 @@ fn quotient(a: Quantity, b: Quantity) -> Option<f64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use jsontree::json;
 
     fn texts(errors: impl IntoIterator<Item = FieldError>) -> Vec<String> {
         errors.into_iter().map(|error| error.to_string()).collect()

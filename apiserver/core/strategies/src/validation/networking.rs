@@ -3,6 +3,7 @@
 
 use apiserver_objects_core::field_error::{ErrorList, FieldError, FieldPath};
 use apiserver_objects_core::names;
+use jsontree::Value;
 use kubeview::View;
 use kubeview::core_v1::TypedLocalObjectReference as Reference;
 use kubeview::networking_v1::{
@@ -10,7 +11,6 @@ use kubeview::networking_v1::{
     IngressClassParametersReference as Parameters, IngressServiceBackend, NetworkPolicy, NetworkPolicyPeer,
     NetworkPolicyPort, NetworkPolicySpec, ServiceCIDR,
 };
-use serde_json::Value;
 
 use super::{check, service};
 

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use apiserver_objects_core::field_error::{ErrorList, FieldError, FieldPath};
 use apiserver_objects_core::names;
+use jsontree::Value;
 use kubeview::core_v1::{Node, NodeSpec, NodeStatus, Taint};
 use kubeview::{List, Read, View};
-use serde_json::Value;
 
 use super::{check, pod};
 
@@ -54,7 +54,7 @@ fn status_and_annotations(node: Node<'_>) -> ErrorList {
         .filter(|text| !text.is_empty())
     {
         let path = FieldPath::new("metadata.annotations");
-        match kubeschema::json::parse(text.as_bytes()) {
+        match jsontree::parse(text.as_bytes()) {
             Ok(list) if list.is_array() || list.is_null() => {
                 errors.extend(taints(List::read(Some(&list)), &path.child(TAINTS)));
             }

@@ -25,10 +25,10 @@ use apiserver_objects_core::field_error::{ErrorList, FieldError, FieldPath};
 use apiserver_objects_core::field_validation::normalize;
 use apiserver_objects_core::pod::MIRROR;
 use apiserver_objects_core::{names, object_meta};
+use jsontree::Value;
 use kubeview::core_v1::{Pod, PodResourceClaim, PodSpec, PodTemplateSpec, Toleration};
 use kubeview::meta_v1::ObjectMeta;
 use kubeview::{List, Read, View};
-use serde_json::Value;
 
 use self::containers::{PodContext, image_padding};
 use super::check;
@@ -39,7 +39,7 @@ pub(super) use profiles::{CONTAINER_SECCOMP, SECCOMP};
 pub(super) use resize::resize;
 pub(super) use resources::{allows_overcommit, container_name, overhead, quantities, resource_name};
 pub(super) use status::{contents as status_contents, status};
-pub(super) use update::{ephemeral_containers, update};
+pub(super) use update::{ephemeral_containers, fixed_annotations, update};
 pub(super) use volumes::plain_source;
 
 /// Runs the rules that apply only to a new pod.
@@ -64,9 +64,7 @@ pub(super) fn any(pod: Pod<'_>) -> ErrorList {
     let (spec, path) = (pod.spec(), FieldPath::new("spec"));
     let mut errors = annotations(pod.cast(), &FieldPath::new("metadata.annotations"));
     errors.extend(pod_spec(spec, Some(pod.metadata().name()), &path));
-    if pod.metadata().annotations().contains_key(MIRROR) && !spec.resource_claims().is_empty() {
-        errors.push(whole_pod("static pods do not support resource claims"));
-    }
+    errors.extend(claims_of_mirror(pod));
     if spec.service_account_name().is_empty() {
         for (volume, path) in items(spec.volumes(), &path.child("volumes")) {
             for (source, path) in items(volume.projected().sources(), &path.child("projected.sources")) {
@@ -81,6 +79,19 @@ pub(super) fn any(pod: Pod<'_>) -> ErrorList {
         errors.extend(check::each(spec.get_as(list), &path.child(list), image_padding));
     }
     errors
+}
+
+/// Runs the rules of [`any`] that read the metadata.
+pub(super) fn metadata(pod: Pod<'_>) -> ErrorList {
+    let mut errors = annotations(pod.cast(), &FieldPath::new("metadata.annotations"));
+    errors.extend(claims_of_mirror(pod));
+    errors
+}
+
+fn claims_of_mirror(pod: Pod<'_>) -> Option<FieldError> {
+    let is_mirror = pod.metadata().annotations().contains_key(MIRROR);
+    (is_mirror && !pod.spec().resource_claims().is_empty())
+        .then(|| whole_pod("static pods do not support resource claims"))
 }
 
 /// Returns an error about the pod as a whole. Upstream gives it a path with one empty name, which prints as `[]`.
@@ -140,7 +151,7 @@ fn annotations(pod: PodTemplateSpec<'_>, path: &FieldPath) -> ErrorList {
 /// Validates the tolerations in a deprecated annotation, which holds them as JSON.
 fn annotated_tolerations(text: &str, path: &FieldPath) -> ErrorList {
     let unreadable = |why: String| vec![FieldError::invalid(path, TOLERATIONS, why)];
-    let mut list = match kubeschema::json::parse(text.as_bytes()) {
+    let mut list = match jsontree::parse(text.as_bytes()) {
         Ok(Value::Null) => return ErrorList::new(),
         Ok(list) => list,
         Err(error) => return unreadable(error.to_string()),

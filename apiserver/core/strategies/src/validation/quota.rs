@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use apiserver_objects_core::field_error::{ErrorList, FieldError, FieldPath};
+use jsontree::Value;
 use kubeview::core_v1::{ResourceQuota, ResourceQuotaSpec, ScopedResourceSelectorRequirement};
 use kubeview::{Map, View};
-use serde_json::Value;
 
 use super::{check, pod};
 
@@ -196,7 +196,7 @@ pub(super) fn quota_update(new: &Value, old: &Value) -> Option<FieldError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use jsontree::json;
 
     fn texts(errors: impl IntoIterator<Item = FieldError>) -> Vec<String> {
         errors.into_iter().map(|error| error.to_string()).collect()

@@ -2,9 +2,9 @@
 
 use apiserver_objects_core::field_error::{ErrorList, FieldError, FieldPath};
 use apiserver_objects_core::label_selector;
+use jsontree::Value;
 use kubeview::View;
 use kubeview::rbac_v1::{ClusterRole, PolicyRule, RoleBinding, Subject};
-use serde_json::Value;
 
 use super::check;
 

@@ -2,10 +2,10 @@
 
 use apiserver_objects_core::field_error::{ErrorList, FieldError, FieldPath};
 use apiserver_objects_core::tree;
+use jsontree::Value;
 use kubeview::View;
 use kubeview::authorization_v1::{LabelSelectorAttributes, ResourceAttributes, SubjectAccessReview};
 use kubeview::meta_v1::LabelSelectorRequirement;
-use serde_json::Value;
 
 use super::check;
 
@@ -58,7 +58,7 @@ pub fn access_review(plural: &str, namespace: &str, object: &Value) -> ErrorList
         "uid",
     ];
     if metadata.any(|(name, value)| {
-        !ignored.contains(&name.as_str()) && !tree::is_empty(value) && value != "" && value != 0
+        !ignored.contains(&name.as_str()) && !tree::is_empty(value) && value != "" && *value != 0
     }) {
         let why = if is_local {
             "must be empty except for namespace"
@@ -176,7 +176,7 @@ pub fn ignored_selectors(attributes: ResourceAttributes<'_>) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use jsontree::json;
 
     fn fields(plural: &str, review: &Value) -> Vec<String> {
         access_review(plural, "own", review)

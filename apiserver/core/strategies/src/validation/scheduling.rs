@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use apiserver_objects_core::field_error::{ErrorList, FieldError, FieldPath};
 use apiserver_objects_core::object_meta;
+use jsontree::Value;
 use kubeview::View;
 use kubeview::node_v1::RuntimeClass;
 use kubeview::scheduling_v1::PriorityClass;
-use serde_json::Value;
 
 use super::{check, pod};
 
@@ -99,7 +99,7 @@ pub(super) fn runtime_class(object: &Value) -> ErrorList {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use jsontree::json;
 
     fn texts(errors: impl IntoIterator<Item = FieldError>) -> Vec<String> {
         errors.into_iter().map(|error| error.to_string()).collect()

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use apiserver_objects_core::defaults::is_externally_accessible;
 use apiserver_objects_core::field_error::{ErrorList, FieldError, FieldPath};
 use apiserver_objects_core::object_meta;
+use jsontree::{Value, json};
 use kubeview::core_v1::{LoadBalancerIngress, Service, ServicePort, ServiceSpec as Spec};
 use kubeview::{Field, List, View};
-use serde_json::{Value, json};
 
 use super::{check, endpoints};
 

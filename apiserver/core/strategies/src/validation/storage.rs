@@ -5,13 +5,13 @@ mod volume;
 
 use apiserver_objects_core::field_error::{ErrorList, FieldError, FieldPath};
 use apiserver_objects_core::zero_values;
+use jsontree::Value;
 use kubeview::core_v1::{
     PersistentVolumeClaim, PersistentVolumeClaimSpec as ClaimSpec, TypedObjectReference,
     VolumeResourceRequirements,
 };
 use kubeview::{List, Map, View};
 use quantity::Quantity;
-use serde_json::Value;
 
 use super::check;
 

@@ -1,7 +1,7 @@
 //! Tests the texts of errors, and updates of objects that earlier releases stored. `tests/verdicts` has the other cases.
 
 use apiserver_objects_core::field_error::ErrorList;
-use serde_json::{Value, json};
+use jsontree::{Value, json};
 
 use crate::built_in_strategy::built_in;
 

@@ -8,10 +8,10 @@ mod workloads;
 
 use apiserver_objects_core::area::Area;
 use apiserver_objects_core::field_error::FieldPath;
+use jsontree::Value;
 use kubeview::core_v1::{NodeSelectorTerm, PersistentVolumeClaimSpec};
 use kubeview::{Map, View};
 use quantity::Quantity;
-use serde_json::Value;
 
 use crate::validation::check::items;
 

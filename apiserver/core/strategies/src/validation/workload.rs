@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use apiserver_objects_core::field_error::{ErrorList, FieldError, FieldPath};
 use apiserver_objects_core::label_selector::LabelSelector;
 use apiserver_objects_core::tree;
+use jsontree::{Value, json};
 use kubeview::View;
 use kubeview::apps_v1::{
     ControllerRevision, DaemonSet, DaemonSetSpec, Deployment, DeploymentSpec, DeploymentStrategy, ReplicaSet,
@@ -13,7 +14,6 @@ use kubeview::apps_v1::{
     RollingUpdateStatefulSetStrategy, StatefulSet, StatefulSetSpec, StatefulSetUpdateStrategy,
 };
 use kubeview::core_v1::{PodSpec, PodTemplateSpec, ReplicationController, ReplicationControllerSpec};
-use serde_json::{Value, json};
 
 use super::{check, pod, storage};
 use crate::validation::check::{items, supported, tree_of};

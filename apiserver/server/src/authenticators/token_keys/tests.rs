@@ -3,8 +3,8 @@
 use super::{Claims, PrivateClaims, TokenKeys};
 use crate::config::{ServiceAccountConfig, TokenSettings};
 use crate::private_key::{KeyError, private_key};
+use jsontree::json;
 use jsonwebtoken::decode_header;
-use serde_json::json;
 
 const RSA: &str = include_str!("rsa.pem");
 const P256: &str = include_str!("p256.pem");

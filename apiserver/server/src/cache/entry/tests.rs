@@ -1,9 +1,9 @@
-use super::{Decoding, Entry, Form, Outline, WITHOUT_MANAGED_FIELDS, stored_bytes};
+use crate::cache::{Decoding, Entry, Form, WITHOUT_MANAGED_FIELDS, stored_bytes};
 use apiserver_core::authorization::NodeGraph;
 use apiserver_core::defaults;
 use apiserver_core::field_selector::FieldRule;
 use apiserver_core::table::partial_object;
-use serde_json::{Map, Value, json};
+use jsontree::{Map, Value, json};
 use std::sync::Arc;
 
 fn pods() -> Decoding {
@@ -11,7 +11,7 @@ fn pods() -> Decoding {
 }
 
 fn pod(name: &str) -> Value {
-    let set: Map<_, _> = (0..100)
+    let set: Map = (0..100)
         .map(|number| (format!("f:{number}"), json!({})))
         .collect();
     let mut pod = json!({"kind": "Pod", "apiVersion": "v1",
@@ -79,13 +79,16 @@ fn pods_of_one_template_share_labels_and_field_sets() {
 }
 
 #[test]
-fn a_complete_object_needs_no_tree_and_an_incomplete_one_is_completed() {
+fn an_object_is_served_complete_and_compact_with_its_own_resource_version() {
     let decoding = pods();
     let parsed = decode(&pod("a"), &decoding);
-    assert!(decoding.scan(&stored_bytes(&pod("a"))).is_some());
-    let scanned = decode(&pod("a"), &decoding);
-    assert_eq!(scanned.fields.values, parsed.fields.values);
-    assert_eq!((scanned.node(), scanned.json()), (Some("n1"), parsed.json()));
+    assert_eq!(parsed.node(), Some("n1"));
+    let mut versioned = pod("a");
+    versioned["metadata"]["resourceVersion"] = "3".into();
+    for text in [format!("{:#}", pod("a")), versioned.to_string()] {
+        let entry = Entry::decode("key".to_owned(), text.as_bytes(), 7, &decoding).unwrap();
+        assert_eq!((entry.json(), &entry.labels), (parsed.json(), &parsed.labels));
+    }
     let mut earlier = pod("a");
     earlier["spec"]["containers"][0]
         .as_object_mut()
@@ -103,46 +106,44 @@ fn a_complete_object_needs_no_tree_and_an_incomplete_one_is_completed() {
 }
 
 #[test]
-fn fields_with_another_source_than_their_name_are_scanned() {
-    let event = json!({"kind": "Event", "apiVersion": "v1", "reportingComponent": "me"});
-    let job = json!({"kind": "Job", "apiVersion": "batch/v1", "status": {"succeeded": 3}});
-    for (group, plural, mut object, field, expected) in [
-        ("", "events", event, "source", "me"),
-        ("batch", "jobs", job, "status.successful", "3"),
-    ] {
-        object["metadata"] = json!({"name": "a"});
-        defaults::apply(group, plural, &mut object);
-        let decoding = Decoding::new(FieldRule::built_in(group, plural, true), None);
-        // The first object is parsed, and the second is scanned.
-        for _ in 0..2 {
-            assert_eq!(decode(&object, &decoding).fields.get(field), Some(expected));
-        }
-    }
-}
-
-#[test]
-fn the_node_authorizer_finds_all_references_in_the_outline_of_a_pod() {
-    let containers = |name: &str| {
-        json!([{"name": name, "image": "i", "envFrom": [{"configMapRef": {"name": name}}],
-            "env": [{"name": "A", "valueFrom": {"secretKeyRef": {"name": name, "key": "k"}}}]}])
-    };
-    let mut object = pod("a");
-    object["spec"] = json!({"nodeName": "n1", "serviceAccountName": "account", "imagePullSecrets": [{"name": "pull"}],
-        "containers": containers("c"), "initContainers": containers("i"), "ephemeralContainers": containers("e"),
-        "volumes": [{"name": "v", "ephemeral": {}}, {"name": "s", "secret": {"secretName": "mounted"}}],
-        "resourceClaims": [{"name": "gpu", "resourceClaimTemplateName": "template"}]});
-    object["status"] = json!({"resourceClaimStatuses": [{"name": "gpu", "resourceClaimName": "generated"}],
-        "extendedResourceClaimStatus": {"resourceClaimName": "extended"}});
+fn the_node_authorizer_skips_a_version_of_a_pod_only_if_it_grants_the_same() {
+    let decoding = pods();
+    let mut before = pod("a");
+    before["spec"]["serviceAccountName"] = "account".into();
+    before["spec"]["imagePullSecrets"] = json!([{"name": "pull"}]);
+    before["spec"]["resourceClaims"] = json!([{"name": "gpu", "resourceClaimTemplateName": "template"}]);
     let graph = |pod: &Value| {
         let mut graph = NodeGraph::default();
         graph.upsert_pod(pod);
         format!("{graph:?}")
     };
-    for annotation in ["other", "kubernetes.io/config.mirror"] {
-        object["metadata"]["annotations"] = json!({annotation: "x"});
-        let entry = decode(&object, &pods());
-        let outlined = graph(&entry.outlined(&Outline::new(NodeGraph::POD_PATHS)));
-        assert_eq!(outlined, graph(&entry.value()));
-        assert_eq!(outlined.contains("mounted"), annotation == "other");
+    let env = json!([{"name": "debug", "image": "i", "envFrom": [{"secretRef": {"name": "s"}}]}]);
+    for (path, value, is_same) in [
+        (["status", "phase"], json!("Failed"), true),
+        (["metadata", "annotations"], json!({"other": "x"}), true),
+        (
+            ["metadata", "annotations"],
+            json!({"kubernetes.io/config.mirror": "x"}),
+            false,
+        ),
+        (["spec", "nodeName"], json!("n2"), false),
+        (["spec", "ephemeralContainers"], env, false),
+        (
+            ["status", "resourceClaimStatuses"],
+            json!([{"name": "gpu", "resourceClaimName": "made"}]),
+            false,
+        ),
+        (
+            ["status", "extendedResourceClaimStatus"],
+            json!({"resourceClaimName": "extended"}),
+            false,
+        ),
+    ] {
+        let mut after = before.clone();
+        apiserver_core::tree::set(&mut after, &path, value);
+        assert_eq!(graph(&after) == graph(&before), is_same, "{path:?}");
+        let [after, before] = [&after, &before].map(|pod| decode(pod, &decoding));
+        assert_eq!(after.grants_the_same_as(&before), is_same, "{path:?}");
+        assert_eq!(before.grants_the_same_as(&after), is_same, "{path:?}");
     }
 }

@@ -5,7 +5,7 @@ use crate::cache::history::MAX_BYTES;
 use crate::cache::{Change, Decoding, Entry, Filter, Form, stored_bytes};
 use crate::ledger::Extent;
 use apiserver_core::field_selector::FieldRule;
-use serde_json::{Value, json};
+use jsontree::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};

@@ -1,7 +1,7 @@
 //! The paths that the matrix tries: those of every served resource, and those in `paths.txt`.
 
 use super::target::{Session, data_file};
-use apiserver_core::{GroupVersionKind, Registry, Resource, tree};
+use apiserver_core::{GroupVersionKind, Registry, Resource};
 use serde_json::{Value, json};
 
 /// Each resource is tried in all of them, whether it has namespaces or not.
@@ -90,7 +90,8 @@ async fn of_resource(root: &mut Session, resource: &Resource) -> Vec<Route> {
 /// An object of `cluster.script`, as a body that is valid in any namespace.
 async fn stored(root: &mut Session, path: &str) -> Option<Value> {
     let reply = root.send("GET", path, "").await;
-    let mut object = (reply.code == 200).then(|| serde_json::from_str(&reply.body).expect("an object"))?;
+    let mut object: Value =
+        (reply.code == 200).then(|| serde_json::from_str(&reply.body).expect("an object"))?;
     for field in [
         "namespace",
         "uid",
@@ -98,7 +99,10 @@ async fn stored(root: &mut Session, path: &str) -> Option<Value> {
         "managedFields",
         "creationTimestamp",
     ] {
-        tree::remove(&mut object, &["metadata", field]);
+        object["metadata"]
+            .as_object_mut()
+            .expect("metadata")
+            .remove(field);
     }
     Some(object)
 }

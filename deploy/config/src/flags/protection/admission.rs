@@ -68,7 +68,7 @@ fn parse(text: &str, directory: &Path) -> anyhow::Result<Option<PodSecurityConfi
             }
             (None, None) => bail!("the plugin PodSecurity needs `configuration` or `path`"),
         };
-        found = Some(PodSecurityConfig::read(&configuration).context("PodSecurity")?);
+        found = Some(PodSecurityConfig::read(&configuration.into()).context("PodSecurity")?);
     }
     Ok(found)
 }

@@ -4,6 +4,7 @@
 
 use apiserver_objects_core::pod::template_path;
 use apiserver_objects_core::tree;
+use jsontree::Value;
 use kubeview::apps_v1::{RollingUpdateStatefulSetStrategy, StatefulSet};
 use kubeview::core_v1::{
     Container, ContainerStatus, Lifecycle, Pod, PodSpec, PodStatus, PodTemplateSpec, VolumeMountStatus,
@@ -11,7 +12,6 @@ use kubeview::core_v1::{
 };
 use kubeview::meta_v1::ObjectMeta;
 use kubeview::{Edit, Object, Read, View};
-use serde_json::Value;
 
 use super::super::hooks::Resource;
 
@@ -26,7 +26,9 @@ const INIT_CONTAINER_ANNOTATIONS: [&str; 4] = [
 pub(super) fn remove((group, plural): Resource<'_>, new: &mut Value, old: Option<&Value>) {
     let at = match plural {
         "pods" => {
-            status(Pod::edit(new).status(), Pod::read(old).status());
+            if old.is_none_or(|old| !new["status"].shares(&old["status"])) {
+                status(Pod::edit(new).status(), Pod::read(old).status());
+            }
             Some(&[][..])
         }
         // A Deployment recognizes its ReplicaSet by an equal template, and may itself have kept such fields.
@@ -68,15 +70,36 @@ pub(super) fn remove((group, plural): Resource<'_>, new: &mut Value, old: Option
 }
 
 fn template(mut pod: Edit<'_, PodTemplateSpec<'static>>, old: PodTemplateSpec<'_>) {
-    if let Some(Value::Object(annotations)) = pod.metadata().raw_mut(ObjectMeta::ANNOTATIONS) {
-        let stored = old.metadata().annotations();
-        annotations
-            .retain(|key, _| !INIT_CONTAINER_ANNOTATIONS.contains(&key.as_str()) || stored.contains_key(key));
+    let (annotations, stored) = (pod.view().metadata().annotations(), old.metadata().annotations());
+    let is_added = |key: &&str| annotations.contains_key(key) && !stored.contains_key(key);
+    for key in Vec::from_iter(INIT_CONTAINER_ANNOTATIONS.into_iter().filter(is_added)) {
+        pod.metadata().map_mut(ObjectMeta::ANNOTATIONS).remove(key);
     }
-    let (mut spec, old) = (pod.spec(), old.spec());
+    let old = old.spec();
+    if pod.view().spec().raw() == old.raw() {
+        return;
+    }
+    let mut spec = pod.spec();
     if !old.scheduling_group().is_set() {
         spec.remove(PodSpec::SCHEDULING_GROUP);
     }
+    if spec.view().volumes().raw() != old.volumes().raw() {
+        projections(&mut spec, old);
+    }
+    let is_same = spec
+        .view()
+        .all_containers()
+        .map(View::raw)
+        .eq(old.all_containers().map(View::raw));
+    let has_signal = |container: Container<'_>| container.lifecycle().stop_signal().is_some();
+    if !is_same && !old.all_containers().any(has_signal) {
+        spec.init_containers().for_each(stop_signal);
+        spec.containers().for_each(stop_signal);
+        spec.ephemeral_containers().map(Edit::cast).for_each(stop_signal);
+    }
+}
+
+fn projections(spec: &mut Edit<'_, PodSpec<'static>>, old: PodSpec<'_>) {
     for field in [
         VolumeProjection::CLUSTER_TRUST_BUNDLE,
         VolumeProjection::POD_CERTIFICATE,
@@ -93,14 +116,6 @@ fn template(mut pod: Edit<'_, PodTemplateSpec<'static>>, old: PodTemplateSpec<'_
                 source.remove(field);
             }
         }
-    }
-    if !old
-        .all_containers()
-        .any(|container| container.lifecycle().stop_signal().is_some())
-    {
-        spec.init_containers().for_each(stop_signal);
-        spec.containers().for_each(stop_signal);
-        spec.ephemeral_containers().map(Edit::cast).for_each(stop_signal);
     }
 }
 

@@ -5,9 +5,9 @@
 
 use apiserver_objects_core::pod::template_path;
 use apiserver_objects_core::tree;
+use jsontree::Value;
 use kubeview::core_v1::{Container, FileKeySelector, PodTemplateSpec};
 use kubeview::{Edit, Read, View};
-use serde_json::Value;
 
 use super::super::hooks::Resource;
 
@@ -17,10 +17,13 @@ pub(super) fn keep_spelling((group, plural): Resource<'_>, new: &mut Value, old:
         (_, Some(at)) => at,
         _ => return,
     };
+    let before = PodTemplateSpec::read(tree::at(old, at)).spec();
+    if PodTemplateSpec::read(tree::at(new, at)).spec().raw() == before.raw() {
+        return;
+    }
     let Some(pod) = at.iter().try_fold(new, |value, field| value.get_mut(field)) else {
         return;
     };
-    let before = PodTemplateSpec::read(tree::at(old, at)).spec();
     let mut pod = PodTemplateSpec::edit(pod);
     let mut spec = pod.spec();
     spec.init_containers()

@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use apiserver_objects_core::pod::{MIRROR, app_armor, qos_class};
+use jsontree::{Value, json};
 use kubeview::core_v1::{
     Container, Pod, PodAffinity, PodAffinityTerm, PodCondition, PodSpec, PodStatus, PodTemplateSpec,
     SecurityContext,
 };
 use kubeview::meta_v1::LabelSelector;
 use kubeview::{Edit, Items, List, Map, View};
-use serde_json::{Value, json};
 
 use super::super::hooks::{keep_all_but_status, reset};
 

@@ -1,6 +1,6 @@
 use super::super::built_in;
 use apiserver_objects_core::label_selector::LabelSelector;
-use serde_json::json;
+use jsontree::json;
 
 #[test]
 fn generation_counts_what_is_asked_not_what_is_reported() {
@@ -102,7 +102,7 @@ fn a_stored_workload_keeps_disabled_fields_and_so_do_its_replica_sets() {
     let mut updated = stored.clone();
     built_in("apps", "deployments").prepare_for_update(&mut updated, &stored);
     assert_eq!(updated, stored);
-    let created = |mut set: serde_json::Value| {
+    let created = |mut set: jsontree::Value| {
         built_in("apps", "replicasets").prepare_for_create(&mut set);
         set["spec"]["template"]["spec"]["containers"][0].take()
     };

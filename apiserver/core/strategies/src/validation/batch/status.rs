@@ -5,9 +5,9 @@
 use std::collections::BTreeSet;
 
 use apiserver_objects_core::field_error::{ErrorList, FieldError, FieldPath};
+use jsontree::Value;
 use kubeview::batch_v1::{Job, JobSpec, JobStatus, UncountedTerminatedPods};
 use kubeview::{List, View};
-use serde_json::Value;
 
 use super::super::check;
 use super::{indexes, is_indexed, is_true};

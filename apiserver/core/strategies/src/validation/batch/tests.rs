@@ -1,6 +1,6 @@
 use apiserver_objects_core::field_error::ErrorList;
 use apiserver_objects_core::tree;
-use serde_json::{Value, json};
+use jsontree::{Value, json};
 
 use super::{job, job_update};
 use crate::built_in_strategy::built_in;

@@ -1,9 +1,9 @@
 //! Validates APIServices (`kube-aggregator/pkg/apis/apiregistration/validation`).
 
 use apiserver_objects_core::field_error::{ErrorList, FieldError, FieldPath};
+use jsontree::Value;
 use kubeview::View;
 use kubeview::apiregistration_v1::{APIService, APIServiceSpec, ServiceReference};
-use serde_json::Value;
 
 use super::{check, extension};
 

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use apiserver_objects_core::custom::defaults::OWN_FIELDS;
 use apiserver_objects_core::custom::{normal_schema, subschema};
 use apiserver_objects_core::field_error::{ErrorList, FieldError, FieldPath};
+use jsontree::Value;
 use kubeview::apiextensions_v1::JSONSchemaProps as Schema;
 use kubeview::{Field, View};
-use serde_json::Value;
 
 use super::schema::Depth;
 use super::structural::needs_type;

@@ -3,9 +3,9 @@
 
 use apiserver_objects_core::custom::subschema;
 use apiserver_objects_core::field_error::{ErrorList, FieldError, FieldPath};
+use jsontree::{Value, json};
 use kubeview::apiextensions_v1::JSONSchemaProps as Schema;
 use kubeview::{Field, View};
-use serde_json::{Value, json};
 
 use super::{check, structural};
 

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 
 use apiserver_objects_core::custom::{defaults, is_known_format, subschema};
 use apiserver_objects_core::field_error::{ErrorList, FieldError, FieldPath};
+use jsontree::Value;
 use kubeview::apiextensions_v1::{
     CustomResourceDefinition as Crd, CustomResourceDefinitionVersion as Version, JSONSchemaProps as Schema,
 };
 use kubeview::{Field, View};
-use serde_json::Value;
 
 use super::{keywords, nested, rules, structural};
 

@@ -1,7 +1,7 @@
 //! What upstream accepts and rejects is in `tests/verdicts/extensions.yaml`. These tests cover what it can't store.
 
 use apiserver_objects_core::field_error::ErrorList;
-use serde_json::{Value, json};
+use jsontree::{Value, json};
 
 use super::{create, update};
 

@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 
 use apiserver_objects_core::custom::field_path;
 use apiserver_objects_core::field_error::{ErrorList, FieldError, FieldPath};
+use jsontree::Value;
 use kubeview::apiextensions_v1::{
     CustomResourceColumnDefinition as Column, CustomResourceDefinition as Crd,
     CustomResourceDefinitionSpec as Spec, CustomResourceDefinitionVersion as Version,
     CustomResourceSubresourceScale as Scale,
 };
 use kubeview::{Field, View};
-use serde_json::Value;
 
 use super::schema::{self, Options};
 use super::{check, dns1035_label};

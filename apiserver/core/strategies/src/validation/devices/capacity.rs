@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use apiserver_objects_core::field_error::{ErrorList, FieldError, FieldPath};
+use jsontree::Value;
 use kubeview::View;
 use kubeview::resource_v1::{CapacityRequestPolicy, CapacityRequestPolicyRange, DeviceCapacity};
 use quantity::Quantity;
-use serde_json::Value;
 
 use crate::validation::check;
 

@@ -1,12 +1,12 @@
 //! Validates ResourceSlices (`validateResourceSliceSpec`).
 
 use apiserver_objects_core::field_error::{ErrorList, FieldError, FieldPath};
+use jsontree::Value;
 use kubeview::resource_v1::{
     Counter, CounterSet, Device, DeviceAttribute, DeviceCounterConsumption, DeviceTaint, ResourcePool,
     ResourceSlice, ResourceSliceSpec as SliceSpec,
 };
 use kubeview::{Field, Map, View};
-use serde_json::Value;
 
 use super::{EFFECTS, binding_conditions, bounded, bounded_set, capacity, pool_name, qualified_name};
 use crate::validation::{check, pod, storage};

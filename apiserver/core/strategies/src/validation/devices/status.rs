@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 
 use apiserver_objects_core::field_error::{ErrorList, FieldError, FieldPath};
+use jsontree::Value;
 use kubeview::View;
 use kubeview::resource_v1::{
     AllocatedDeviceStatus, AllocationResult, DeviceAllocationConfiguration, NetworkDeviceData, ResourceClaim,
     ResourceClaimConsumerReference as Consumer, ResourceClaimStatus,
 };
-use serde_json::Value;
 
 use super::{
     MAX_CONFIGURATIONS, binding_conditions, bounded, bounded_set, opaque, pool_name, raw_object, reference,

@@ -1,7 +1,7 @@
 //! Selects the validation of CRDs, APIServices, webhook configurations and admission policies.
 
 use apiserver_objects_core::field_error::ErrorList;
-use serde_json::Value;
+use jsontree::Value;
 
 use super::super::{admission_policy, check, crd, extension};
 

@@ -1,13 +1,13 @@
 //! Selects the validation of the kinds that are neither workloads nor API extensions.
 
 use apiserver_objects_core::field_error::ErrorList;
+use jsontree::Value;
 use kubeview::View;
 use kubeview::discovery_v1::EndpointSlice;
 use kubeview::networking_v1::{IPAddressSpec, IngressClassSpec};
 use kubeview::node_v1::RuntimeClass;
 use kubeview::resource_v1::{ResourceClaim, ResourceClaimTemplate};
 use kubeview::storage_v1::{CSIStorageCapacity, VolumeAttachment};
-use serde_json::Value;
 
 use super::super::{
     certificates, check, cluster, config, csi, devices, endpoints, event, flow_control, limit_range,

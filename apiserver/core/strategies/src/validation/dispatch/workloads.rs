@@ -5,10 +5,10 @@
 //! `AllowIndivisibleHugePagesValues`, and keeps objects usable that an earlier release accepted.
 
 use apiserver_objects_core::field_error::{ErrorList, FieldPath};
+use jsontree::Value;
 use kubeview::View;
 use kubeview::apps_v1::{ControllerRevision, DeploymentSpec};
 use kubeview::core_v1::{Pod, PodTemplate};
-use serde_json::Value;
 
 use super::super::{autoscaling, batch, check, disruption, pod, workload};
 use super::{finalizers, immutable, immutable_in_spec, with_current_defaults};
@@ -51,6 +51,13 @@ fn contents(group: &str, plural: &str, object: &Value) -> ErrorList {
 }
 
 pub(in super::super) fn update(group: &str, plural: &str, new: &Value, old: &Value) -> ErrorList {
+    // An unchanged spec has the violations that it had, and may keep them.
+    if plural == "pods" && new["spec"] == old["spec"] {
+        let metadata = |object: &Value| [finalizers(object), pod::metadata(Pod::new(object))].concat();
+        let mut errors = check::ratchet(new, old, metadata);
+        errors.extend(pod::fixed_annotations(Pod::new(new), Pod::new(old)));
+        return errors;
+    }
     let mut errors = check::ratchet(new, old, |object| contents(group, plural, object));
     let changes = match plural {
         "pods" => with_current_defaults(group, plural, old, |old| pod::update(new, old)),

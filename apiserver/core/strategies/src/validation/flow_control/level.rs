@@ -2,12 +2,12 @@
 
 use super::{EXEMPT, mandatory};
 use apiserver_objects_core::field_error::{ErrorList, FieldError, FieldPath};
+use jsontree::Value;
 use kubeview::View;
 use kubeview::flowcontrol_v1::{
     LimitResponse, LimitedPriorityLevelConfiguration as Limited, PriorityLevelConfiguration,
     PriorityLevelConfigurationSpec as Spec, QueuingConfiguration as Queuing,
 };
-use serde_json::Value;
 
 const MAX_QUEUES: i64 = 10_000_000;
 /// The number of bits of a flow's hash that shuffle sharding can use.

@@ -3,12 +3,12 @@
 use super::{EXEMPT, check, mandatory};
 use apiserver_objects_core::field_error::{ErrorList, FieldError, FieldPath};
 use apiserver_objects_core::names;
+use jsontree::Value;
 use kubeview::flowcontrol_v1::{
     FlowSchema, NonResourcePolicyRule, PolicyRulesWithSubjects, ResourcePolicyRule, ServiceAccountSubject,
     Subject, UserSubject,
 };
 use kubeview::{Field, List, View};
-use serde_json::Value;
 
 const VERBS: [&str; 9] = [
     "create",

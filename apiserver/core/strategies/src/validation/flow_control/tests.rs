@@ -1,7 +1,7 @@
 use super::GROUP;
 use crate::validation::validate;
 use apiserver_objects_core::tree;
-use serde_json::{Value, json};
+use jsontree::{Value, json};
 
 const LEVELS: &str = "prioritylevelconfigurations";
 const SCHEMAS: &str = "flowschemas";

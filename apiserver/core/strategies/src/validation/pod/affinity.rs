@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use apiserver_objects_core::field_error::{ErrorList, FieldError, FieldPath};
 use apiserver_objects_core::{names, tree};
+use jsontree::Value;
 use kubeview::core_v1::{
     Affinity, NodeAffinity, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, PodAffinity,
     PodAffinityTerm, PodSpec, Taint, Toleration, TopologySpreadConstraint as Constraint,
 };
 use kubeview::{Field, List, View};
-use serde_json::Value;
 
 use super::super::check;
 use crate::validation::check::{items, supported, tree_of};

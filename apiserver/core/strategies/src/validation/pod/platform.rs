@@ -6,12 +6,12 @@
 use std::sync::LazyLock;
 
 use apiserver_objects_core::field_error::{ErrorList, FieldError, FieldPath};
+use jsontree::Value;
 use kubeview::core_v1::{
     Container, PodSecurityContext, PodSpec, SecurityContext, WindowsSecurityContextOptions,
 };
 use kubeview::{Field, View};
 use regex::Regex;
-use serde_json::Value;
 
 use super::super::check;
 use super::fields::all_containers;

@@ -4,9 +4,9 @@
 use std::sync::LazyLock;
 
 use apiserver_objects_core::field_error::{ErrorList, FieldError, FieldPath};
+use jsontree::Value;
 use kubeview::{View, core_v1 as v1};
 use regex::Regex;
-use serde_json::Value;
 
 use super::super::check;
 use super::volumes::required;

@@ -3,9 +3,9 @@
 use apiserver_objects_core::field_error::{ErrorList, FieldError, FieldPath};
 use apiserver_objects_core::pod::qos_class;
 use apiserver_objects_core::zero_values::same_as;
+use jsontree::Value;
 use kubeview::core_v1::{Container, Pod, PodSpec, ResourceRequirements};
 use kubeview::{List, Map, View};
-use serde_json::Value;
 
 use super::{MIRROR, whole_pod};
 use crate::validation::check::items;

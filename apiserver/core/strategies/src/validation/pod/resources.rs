@@ -6,11 +6,11 @@ use std::collections::BTreeSet;
 use apiserver_objects_core::field_error::{ErrorList, FieldError, FieldPath};
 use apiserver_objects_core::names;
 use apiserver_objects_core::pod::{SpecResources, amounts};
+use jsontree::Value;
 use kuberules::resources::{Side, is_huge_page, is_pod_level};
 use kubeview::core_v1::{PodSpec, ResourceRequirements};
 use kubeview::{Map, Read, View};
 use quantity::Quantity;
-use serde_json::Value;
 
 use super::super::check;
 

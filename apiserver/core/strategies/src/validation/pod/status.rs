@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use apiserver_objects_core::field_error::{ErrorList, FieldError, FieldPath};
+use jsontree::Value;
 use kubeview::core_v1::{
     Container, ContainerRestartRule, ContainerStatus, Pod, PodExtendedResourceClaimStatus, PodSpec,
     PodStatus, ResourceStatus,
 };
 use kubeview::{List, View};
-use serde_json::Value;
 
 use super::super::check;
 use super::update::fixed_annotations;

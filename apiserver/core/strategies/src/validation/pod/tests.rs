@@ -1,7 +1,7 @@
 use apiserver_objects_core::defaults;
 use apiserver_objects_core::field_error::{ErrorList, FieldPath};
 use apiserver_objects_core::tree;
-use serde_json::{Value, json};
+use jsontree::{Value, json};
 
 use super::template;
 use crate::validation::{validate, validate_subresource_update, validate_update};

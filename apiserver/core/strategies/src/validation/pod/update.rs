@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use apiserver_objects_core::field_error::{ErrorList, FieldError, FieldPath};
 use apiserver_objects_core::pod::app_armor::ANNOTATION as APP_ARMOR;
 use apiserver_objects_core::tree;
+use jsontree::Value;
 use kubeview::core_v1::{Affinity, Container, Pod, PodSpec, Toleration};
 use kubeview::{Edit, List, View};
-use serde_json::Value;
 
 use super::super::check;
 use super::{MIRROR, affinity};
@@ -63,7 +63,7 @@ pub(in super::super) fn update(new: &Value, old: &Value) -> ErrorList {
 }
 
 /// Rejects changes to the mirror pod and AppArmor annotations, which admission checks only when the pod is created.
-pub(super) fn fixed_annotations(new: Pod<'_>, old: Pod<'_>) -> ErrorList {
+pub(in super::super) fn fixed_annotations(new: Pod<'_>, old: Pod<'_>) -> ErrorList {
     let (new, old) = (new.metadata().annotations(), old.metadata().annotations());
     let changed = old.iter().filter(|&(key, value)| new.get(key) != Some(value));
     let changed = changed.map(|(key, _)| (key, "remove or update"));

@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 
 use apiserver_objects_core::field_error::{ErrorList, FieldError, FieldPath};
 use apiserver_objects_core::names;
+use jsontree::Value;
 use kubeview::core_v1::{
     self as v1, ClusterTrustBundleProjection as Bundle, DownwardAPIVolumeFile, KeyToPath, PodSpec,
     ServiceAccountTokenProjection as Token, Volume, VolumeProjection,
 };
 use kubeview::{Field, List, View};
 use quantity::Quantity;
-use serde_json::Value;
 
 use super::super::{check, storage};
 use super::containers::PULL_POLICIES;

@@ -1,6 +1,6 @@
 use apiserver_objects_core::defaults;
 use apiserver_objects_core::field_error::ErrorList;
-use serde_json::{Value, json};
+use jsontree::{Value, json};
 
 use super::{service, update};
 

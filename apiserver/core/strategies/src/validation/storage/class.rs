@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use apiserver_objects_core::field_error::{ErrorList, FieldError, FieldPath};
+use jsontree::Value;
 use kubeview::core_v1::TopologySelectorTerm;
 use kubeview::storage_v1::StorageClass;
 use kubeview::{List, Map, View};
-use serde_json::Value;
 
 use super::check;
 

@@ -2,12 +2,12 @@
 
 use apiserver_objects_core::field_error::{ErrorList, FieldError, FieldPath};
 use apiserver_objects_core::zero_values;
+use jsontree::Value;
 use kubeview::core_v1::{
     CSIPersistentVolumeSource as Csi, NodeSelectorRequirement, PersistentVolume,
     PersistentVolumeSpec as VolumeSpec, SecretReference, VolumeNodeAffinity,
 };
 use kubeview::{Edit, Field, Map, View};
-use serde_json::Value;
 
 use super::{VOLUME_MODES, access_modes, check, driver_name, positive};
 use crate::validation::pod;

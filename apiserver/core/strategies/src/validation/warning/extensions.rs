@@ -1,7 +1,7 @@
 //! Warnings about CRDs, APIServices, webhook configurations and admission policies.
 
 use apiserver_objects_core::field_error::quote;
-use serde_json::Value;
+use jsontree::Value;
 
 use super::super::crd::unknown_formats;
 

@@ -5,6 +5,7 @@ mod network;
 use apiserver_objects_core::field_error::FieldPath;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use jsontree::Value;
 use kubeview::core_v1::{
     PersistentVolume, PersistentVolumeClaim, PersistentVolumeSpec, ResourceQuota, Secret,
 };
@@ -13,7 +14,6 @@ use kubeview::resource_v1::ResourceSlice;
 use kubeview::storage_v1::{CSIDriver, CSIDriverSpec, CSIStorageCapacity, StorageClass};
 use kubeview::{Object, View};
 use quantity::Quantity;
-use serde_json::Value;
 use x509_parser::pem::Pem;
 
 use super::{deprecated_label, deprecated_labels_in_term, fractional_storage};

@@ -1,5 +1,5 @@
 use super::for_object;
-use serde_json::{Value, json};
+use jsontree::{Value, json};
 
 /// The warnings about a new pod with this specification.
 fn pod(spec: Value) -> Vec<String> {

@@ -4,11 +4,11 @@ use apiserver_objects_core::field_error::FieldPath;
 use apiserver_objects_core::pod::template_path;
 use apiserver_objects_core::zero_values::same_as;
 use apiserver_objects_core::{names, tree};
+use jsontree::Value;
 use kubeview::apps_v1::{StatefulSet, StatefulSetSpec};
 use kubeview::batch_v1::JobSpec;
 use kubeview::core_v1::PodTemplateSpec;
 use kubeview::{Object, Read, View};
-use serde_json::Value;
 
 use super::{fractional_storage, pod};
 use crate::validation::check::items;

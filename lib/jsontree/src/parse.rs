@@ -1,0 +1,152 @@
+//! Reads JSON that users wrote, or that the store holds.
+//!
+//! `serde_json`'s own tree is unfit for this in two ways:
+//! - Its parser rejects more than 127 levels of nesting, but earlier Trireme releases stored deeper objects.
+//! - It parses the string under [`RESERVED_KEY`] as another document, with a fresh depth limit. So a value can change
+//!   after validation, or overflow the stack.
+
+use crate::{Error, Map, Value, document};
+use serde::de::{self, Deserialize, DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
+use serde_json::value::RawValue;
+
+/// No stored object may have this key, because typed clients would misread it.
+pub const RESERVED_KEY: &str = "$serde_json::private::RawValue";
+/// The depth limit. It is enough for the deepest request body together with its `managedFields`.
+pub(crate) const MAX_DEPTH: usize = 160;
+/// Values at this depth are parsed by a new `serde_json` parser, so that no parser reaches its recursion limit.
+const HANDOVER_DEPTH: usize = 100;
+
+/// Parses a whole text.
+///
+/// # Errors
+/// For text that isn't JSON or has more than 160 levels. The error never quotes the input.
+pub fn parse(text: &[u8]) -> Result<Value, Error> {
+    Tree {
+        depth: 0,
+        hands_over: true,
+    }
+    .parse(text)
+}
+
+/// Like [`parse`], but parses each object only when it is read. Until then, it is a part of a copy of `text`. A text
+/// with white space between its tokens is parsed at once.
+///
+/// # Errors
+/// The same as [`parse`]: the whole text is checked now.
+pub fn parse_lazily(text: &[u8]) -> Result<Value, Error> {
+    let root = str::from_utf8(text).ok().and_then(document::root);
+    root.map_or_else(|| parse(text), Ok)
+}
+
+impl<'de> Deserialize<'de> for Value {
+    fn deserialize<D: Deserializer<'de>>(parser: D) -> Result<Self, D::Error> {
+        parser.deserialize_any(Tree {
+            depth: 0,
+            hands_over: false,
+        })
+    }
+}
+
+impl<'de> Deserialize<'de> for Map {
+    fn deserialize<D: Deserializer<'de>>(parser: D) -> Result<Self, D::Error> {
+        match Value::deserialize(parser)? {
+            Value::Object(map) => Ok(map),
+            Value::Null => Ok(Self::new()),
+            _ => Err(de::Error::custom("invalid type: expected a map")),
+        }
+    }
+}
+
+#[derive(Clone, Copy)]
+struct Tree {
+    depth: usize,
+    /// Whether the input is JSON text, whose deep parts can go to another parser.
+    hands_over: bool,
+}
+
+impl Tree {
+    fn parse(self, text: &[u8]) -> Result<Value, Error> {
+        let mut parser = serde_json::Deserializer::from_slice(text);
+        let value = parser.deserialize_any(self)?;
+        parser.end()?;
+        Ok(value)
+    }
+
+    fn child<E: de::Error>(self) -> Result<Self, E> {
+        if self.depth == MAX_DEPTH {
+            return Err(E::custom("exceeded max depth"));
+        }
+        Ok(Self {
+            depth: self.depth + 1,
+            ..self
+        })
+    }
+}
+
+impl<'de> DeserializeSeed<'de> for Tree {
+    type Value = Value;
+
+    fn deserialize<D: Deserializer<'de>>(self, parser: D) -> Result<Value, D::Error> {
+        if self.hands_over && self.depth == HANDOVER_DEPTH {
+            let rest = <&RawValue>::deserialize(parser)?;
+            return self.parse(rest.get().as_bytes()).map_err(de::Error::custom);
+        }
+        parser.deserialize_any(self)
+    }
+}
+
+impl<'de> Visitor<'de> for Tree {
+    type Value = Value;
+
+    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("a JSON value")
+    }
+
+    fn visit_unit<E>(self) -> Result<Value, E> {
+        Ok(Value::Null)
+    }
+
+    fn visit_none<E>(self) -> Result<Value, E> {
+        Ok(Value::Null)
+    }
+
+    fn visit_some<D: Deserializer<'de>>(self, parser: D) -> Result<Value, D::Error> {
+        parser.deserialize_any(self)
+    }
+
+    fn visit_bool<E>(self, value: bool) -> Result<Value, E> {
+        Ok(value.into())
+    }
+
+    fn visit_i64<E>(self, value: i64) -> Result<Value, E> {
+        Ok(value.into())
+    }
+
+    fn visit_u64<E>(self, value: u64) -> Result<Value, E> {
+        Ok(value.into())
+    }
+
+    fn visit_f64<E>(self, value: f64) -> Result<Value, E> {
+        Ok(value.into())
+    }
+
+    fn visit_str<E>(self, value: &str) -> Result<Value, E> {
+        Ok(value.into())
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Value, A::Error> {
+        let (child, mut list) = (self.child()?, Vec::new());
+        while let Some(item) = items.next_element_seed(child)? {
+            list.push(item);
+        }
+        Ok(Value::Array(list))
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Value, A::Error> {
+        let (child, mut map) = (self.child()?, Map::new());
+        while let Some(key) = entries.next_key()? {
+            map.insert(key, entries.next_value_seed(child)?);
+        }
+        Ok(Value::Object(map))
+    }
+}

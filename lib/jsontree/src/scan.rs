@@ -1,0 +1,176 @@
+//! Checks a compact JSON text in one pass, and notes where its objects are.
+//!
+//! Whatever is accepted here, [`crate::parse`] accepts too. The reverse holds for texts without white space.
+
+use crate::Number;
+use crate::parse::MAX_DEPTH;
+
+/// An object with at least one member.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Span {
+    pub start: u32,
+    pub end: u32,
+    /// The index of the first span after this object.
+    pub next: u32,
+    // See `Size` for these three.
+    pub objects: u32,
+    pub values: u32,
+    pub depth: u32,
+}
+
+/// Returns the spans in the order in which their objects begin, or `None` unless `text` is compact JSON.
+pub(crate) fn spans(text: &str) -> Option<Vec<Span>> {
+    // No count exceeds the length, so all fit too.
+    u32::try_from(text.len()).ok()?;
+    let mut scanner = Scanner {
+        text,
+        spans: Vec::with_capacity((text.len() / 48).min(1024)),
+        objects: 0,
+        values: 0,
+    };
+    let (end, _) = scanner.value(0, 0)?;
+    (end == text.len()).then_some(scanner.spans)
+}
+
+struct Scanner<'a> {
+    text: &'a str,
+    spans: Vec<Span>,
+    objects: u32,
+    values: u32,
+}
+
+impl Scanner<'_> {
+    /// Checks the value at `at`, which lies within `level` others. Returns its end and its depth.
+    #[inline(always)]
+    fn value(&mut self, at: usize, level: usize) -> Option<(usize, u32)> {
+        match *self.text.as_bytes().get(at)? {
+            b'"' => Some((self.string(at)?, 0)),
+            b'{' | b'[' if level == MAX_DEPTH => None,
+            b'{' if self.is(at + 1, b'}') => {
+                self.objects += 1;
+                Some((at + 2, 1))
+            }
+            b'{' => self.object(at, level),
+            b'[' => self.list(at, level),
+            _ => Some((scalar(self.text, at)?.1, 0)),
+        }
+    }
+
+    #[inline]
+    fn is(&self, at: usize, byte: u8) -> bool {
+        self.text.as_bytes().get(at) == Some(&byte)
+    }
+
+    fn object(&mut self, start: usize, level: usize) -> Option<(usize, u32)> {
+        let (index, objects, values) = (self.spans.len(), self.objects, self.values);
+        self.spans.push(Span::default());
+        self.objects += 1;
+        let (mut at, mut below) = (start, 0);
+        loop {
+            if !self.is(at + 1, b'"') {
+                return None;
+            }
+            let colon = self.string(at + 1).filter(|end| self.is(*end, b':'))?;
+            let (end, depth) = self.value(colon + 1, level + 1)?;
+            (at, below) = (end, below.max(depth));
+            self.values += 1;
+            if !self.is(at, b',') {
+                break;
+            }
+        }
+        self.spans[index] = Span {
+            start: start as u32,
+            end: (at + 1) as u32,
+            next: self.spans.len() as u32,
+            objects: self.objects - objects,
+            values: self.values - values,
+            depth: below + 1,
+        };
+        self.is(at, b'}').then_some((at + 1, below + 1))
+    }
+
+    fn list(&mut self, mut at: usize, level: usize) -> Option<(usize, u32)> {
+        if self.is(at + 1, b']') {
+            return Some((at + 2, 1));
+        }
+        let mut below = 0;
+        loop {
+            let (end, depth) = self.value(at + 1, level + 1)?;
+            (at, below) = (end, below.max(depth));
+            self.values += 1;
+            if !self.is(at, b',') {
+                return self.is(at, b']').then_some((at + 1, below + 1));
+            }
+        }
+    }
+
+    /// Checks the string at `start`, and returns its end.
+    #[inline(always)]
+    fn string(&self, start: usize) -> Option<usize> {
+        let end = first_special(self.text.as_bytes(), start + 1);
+        if self.is(end, b'"') {
+            return Some(end + 1);
+        }
+        let (end, is_simple) = escaped_string(self.text.as_bytes(), end)?;
+        (is_simple || serde_json::from_str::<String>(&self.text[start..end]).is_ok()).then_some(end)
+    }
+}
+
+/// Returns the end of the string that goes on at `at`, and whether its escapes need no further check.
+pub(crate) fn escaped_string(bytes: &[u8], mut at: usize) -> Option<(usize, bool)> {
+    let mut is_simple = true;
+    loop {
+        match *bytes.get(at)? {
+            b'"' => return Some((at + 1, is_simple)),
+            b'\\' => is_simple &= matches!(*bytes.get(at + 1)?, b'"' | b'\\' | b'n' | b't'),
+            _ => return None,
+        }
+        at = first_special(bytes, at + 2);
+    }
+}
+
+/// Reads the number, boolean or `null` at `start`. Returns it and its end.
+pub(crate) fn scalar(text: &str, start: usize) -> Option<(crate::Value, usize)> {
+    let rest = text.as_bytes().get(start..)?.iter();
+    let end = start
+        + rest
+            .take_while(|byte| !matches!(byte, b',' | b'}' | b']'))
+            .count();
+    let value = match text.get(start..end)? {
+        "null" => crate::Value::Null,
+        "true" => true.into(),
+        "false" => false.into(),
+        "0" => 0.into(),
+        number => match number.parse::<u64>() {
+            Ok(whole) if !number.starts_with(['0', '+']) => whole.into(),
+            _ => number.parse::<Number>().ok()?.into(),
+        },
+    };
+    Some((value, end))
+}
+
+/// Returns the position of the first quote, backslash or control character from `at` on, or at least the length if
+/// there is none. It tests eight bytes at a time.
+#[inline(always)]
+pub(crate) fn first_special(bytes: &[u8], mut at: usize) -> usize {
+    const ONES: u64 = u64::MAX / 255;
+    while let Some(word) = bytes.get(at..).and_then(<[u8]>::first_chunk::<8>) {
+        let word = u64::from_le_bytes(*word);
+        // Flipping bit 1 turns the quote into a space, and keeps the control characters below it.
+        let low = (word ^ (ONES * 2)).wrapping_sub(ONES * 0x21);
+        let backslash = (word ^ (ONES * 0x5c)).wrapping_sub(ONES);
+        // A borrow can set further bits, but only above that of the first match.
+        let found = (low | backslash) & !word & (ONES << 7);
+        if found != 0 {
+            return at.wrapping_add(found.trailing_zeros() as usize / 8);
+        }
+        at = at.wrapping_add(8);
+    }
+    while bytes
+        .get(at)
+        .is_some_and(|byte| !matches!(byte, b'"' | b'\\' | ..b' '))
+    {
+        at += 1;
+    }
+    at
+}

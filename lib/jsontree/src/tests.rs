@@ -1,0 +1,190 @@
+//! `serde_json`'s tree gives the expected values.
+
+use crate::parse::MAX_DEPTH;
+use crate::{RESERVED_KEY, Value, document, json, parse, parse_lazily, scan};
+use proptest::prelude::*;
+use serde_json::Value as Plain;
+
+const TEXT: &str =
+    r#"{"a":[{"b":{"d":"\u00e9\"é","c":1},"e":-1.5e3},{"b":null},[],0],"a longer name":true,"f":{},"g":10}"#;
+
+fn written(value: &Value) -> String {
+    let mut text = String::new();
+    value.write(&mut text);
+    text
+}
+
+fn name() -> impl Strategy<Value = String> {
+    prop_oneof![4 => "[a-h]{0,2}", 1 => "[a\"\\\\\n\u{1}é !#]{0,12}"]
+}
+
+fn plain() -> impl Strategy<Value = Plain> {
+    let scalar = prop_oneof![
+        Just(Plain::Null),
+        any::<bool>().prop_map(Plain::from),
+        any::<i64>().prop_map(Plain::from),
+        any::<u64>().prop_map(Plain::from),
+        (-40..40).prop_map(|number| Plain::from(f64::from(number) / 4.0)),
+        name().prop_map(Plain::from),
+    ];
+    scalar.prop_recursive(4, 200, 8, |inner| {
+        let members =
+            |count| prop::collection::vec((name(), inner.clone()), count).prop_map(Plain::from_iter);
+        prop_oneof![
+            4 => prop::collection::vec(inner.clone(), 0..4).prop_map(Plain::from),
+            8 => members(0..5),
+            1 => members(60..90),
+        ]
+    })
+}
+
+/// Follows `steps`, each of which picks a member or an item by its position, and returns the pointer of where they end.
+fn pointer(mut value: &Plain, steps: &[usize]) -> String {
+    let mut pointer = String::new();
+    for step in steps {
+        let (name, below) = match value {
+            Plain::Object(map) if !map.is_empty() => {
+                let (name, below) = map.iter().nth(step % map.len()).unwrap();
+                (name.clone(), below)
+            }
+            Plain::Array(items) if !items.is_empty() => {
+                ((step % items.len()).to_string(), &items[step % items.len()])
+            }
+            _ => break,
+        };
+        (pointer, value) = (format!("{pointer}/{name}"), below);
+    }
+    pointer
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 200, failure_persistence: None, ..ProptestConfig::default() })]
+
+    #[test]
+    fn edits_give_what_they_give_in_a_plain_tree_and_leave_other_copies_alone(
+        mut expected in plain(),
+        edits in prop::collection::vec((prop::collection::vec(any::<usize>(), 0..4), name(), any::<Option<i64>>()), 0..8),
+    ) {
+        let text = expected.to_string();
+        let mut value = document::root(&text).unwrap();
+        let mut copies = Vec::new();
+        for (steps, name, change) in edits {
+            // Without a copy, the edit changes the tree in place.
+            if steps.len() % 2 == 1 {
+                copies.push((value.clone(), expected.to_string()));
+            }
+            let at = pointer(&expected, &steps);
+            match (value.pointer_mut(&at).unwrap(), expected.pointer_mut(&at).unwrap(), change) {
+                (Value::Object(own), Plain::Object(plain), Some(number)) => {
+                    let replaced = own.insert(name.clone(), number.into());
+                    prop_assert_eq!(replaced.map(Plain::from), plain.insert(name, number.into()));
+                }
+                (Value::Object(own), Plain::Object(plain), None) => {
+                    prop_assert_eq!(own.remove(&name).map(Plain::from), plain.remove(&name));
+                }
+                (own, plain, _) => (*own, *plain) = (name.clone().into(), name.into()),
+            }
+        }
+        copies.push((value, expected.to_string()));
+        for (value, text) in copies {
+            let built = parse(text.as_bytes()).unwrap();
+            prop_assert_eq!(value.size(), built.size());
+            prop_assert_eq!(value.size().bytes, text.len());
+            prop_assert_eq!(&written(&value), &text);
+            prop_assert_eq!(&value.to_string(), &text);
+            prop_assert_eq!(&serde_json::to_string(&value).unwrap(), &text);
+            prop_assert_eq!(value, built);
+        }
+    }
+}
+
+#[test]
+fn the_scanner_and_the_parser_agree_on_every_change_of_one_byte() {
+    for at in 0..TEXT.len() {
+        assert!(parse_lazily(&TEXT.as_bytes()[..at]).is_err());
+        for byte in 0..=u8::MAX {
+            let mut text = TEXT.as_bytes().to_vec();
+            text[at] = byte;
+            let (shown, parsed) = (String::from_utf8_lossy(&text), parse(&text).ok());
+            assert_eq!(parse_lazily(&text).ok(), parsed, "{shown}");
+            if parsed.is_some() && !byte.is_ascii_whitespace() {
+                assert!(document::root(&shown).is_some(), "{shown}");
+            }
+        }
+    }
+    for text in [
+        r#"["\ud800"]"#,
+        "[1e999]",
+        "[1,]",
+        r#"{"a":1,}"#,
+        "[01]",
+        "[+1]",
+        "{}{}",
+        r#"["\é"]"#,
+    ] {
+        assert!(parse_lazily(text.as_bytes()).is_err(), "{text}");
+    }
+}
+
+#[test]
+fn exactly_quotes_backslashes_and_control_characters_are_special() {
+    for (filler, at, byte) in (0..=u8::MAX).flat_map(|byte| {
+        let places = (0..11).flat_map(|at| [b' ', b'!', b'#', b']', 0xff].map(|filler| (filler, at)));
+        places.map(move |(filler, at)| (filler, at, byte))
+    }) {
+        let mut bytes = [filler; 11];
+        bytes[at] = byte;
+        let is_special = byte < 0x20 || byte == b'"' || byte == b'\\';
+        assert_eq!(scan::first_special(&bytes, 0), if is_special { at } else { 11 });
+    }
+}
+
+#[test]
+fn an_edit_copies_only_its_path() {
+    let old = parse_lazily(TEXT.as_bytes()).unwrap();
+    let mut new = old.clone();
+    assert!(new.get_mut("missing").is_none() && new.as_object_mut().unwrap().remove("missing").is_none());
+    assert!(new.shares(&old));
+    new["a"][0]["e"] = 2.into();
+    assert!(new["a"][0]["b"].shares(&old["a"][0]["b"]) && new["a"][1].shares(&old["a"][1]));
+    assert!(!new.shares(&old) && !new["a"][0].shares(&old["a"][0]));
+    assert_eq!(written(&old), TEXT);
+    assert_eq!(written(&new), TEXT.replace("-1.5e3", "2"));
+    assert_eq!(new["a"][0]["b"].to_string(), r#"{"c":1,"d":"é\"é"}"#);
+    let root = old.as_object().unwrap();
+    assert_eq!(&TEXT[root.span_of("f").unwrap()], r#""f":{}"#);
+    assert_eq!(
+        &TEXT[old["a"][1].as_object().unwrap().span().unwrap()],
+        r#"{"b":null}"#
+    );
+}
+
+#[test]
+fn the_last_of_repeated_members_counts() {
+    let value = parse_lazily(br#"{"a":1,"a":{"c":2},"b":{"d":3}}"#).unwrap();
+    assert_eq!(value, json!({"a": {"c": 2}, "b": {"d": 3}}));
+}
+
+#[test]
+fn documents_are_read_up_to_the_depth_limit() {
+    for (open, close) in [("[", "]"), (r#"{"a":"#, "}")] {
+        let nested = |depth| format!("{}1{}", open.repeat(depth), close.repeat(depth));
+        for read in [parse, parse_lazily] {
+            for depth in 0..=MAX_DEPTH {
+                let value = read(nested(depth).as_bytes()).unwrap();
+                assert_eq!((value.size().depth, value.to_string()), (depth, nested(depth)));
+            }
+            for depth in [MAX_DEPTH + 1, 100_000] {
+                assert!(read(nested(depth).as_bytes()).is_err());
+            }
+        }
+    }
+}
+
+#[test]
+fn no_key_has_a_special_meaning() {
+    let value = json!([{RESERVED_KEY: "[1]"}, null, true, -1, u64::MAX, f64::MAX, "\n"]);
+    for read in [parse, parse_lazily] {
+        assert_eq!(read(value.to_string().as_bytes()).unwrap(), value);
+    }
+}

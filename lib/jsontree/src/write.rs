@@ -1,0 +1,184 @@
+//! Serializes and measures values.
+
+use crate::scan::first_special;
+use crate::{Map, Value};
+use serde::{Serialize, Serializer};
+use std::fmt::{self, Write as _};
+
+/// The size of a value.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Size {
+    /// The length of what [`Value::write`] writes.
+    pub bytes: usize,
+    /// The number of objects, the value itself included.
+    pub objects: usize,
+    /// The number of members and items, at all levels.
+    pub values: usize,
+    /// The levels of objects and lists. A scalar has none.
+    pub depth: usize,
+}
+
+/// How the objects of a parsed text are written.
+#[derive(Clone, Copy, PartialEq)]
+enum Texts {
+    Copied,
+    Rewritten,
+}
+
+impl Value {
+    /// Appends compact JSON. Objects that haven't been edited are copied from their text, so equal values may differ in
+    /// the order of their members and in their escapes. With `to_string` and `Serialize`, they don't.
+    pub fn write(&self, out: &mut String) {
+        write(self, Texts::Copied, out);
+    }
+
+    /// This visits only the objects that have been edited or built.
+    pub fn size(&self) -> Size {
+        let mut size = Size::default();
+        size.depth = size.add(self);
+        size
+    }
+}
+
+impl Size {
+    /// Adds all but the depth, which it returns.
+    fn add(&mut self, value: &Value) -> usize {
+        let (count, below) = match value {
+            Value::Object(map) => {
+                if let Some(size) = map.source().map(|source| source.size()) {
+                    self.bytes += size.bytes;
+                    self.objects += size.objects;
+                    self.values += size.values;
+                    return size.depth;
+                }
+                self.objects += 1;
+                let below = map.iter().fold(0, |below, (name, value)| {
+                    self.bytes += quoted_length(name) + ":".len();
+                    below.max(self.add(value))
+                });
+                (map.len(), below)
+            }
+            Value::Array(items) => {
+                let below = items.iter().fold(0, |below, item| below.max(self.add(item)));
+                (items.len(), below)
+            }
+            scalar => {
+                self.bytes += scalar_length(scalar);
+                return 0;
+            }
+        };
+        self.values += count;
+        // Two brackets, and the commas between the values.
+        self.bytes += 1 + count.max(1);
+        below + 1
+    }
+}
+
+fn scalar_length(scalar: &Value) -> usize {
+    match (scalar, scalar.as_u64()) {
+        (Value::String(text), _) => quoted_length(text),
+        (Value::Null | Value::Bool(true), _) => 4,
+        (Value::Bool(false), _) => 5,
+        (_, Some(whole)) => whole.checked_ilog10().unwrap_or(0) as usize + 1,
+        _ => scalar.to_string().len(),
+    }
+}
+
+fn quoted_length(text: &str) -> usize {
+    escaped(text).map_or(text.len() + 2, |quoted| quoted.len())
+}
+
+/// Returns the quoted text if it needs escapes.
+#[inline]
+fn escaped(text: &str) -> Option<String> {
+    let is_plain = first_special(text.as_bytes(), 0) == text.len();
+    (!is_plain).then(|| serde_json::to_string(text).expect("a string can be serialized"))
+}
+
+fn write_string(text: &str, out: &mut String) {
+    match escaped(text) {
+        Some(quoted) => out.push_str(&quoted),
+        None => {
+            out.push('"');
+            out.push_str(text);
+            out.push('"');
+        }
+    }
+}
+
+fn write(value: &Value, texts: Texts, out: &mut String) {
+    match value {
+        Value::Null => out.push_str("null"),
+        Value::Bool(flag) => out.push_str(if *flag { "true" } else { "false" }),
+        Value::Number(number) => write!(out, "{number}").expect("a string accepts any text"),
+        Value::String(text) => write_string(text, out),
+        Value::Array(items) => {
+            out.push('[');
+            for (index, item) in items.iter().enumerate() {
+                if index > 0 {
+                    out.push(',');
+                }
+                write(item, texts, out);
+            }
+            out.push(']');
+        }
+        Value::Object(map) => {
+            if let Some(text) = map.text().filter(|_| texts == Texts::Copied) {
+                return out.push_str(text);
+            }
+            out.push('{');
+            for (index, (name, value)) in map.iter().enumerate() {
+                if index > 0 {
+                    out.push(',');
+                }
+                write_string(name, out);
+                out.push(':');
+                write(value, texts, out);
+            }
+            out.push('}');
+        }
+    }
+}
+
+/// Compact JSON with sorted members. `{:#}` indents it.
+impl fmt::Display for Value {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if f.alternate() {
+            return f.write_str(&serde_json::to_string_pretty(self).map_err(|_| fmt::Error)?);
+        }
+        let mut text = String::with_capacity(64);
+        write(self, Texts::Rewritten, &mut text);
+        f.write_str(&text)
+    }
+}
+
+impl fmt::Debug for Value {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
+impl fmt::Debug for Map {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        Value::Object(self.clone()).fmt(f)
+    }
+}
+
+impl Serialize for Value {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self {
+            Self::Null => serializer.serialize_unit(),
+            Self::Bool(flag) => serializer.serialize_bool(*flag),
+            Self::Number(number) => number.serialize(serializer),
+            Self::String(text) => serializer.serialize_str(text),
+            Self::Array(items) => items.serialize(serializer),
+            Self::Object(map) => map.serialize(serializer),
+        }
+    }
+}
+
+impl Serialize for Map {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_map(self)
+    }
+}
