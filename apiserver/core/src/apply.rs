@@ -38,7 +38,7 @@ use quantity::Quantity;
 pub use apiserver_objects_core::field_validation::Blanks;
 use managed_fields::{ManagedFields, ManagerKey};
 pub use reset::reset_fields;
-pub use tracking::{track_request, track_update};
+pub use tracking::{check_admitted, track_request, track_update};
 pub use typed::SchemaMismatch;
 use updater::{Conflicting, Outcome};
 

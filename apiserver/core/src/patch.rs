@@ -15,7 +15,7 @@ use std::fmt::{Display, Write as _};
 use apiserver_objects_core::custom::check_subschemas;
 use apiserver_objects_core::field_error::{FieldError, FieldPath};
 use apiserver_objects_core::field_validation::{
-    Blanks, Decoded, Target, normalize_change, parse_json, report_problems,
+    Blanks, Decoded, Target, in_normal_form, normalize_change, parse_json, report_problems,
 };
 use apiserver_objects_core::resource::Resource;
 use apiserver_objects_core::status::{ApiError, Reason};
@@ -67,7 +67,7 @@ fn unsupported(accepted: &[PatchType]) -> ApiError {
     ApiError::unsupported_media_type(&media_types)
 }
 
-/// Applies a patch to `current`, which is in normal form, and returns the normalized result.
+/// Applies a patch to `current` and returns the normalized result.
 ///
 /// # Errors
 /// 400 for a patch that does not parse or is malformed, 413 for too many operations, 415 for a strategic patch
@@ -80,7 +80,8 @@ pub fn patch(
 ) -> Result<Decoded, ApiError> {
     let (mut patched, mut problems) = merged(kind, patch, current, target)?;
     if let Some(schema) = target.schema {
-        unknown_fields(&patched, current, schema, &mut String::new(), &mut problems);
+        let known = in_normal_form(current, schema);
+        unknown_fields(&patched, known, schema, &mut String::new(), &mut problems);
     }
     let blanks = Blanks::of(&patched, current, target.schema);
     // The error shows the object before it was normalized. Patching again costs less than a copy for every request.

@@ -195,9 +195,7 @@ impl<'a, K: AsRef<str> + Into<String>> Entry<'a, K> {
 
 impl PartialEq for Map {
     fn eq(&self, other: &Self) -> bool {
-        self.shares(other)
-            || self.text().is_some_and(|text| other.text() == Some(text))
-            || (self.len() == other.len() && self.iter().eq(other))
+        self.shares(other) || (self.len() == other.len() && self.iter().eq(other))
     }
 }
 

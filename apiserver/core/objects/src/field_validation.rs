@@ -27,7 +27,7 @@ use crate::tree;
 
 pub use blanks::Blanks;
 pub use blanks::{is_built_in, is_declared_atomic};
-pub use check::{TypeError, normalize, normalize_change};
+pub use check::{TypeError, in_normal_form, normalize, normalize_change};
 pub use parse::with_valid_unicode;
 pub use parse::{Parsed, SyntaxError, parse_json, parse_yaml};
 

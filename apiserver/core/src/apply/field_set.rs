@@ -4,7 +4,7 @@
 //! its keys, `v:…` is a set item identified by its value, and `i:…` is a list item identified by its index. An element
 //! is a member if its object is empty or has the key `.`.
 //!
-//! An operation visits only the paths of its argument. So the rest of a stored set is neither parsed nor serialized.
+//! An operation visits only the paths that both sets have. So the rest of a stored set is neither parsed nor serialized.
 //!
 //! Follows `structured-merge-diff/v6/fieldpath/{set,serialize}.go`.
 
@@ -174,6 +174,24 @@ impl FieldSet {
         }
     }
 
+    /// Returns the set with fewer elements at its top. Finding the common elements from that one keeps a write linear if
+    /// it has many fields and many managers.
+    fn smaller(&self, other: &Self) -> Self {
+        std::cmp::min_by_key(self, other, |set| set.0.len()).clone()
+    }
+
+    /// Calls `change` with what this set and `other` have of each element that is in both.
+    fn change_common(&mut self, other: &Self, change: impl Fn(&str, &mut Child, Child)) {
+        let smaller = self.smaller(other);
+        for key in smaller
+            .0
+            .keys()
+            .filter(|key| *key != ITSELF && other.0.contains_key(key))
+        {
+            self.change(key, |own| change(key, own, other.child(key)));
+        }
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty() || self.0.keys().all(|key| key == ITSELF)
     }
@@ -223,8 +241,8 @@ impl FieldSet {
 
     pub(super) fn intersection(&self, other: &Self) -> Self {
         let mut common = Self::default();
-        for (key, theirs) in other.children().filter(|(key, _)| self.0.contains_key(key)) {
-            let own = self.child(key);
+        for (key, _) in self.smaller(other).children() {
+            let (own, theirs) = (self.child(key), other.child(key));
             let below = own.below.intersection(&theirs.below);
             common.attach(
                 || PathElement(key.to_owned()),
@@ -237,12 +255,10 @@ impl FieldSet {
 
     /// Removes the paths in `other`. Their descendants are kept.
     pub(super) fn subtract(&mut self, other: &Self) {
-        for (key, theirs) in other.children() {
-            self.change(key, |own| {
-                own.is_member &= !theirs.is_member;
-                own.below.subtract(&theirs.below);
-            });
-        }
+        self.change_common(other, |_, own, theirs| {
+            own.is_member &= !theirs.is_member;
+            own.below.subtract(&theirs.below);
+        });
     }
 
     /// Returns the set without the paths in `other`. Their descendants are kept.
@@ -253,12 +269,10 @@ impl FieldSet {
 
     /// Returns the set without the paths in `other` and without their descendants.
     pub(super) fn recursive_difference(mut self, other: &Self) -> Self {
-        for (key, theirs) in other.children() {
-            self.change(key, |own| match theirs.is_member {
-                true => *own = Child::default(),
-                false => own.below = std::mem::take(&mut own.below).recursive_difference(&theirs.below),
-            });
-        }
+        self.change_common(other, |_, own, theirs| match theirs.is_member {
+            true => *own = Child::default(),
+            false => own.below = std::mem::take(&mut own.below).recursive_difference(&theirs.below),
+        });
         self
     }
 
@@ -284,15 +298,15 @@ impl FieldSet {
     /// Replaces the paths below each atomic field with that field (`ReconcileFieldSetWithSchema`). It looks only at the
     /// fields on the paths of `along`.
     pub(super) fn collapse_atomics(&mut self, node: Node<'_>, along: &Self) {
-        for (key, along) in along.children() {
+        self.change_common(along, |key, own, along| {
             let node = key
                 .strip_prefix("f:")
                 .map_or_else(|| node.item(), |name| node.field(name));
-            self.change(key, |own| match node.is_atomic() {
+            match node.is_atomic() {
                 true => (own.is_member, own.below) = (true, Self::default()),
                 false => own.below.collapse_atomics(node, &along.below),
-            });
-        }
+            }
+        });
     }
 
     /// Returns all paths in the set, in a stable order.

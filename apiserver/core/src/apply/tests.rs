@@ -99,6 +99,20 @@ fn an_update_finds_an_item_whose_stored_key_has_the_escapes_of_go() {
 }
 
 #[test]
+fn admission_leaves_managed_fields_valid_and_canonical() {
+    let tracked = created("one", deployment(json!({"replicas": 1})));
+    let admitted = |set: Value| {
+        let mut object = tracked.clone();
+        object["metadata"]["managedFields"][0]["fieldsV1"] = set;
+        let warning = check_admitted(&mut object, Some(tracked["metadata"]["managedFields"].clone()));
+        (fields(&object, "one"), warning.is_some())
+    };
+    assert_eq!(admitted(json!({"x": {}})), (fields(&tracked, "one"), true));
+    let canonical = json!({r#"k:{"a":1,"b":2}"#: {}});
+    assert_eq!(admitted(json!({r#"k:{"b":2, "a":1}"#: {}})), (canonical, false));
+}
+
+#[test]
 fn an_update_takes_what_it_changes_and_only_then_counts_as_one() {
     let live = created("one", deployment(json!({"replicas": 1, "paused": true})));
     let same = updated("two", &live, |_| {});

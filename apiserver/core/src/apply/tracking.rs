@@ -7,6 +7,7 @@ use apiserver_objects_core::field_validation::is_built_in;
 use apiserver_objects_core::tree;
 use jsontree::{Map, Value};
 use kubeschema::Schema;
+use kubeview::meta_v1::ObjectMeta;
 use kubeview::{Object, View};
 
 use super::compare::{Comparison, compare};
@@ -61,6 +62,27 @@ pub fn track_request(
     updater::update(changes, &mut managed, writer);
     managed.cap_update_managers();
     managed.write(new);
+}
+
+/// Checks `managedFields` if mutating admission has changed them from `tracked`, because later writes trust the stored
+/// ones. Invalid ones are reset, and the result is a warning (`fieldmanager/admission.go`).
+pub fn check_admitted(object: &mut Value, tracked: Option<Value>) -> Option<String> {
+    if Object::new(object).metadata().managed_fields().raw() == tracked.as_ref() {
+        return None;
+    }
+    let error = ManagedFields::read(object)
+        .map(|managed| managed.write(object))
+        .err()?;
+    match tracked {
+        Some(tracked) => Object::edit(object)
+            .metadata()
+            .set(ObjectMeta::MANAGED_FIELDS, tracked),
+        None => drop(take_managed_fields(object)),
+    }
+    Some(format!(
+        ".metadata.managedFields was in an invalid state after admission; this could be caused by an outdated \
+         mutating admission controller; please fix your requests: {error}"
+    ))
 }
 
 /// Returns the managed fields that the request has in place of the stored ones. Only a write to the main resource may

@@ -59,3 +59,25 @@ fn a_stored_part_is_checked_and_normalized_in_its_new_place() {
         );
     }
 }
+
+#[test]
+fn a_custom_resource_loses_the_fields_of_its_stored_version_in_unchanged_parts_too() {
+    let kind = GroupVersionKind::new("example.com", "v2", "Toy");
+    let schema = json!({"type": "object", "properties": {"spec": {"type": "object", "properties": {"new": {"type": "integer"}}}}});
+    let table = kubeschema::custom::table(kind.clone(), Some(&schema));
+    let target = Target {
+        kind: &kind,
+        schema: table.schema_for("example.com", "v2", "Toy"),
+        validation: FieldValidation::Warn,
+    };
+    let old = json!({"metadata": {"name": "t"}, "spec": {"new": 1, "old": 2}});
+    let new = patch(
+        PatchType::Merge,
+        br#"{"metadata":{"labels":{"a":"b"}}}"#,
+        &old,
+        target,
+    )
+    .unwrap();
+    assert_eq!(new.value["spec"], json!({"new": 1}));
+    assert_eq!(new.warnings, [r#"unknown field "spec.old""#]);
+}

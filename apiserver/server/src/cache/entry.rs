@@ -18,8 +18,8 @@ use std::sync::{Arc, OnceLock};
 
 /// The field by which objects and watchers are indexed.
 pub(crate) const NODE_NAME: &str = "spec.nodeName";
-/// The kinds whose trees aren't kept. The server looks up each of their many objects, but only now and then.
-const NUMEROUS: [&str; 2] = ["Pod", "Node"];
+/// The kinds whose trees aren't kept. The server looks up each of their many or large objects, but only now and then.
+const NUMEROUS: [&str; 3] = ["Pod", "Node", "Secret"];
 
 /// What other nodes need to route to a Node.
 const ROUTES: &[&[&str]] = &[
@@ -129,8 +129,11 @@ impl Entry {
         decoding: &Decoding,
     ) -> Result<Self, Defect> {
         let mut value = read_object(stored)?;
-        // Completing may count as an edit although it adds nothing, so it gets a copy.
-        let mut completed = value.clone();
+        let mut completed = match decoding.crd {
+            // Pruning edits every level, so a clone would be parsed whole and then copied whole.
+            Some(_) => read_object(stored)?,
+            None => value.clone(),
+        };
         let is_complete = !decoding.complete(&mut completed);
         let json = |value: &Value| Json::new(value, revision, &mut decoding.pool.lock());
         let json = match is_complete.then(|| json(&value)).flatten() {
@@ -172,7 +175,7 @@ impl Entry {
         self.fields.get(NODE_NAME).filter(|node| !node.is_empty())
     }
 
-    /// Returns the decoded object, and keeps it for later calls unless it is a Pod or a Node.
+    /// Returns the decoded object, and keeps it for later calls unless its kind is [`NUMEROUS`].
     pub(crate) fn shared(&self) -> Arc<Value> {
         let decode = || Arc::new(self.value());
         if self.keeps_tree {

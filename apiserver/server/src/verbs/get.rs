@@ -35,11 +35,12 @@ pub(crate) async fn get(state: &State, resource: &Resource, call: &Call) -> Resu
         None => {
             let stored = state.store.get(&key).await?.0.ok_or_else(missing)?;
             if is_plain(call, resource) && !resource.custom {
-                // The cache has checked every version that it holds.
+                // The cache has checked and completed every version that it holds.
                 let cached = super::existing::cached_entry(state, resource, namespace, name);
-                if cached.is_none_or(|entry| entry.revision != stored.mod_revision) {
-                    read_object(&stored.value).map_err(|defect| defect.at(&stored.key))?;
+                if let Some(entry) = cached.filter(|entry| entry.revision == stored.mod_revision) {
+                    return plain(entry.json());
                 }
+                read_object(&stored.value).map_err(|defect| defect.at(&stored.key))?;
                 return plain(with_resource_version(&stored.value, stored.mod_revision));
             }
             parse(&stored)?

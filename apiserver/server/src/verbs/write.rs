@@ -15,9 +15,12 @@ use crate::services::{self, Reserved};
 use crate::state::State;
 use crate::store::Put;
 use crate::writer::Writer;
-use apiserver_core::{ApiError, Resource, deletion, limits, metadata, owner_references, resource_lists};
+use apiserver_core::{
+    ApiError, Resource, apply, deletion, limits, metadata, owner_references, resource_lists,
+};
 use http::StatusCode;
 use jsontree::Value;
+use kubeview::{Object, View};
 use std::time::Duration;
 
 /// The number of attempts without a delay. Later attempts wait for a random time, so that writers stop colliding.
@@ -275,7 +278,9 @@ pub(super) async fn mutate(
     } else {
         Operation::Create
     };
+    let tracked = Object::new(new).metadata().managed_fields().raw().cloned();
     admission::mutate(state, resource, writer, operation, new, old).await?;
+    writer.warnings.extend(apply::check_admitted(new, tracked));
     writer.warnings.extend(owner_references::deduplicate(new, true));
     Ok(())
 }

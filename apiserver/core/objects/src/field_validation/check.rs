@@ -24,13 +24,19 @@ pub fn normalize(value: &mut Value, schema: Schema<'_>) -> Result<(), TypeError>
     normalize_change(value, &Value::Null, schema)
 }
 
-/// Like [`normalize`], for an edited copy of `old`, which is in normal form. It skips what both share at the same path.
+/// Like [`normalize`], for an edited copy of the stored object `old`. It skips what both share at the same path.
 /// That a part comes from `old` isn't enough: a JSON patch can move it to a field of another type.
 ///
 /// # Errors
 /// The same as [`normalize`].
 pub fn normalize_change(value: &mut Value, old: &Value, schema: Schema<'_>) -> Result<(), TypeError> {
-    Normalizer::default().value(value, old, schema)
+    Normalizer::default().value(value, in_normal_form(old, schema), schema)
+}
+
+/// Returns `old` if it is known to be in normal form, or else `null`. A custom resource may have been converted from a
+/// version with other fields.
+pub fn in_normal_form<'a>(old: &'a Value, schema: Schema<'_>) -> &'a Value {
+    if is_custom(schema) { &Value::Null } else { old }
 }
 
 /// Normalizes an object, and tracks the current field for error messages.
