@@ -22,7 +22,7 @@ const OBJECT_BYTES: usize = 640;
 /// # Errors
 /// Returns 413 if the object is too large, and 422 if clients couldn't decode it.
 pub fn check(new: &Value, old: Option<&Value>, resource: &Resource) -> Result<(), ApiError> {
-    if is_small(new) && !adds_reserved_key(new, old.unwrap_or_default()) {
+    if is_small(new) && !may_have_reserved_key(new) {
         return Ok(());
     }
     let extent = Extent::measure(new);
@@ -57,15 +57,16 @@ fn is_small(object: &Value) -> bool {
     size.bytes <= MAX_BYTES && size.depth <= MAX_DEPTH && most_decoded <= MAX_DECODED_BYTES
 }
 
-fn adds_reserved_key(new: &Value, old: &Value) -> bool {
-    match new {
-        _ if new.shares(old) => false,
-        Value::Object(map) => {
-            (map.iter()).any(|(name, below)| name == RESERVED_KEY || adds_reserved_key(below, &old[name]))
-        }
-        Value::Array(list) => {
-            (list.iter().enumerate()).any(|(index, item)| adds_reserved_key(item, &old[index]))
-        }
+/// This parses nothing. It misses only a key that a stored text spells with escapes, and such a key may stay.
+fn may_have_reserved_key(value: &Value) -> bool {
+    match value {
+        Value::Object(map) => match map.text() {
+            Some(text) => text.contains('$') && text.contains(RESERVED_KEY),
+            None => map
+                .iter()
+                .any(|(name, below)| name == RESERVED_KEY || may_have_reserved_key(below)),
+        },
+        Value::Array(list) => list.iter().any(may_have_reserved_key),
         _ => false,
     }
 }

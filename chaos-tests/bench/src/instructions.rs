@@ -18,7 +18,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 use tokio::process::Command;
 
-/// A start without instrumentation is ten times faster.
+/// The server starts faster without instrumentation.
 const CALLGRIND: &str = "valgrind --tool=callgrind --instr-atstart=no --callgrind-out-file=callgrind";
 const FIGURE: &str = "millions";
 const NAMESPACE: &str = "bench";

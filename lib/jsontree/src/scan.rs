@@ -149,28 +149,47 @@ pub(crate) fn scalar(text: &str, start: usize) -> Option<(crate::Value, usize)> 
     Some((value, end))
 }
 
+/// Sets the high bit of the first quote, backslash or control character in these eight bytes, and of no earlier byte.
+#[inline(always)]
+fn specials(word: u64) -> u64 {
+    const ONES: u64 = u64::MAX / 255;
+    // Flipping bit 1 turns the quote into a space, and keeps the control characters below it.
+    let low = (word ^ (ONES * 2)).wrapping_sub(ONES * 0x21);
+    let backslash = (word ^ (ONES * 0x5c)).wrapping_sub(ONES);
+    (low | backslash) & !word & (ONES << 7)
+}
+
+fn is_special(byte: &u8) -> bool {
+    matches!(byte, b'"' | b'\\' | ..b' ')
+}
+
 /// Returns the position of the first quote, backslash or control character from `at` on, or at least the length if
-/// there is none. It tests eight bytes at a time.
+/// there is none.
 #[inline(always)]
 pub(crate) fn first_special(bytes: &[u8], mut at: usize) -> usize {
-    const ONES: u64 = u64::MAX / 255;
-    while let Some(word) = bytes.get(at..).and_then(<[u8]>::first_chunk::<8>) {
-        let word = u64::from_le_bytes(*word);
-        // Flipping bit 1 turns the quote into a space, and keeps the control characters below it.
-        let low = (word ^ (ONES * 2)).wrapping_sub(ONES * 0x21);
-        let backslash = (word ^ (ONES * 0x5c)).wrapping_sub(ONES);
-        // A borrow can set further bits, but only above that of the first match.
-        let found = (low | backslash) & !word & (ONES << 7);
+    let (words, rest) = bytes.get(at..).unwrap_or_default().as_chunks::<8>();
+    for word in words {
+        let found = specials(u64::from_le_bytes(*word));
         if found != 0 {
             return at.wrapping_add(found.trailing_zeros() as usize / 8);
         }
         at = at.wrapping_add(8);
     }
-    while bytes
-        .get(at)
-        .is_some_and(|byte| !matches!(byte, b'"' | b'\\' | ..b' '))
-    {
-        at += 1;
+    at + rest.iter().position(is_special).unwrap_or(rest.len())
+}
+
+/// Whether a string needs no escapes. Its last word overlaps the one before, so few bytes are tested one by one.
+#[inline]
+pub(crate) fn is_plain(bytes: &[u8]) -> bool {
+    if let Some(last) = bytes.last_chunk::<8>() {
+        let words = bytes.as_chunks::<8>().0.iter();
+        let found = |word: &[u8; 8]| specials(u64::from_le_bytes(*word));
+        return words.fold(found(last), |all, word| all | found(word)) == 0;
     }
-    at
+    match (bytes.first_chunk::<4>(), bytes.last_chunk::<4>()) {
+        (Some(first), Some(last)) => {
+            specials(u64::from(u32::from_le_bytes(*first)) | u64::from(u32::from_le_bytes(*last)) << 32) == 0
+        }
+        _ => !bytes.iter().any(is_special),
+    }
 }

@@ -136,6 +136,9 @@ fn exactly_quotes_backslashes_and_control_characters_are_special() {
         bytes[at] = byte;
         let is_special = byte < 0x20 || byte == b'"' || byte == b'\\';
         assert_eq!(scan::first_special(&bytes, 0), if is_special { at } else { 11 });
+        for length in 0..=11 {
+            assert_eq!(scan::is_plain(&bytes[..length]), !is_special || length <= at);
+        }
     }
 }
 

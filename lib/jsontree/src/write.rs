@@ -1,6 +1,6 @@
 //! Serializes and measures values.
 
-use crate::scan::first_special;
+use crate::scan::is_plain;
 use crate::{Map, Value};
 use serde::{Serialize, Serializer};
 use std::fmt::{self, Write as _};
@@ -84,26 +84,27 @@ fn scalar_length(scalar: &Value) -> usize {
     }
 }
 
+#[inline]
 fn quoted_length(text: &str) -> usize {
-    escaped(text).map_or(text.len() + 2, |quoted| quoted.len())
+    if is_plain(text.as_bytes()) {
+        text.len() + 2
+    } else {
+        escaped(text).len()
+    }
 }
 
-/// Returns the quoted text if it needs escapes.
-#[inline]
-fn escaped(text: &str) -> Option<String> {
-    let is_plain = first_special(text.as_bytes(), 0) == text.len();
-    (!is_plain).then(|| serde_json::to_string(text).expect("a string can be serialized"))
+#[cold]
+fn escaped(text: &str) -> String {
+    serde_json::to_string(text).expect("a string can be serialized")
 }
 
 fn write_string(text: &str, out: &mut String) {
-    match escaped(text) {
-        Some(quoted) => out.push_str(&quoted),
-        None => {
-            out.push('"');
-            out.push_str(text);
-            out.push('"');
-        }
+    if !is_plain(text.as_bytes()) {
+        return out.push_str(&escaped(text));
     }
+    out.push('"');
+    out.push_str(text);
+    out.push('"');
 }
 
 fn write(value: &Value, texts: Texts, out: &mut String) {

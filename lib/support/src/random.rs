@@ -61,15 +61,11 @@ impl Random {
         self.fill(&mut b);
         b[6] = (b[6] & 0x0f) | 0x40;
         b[8] = (b[8] & 0x3f) | 0x80;
-        let hex: String = b.iter().map(|byte| format!("{byte:02x}")).collect();
-        format!(
-            "{}-{}-{}-{}-{}",
-            &hex[..8],
-            &hex[8..12],
-            &hex[12..16],
-            &hex[16..20],
-            &hex[20..]
-        )
+        let mut text = format!("{:032x}", u128::from_be_bytes(b));
+        for at in [20, 16, 12, 8] {
+            text.insert(at, '-');
+        }
+        text
     }
 }
 

@@ -21,7 +21,7 @@ impl FieldPath {
         if self.0.is_empty() {
             Self(field.to_owned())
         } else {
-            Self([&self.0, ".", field].concat())
+            self.followed_by('.', field)
         }
     }
 
@@ -33,7 +33,18 @@ impl FieldPath {
     }
 
     pub fn key(&self, key: &str) -> Self {
-        Self([&self.0, "[", key, "]"].concat())
+        let mut path = self.followed_by('[', key);
+        path.0.push(']');
+        path
+    }
+
+    /// Validation builds a path for every field that it visits. `format!` and `concat` take several times as long.
+    fn followed_by(&self, separator: char, name: &str) -> Self {
+        let mut path = String::with_capacity(self.0.len() + name.len() + "[]".len());
+        path.push_str(&self.0);
+        path.push(separator);
+        path.push_str(name);
+        Self(path)
     }
 
     /// Returns the path with `[]` in place of each list index.

@@ -168,9 +168,9 @@ impl Resource {
     /// Returns the key prefix, ending in a slash, of the objects in `namespace`, or of all objects if it is empty.
     pub fn key_prefix(&self, namespace: &str) -> String {
         if self.namespaced && !namespace.is_empty() {
-            format!("{}/{namespace}/", self.storage_prefix)
+            [&self.storage_prefix, "/", namespace, "/"].concat()
         } else {
-            format!("{}/", self.storage_prefix)
+            [&self.storage_prefix, "/"].concat()
         }
     }
 }

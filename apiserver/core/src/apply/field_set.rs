@@ -24,7 +24,9 @@ pub(super) struct PathElement(String);
 
 impl PathElement {
     pub(super) fn field(name: &str) -> Self {
-        Self(["f:", name].concat())
+        let mut text = String::with_capacity("f:".len() + name.len());
+        text.push_str("f:");
+        Self(text + name)
     }
 
     pub(super) fn key(keys: Map) -> Self {
