@@ -15,6 +15,7 @@ pub use front_proxy_ca::FrontProxyCa;
 
 use crate::backend::connect_to_service;
 use crate::cache::{Filter, Start};
+use crate::http::RequestBody;
 use crate::http::Response;
 use crate::state::{GroupVersion, Remote, State};
 use crate::streaming::{proxy_request, refuse_redirect};
@@ -24,7 +25,6 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Request};
-use hyper::body::Incoming;
 use jsontree::Value;
 use kuberules::built_in::{self, Part};
 use kubeview::View;
@@ -92,7 +92,7 @@ impl Remote {
 pub(crate) async fn proxy(
     state: &State,
     parts: Parts,
-    body: Incoming,
+    body: RequestBody,
     user: &UserInfo,
 ) -> Result<Response, ApiError> {
     let remote = state

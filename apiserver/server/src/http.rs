@@ -21,4 +21,5 @@ pub(crate) use negotiation::{
 pub(crate) use response::{
     Body, Response, buffered_size, bytes_response, empty, encode, full, redirect, stream_body, text_response,
 };
+pub(crate) use support::shortcut::Body as RequestBody;
 pub(crate) use websocket::{accept_websocket, send_only, websocket_upgrade};

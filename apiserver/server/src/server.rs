@@ -398,7 +398,7 @@ impl BoundApiServer {
                 server.tls.clone(),
                 Arc::clone(&chain),
                 clients.clone(),
-                Arc::clone(&state.env.clock),
+                state.env.clone(),
                 stop.clone(),
             ));
         }

@@ -17,6 +17,7 @@ pub(crate) use forward::{exchange, proxy_request, refuse_redirect};
 use crate::access::{allowed, forbidden};
 use crate::authz::AccessRequest;
 use crate::backend::Backend;
+use crate::http::RequestBody;
 use crate::http::{Body, Response};
 use crate::state::State;
 use crate::user::UserInfo;
@@ -26,7 +27,6 @@ use bytes::Bytes;
 use http::header::{HOST, UPGRADE};
 use http::request::Parts;
 use http::{HeaderValue, Request};
-use hyper::body::Incoming;
 use jsontree::Value;
 
 /// The destination of a proxied request: a backend and the path on it.
@@ -51,7 +51,7 @@ pub(crate) async fn proxy(
     state: &State,
     info: RequestInfo,
     parts: Parts,
-    body: Incoming,
+    body: RequestBody,
     user: UserInfo,
     connect: Connect,
 ) -> Result<Response, ApiError> {

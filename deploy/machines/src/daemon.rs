@@ -198,7 +198,7 @@ pub async fn server(mut options: Server, cancel: CancellationToken) -> anyhow::R
     let known = members::known(&options.keys.pki)?;
     let mut store = None;
     if options.external.urls.is_empty() {
-        let member = Member::new(configuration::member(&options)?, clock::env());
+        let member = Member::new(configuration::member(&options)?, components::env());
         store = member.as_ref().ok().and_then(Member::cluster).map(|id| id.0);
         if member.is_err() && !machine::moving(&options.keys.pki).exists() {
             // The store member failed to open, so start no other component. The API server would connect to the saved

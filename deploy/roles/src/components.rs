@@ -6,15 +6,26 @@ use apiserver_server::MoreMetrics;
 use controllers::ControllerManager;
 use prometheus::{Registry, TextEncoder};
 use scheduler_server::Scheduler;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use support::Env;
 use support::panics::supervise;
+use support::shortcut::Shortcuts;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use trireme_config::configuration;
 use trireme_config::flags::{self, ApiServer, Controllers, Server};
 use trireme_config::kube_apiserver::KubeApiserver;
 use trireme_config::pki::{Holder, Pki};
+
+static SHORTCUTS: LazyLock<Arc<Shortcuts>> = LazyLock::new(Arc::default);
+
+/// Returns the environment of a part of the control plane. The parts in one process reach each other through shortcuts.
+pub fn env() -> Env {
+    Env {
+        shortcuts: Some(Arc::clone(&SHORTCUTS)),
+        ..clock::env()
+    }
+}
 
 /// Runs an API server, which also serves `metrics` and the output of `backup_metrics`. `store` is the cluster id of the
 /// in-process store member.
@@ -60,7 +71,7 @@ pub async fn apiserver(
 /// Builds an API server from its flags and keys. No socket is opened yet.
 fn configured(options: &ApiServer) -> anyhow::Result<apiserver_server::ApiServer> {
     let pki = Pki::new(&options.keys.pki);
-    let server = apiserver_server::ApiServer::new(configuration::apiserver(options)?, clock::env())?
+    let server = apiserver_server::ApiServer::new(configuration::apiserver(options)?, env())?
         .with_tolerations(options.tolerations.defaults())
         .with_budgets(crate::budgets::of_process(&options.api.budgets)?)
         .with_encryption_keys(&pki.encryption_keys()?)
@@ -99,7 +110,7 @@ fn more_metrics(
         // The default registry has the metrics of the process and of its API clients.
         let families = [metrics.gather(), prometheus::gather()].concat();
         let text = TextEncoder::new().encode_to_string(&families);
-        ends.borrow().clone() + &backup_metrics() + &text.unwrap_or_default()
+        ends.borrow().clone() + &backup_metrics() + &SHORTCUTS.metrics() + &text.unwrap_or_default()
     })
 }
 
@@ -126,7 +137,7 @@ pub async fn scheduler(
     metrics: Registry,
     cancel: CancellationToken,
 ) -> anyhow::Result<()> {
-    let env = clock::env();
+    let env = env();
     let (mut config, client) = configuration::scheduler(&options, &env)?;
     config.lease_lane = Some(threads::lease_lane(&env, &client)?);
     Scheduler::new(config, env)
@@ -143,7 +154,7 @@ pub async fn controllers(
     cancel: CancellationToken,
 ) -> anyhow::Result<()> {
     let config = configuration::controllers(&options)?;
-    let env = clock::env();
+    let env = env();
     let lane = threads::lease_lane(&env, &config.client)?;
     ControllerManager::new(config, env)?
         .with_lease_lane(lane)

@@ -143,7 +143,7 @@ fn member(server: &Server, clients: SocketAddr, peers: SocketAddr) -> anyhow::Re
         format!("--initial-advertise-peer-urls=https://{peers}"),
         format!("--initial-cluster={}=https://{peers}", server.name),
     ];
-    let env = Env::production();
+    let env = components::env();
     let config = kvstore_cli::options(&flags, &Surroundings::default())?.member(&env)?;
     Ok(Member::new(config, env)?)
 }

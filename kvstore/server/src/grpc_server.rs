@@ -11,7 +11,6 @@ use crate::write_coalescing::CoalescedStream;
 use bytes::Bytes;
 use futures::TryFutureExt as _;
 use http::{Request, Response};
-use hyper::body::Incoming;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use std::collections::BTreeMap;
@@ -19,9 +18,10 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use support::AnyAuthority;
+use support::shortcut::{self, Body as Incoming, Calls, Offer};
 use support::tls::{PeerIdentity, handshake_failure};
 use support::traces::Span;
-use support::{Listener, Security};
+use support::{Env, Listener, Security};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::Status;
@@ -61,6 +61,8 @@ pub struct Router {
     serves: Serves,
     /// Unary calls of clients that take longer than this are logged. Zero disables the log.
     slow: Duration,
+    /// Has the shortcuts that connections offer.
+    env: Option<Env>,
 }
 
 impl Router {
@@ -108,6 +110,12 @@ impl Router {
     /// Logs clients' unary calls that take longer than `slow` (etcd `--warning-unary-request-duration`).
     pub fn with_slow(mut self, slow: Duration) -> Self {
         self.slow = slow;
+        self
+    }
+
+    /// Offers shortcuts to the clients in this process, if `env` has any.
+    pub fn with_shortcuts(mut self, env: Env) -> Self {
+        self.env = Some(env);
         self
     }
 
@@ -270,7 +278,15 @@ pub async fn serve(
         };
         match accepted {
             Some(Ok(stream)) => {
-                connections.spawn(connection(stream, Arc::clone(&router), limits, stop.clone()));
+                let served = Served {
+                    offer: router.env.as_ref().and_then(|env| Offer::new(env, "store")),
+                    tasks: connections.clone(),
+                    requests: Requests {
+                        router: Arc::clone(&router),
+                        identity: stream.info().identity.clone(),
+                    },
+                };
+                connections.spawn(connection(stream, served, limits, stop.clone()));
             }
             Some(Err(error)) => tracing::debug!(%error, "failed to accept a connection"),
             None => break,
@@ -281,19 +297,15 @@ pub async fn serve(
     connections.wait().await;
 }
 
-/// The hyper service that handles the requests of one connection.
+/// Handles the requests of one connection.
+#[derive(Clone)]
 struct Requests {
     router: Arc<Router>,
     identity: Option<Arc<PeerIdentity>>,
 }
 
-impl hyper::service::Service<Request<Incoming>> for Requests {
-    type Response = Response<ResponseBody>;
-    type Error = Infallible;
-    /// The future is boxed, because hyper moves it several times.
-    type Future = Call;
-
-    fn call(&self, mut request: Request<Incoming>) -> Call {
+impl Requests {
+    fn handle(&self, mut request: Request<Incoming>) -> Call {
         if let Some((method, record)) = self.router.unary(&request) {
             if let Some(identity) = &self.identity {
                 request.extensions_mut().insert(Arc::clone(identity));
@@ -303,16 +315,55 @@ impl hyper::service::Service<Request<Incoming>> for Requests {
         let answered = Arc::clone(&self.router).call(request, self.identity.clone());
         Box::pin(answered.map_ok(|response| response.map(ResponseBody::Other)))
     }
+
+    async fn serve_shortcut(self, mut calls: Calls, tasks: TaskTracker) {
+        while let Some(call) = calls.next().await {
+            let requests = self.clone();
+            tasks.spawn(
+                call.respond(move |request| requests.handle(request).unwrap_or_else(|never| match never {})),
+            );
+        }
+    }
+}
+
+/// The hyper service of one connection.
+struct Served {
+    requests: Requests,
+    offer: Option<Offer>,
+    /// The tasks that a stopping server waits for.
+    tasks: TaskTracker,
+}
+
+impl hyper::service::Service<Request<hyper::body::Incoming>> for Served {
+    type Response = Response<ResponseBody>;
+    type Error = Infallible;
+    /// The future is boxed, because hyper moves it several times.
+    type Future = Call;
+
+    fn call(&self, request: Request<hyper::body::Incoming>) -> Call {
+        let serve = |calls| {
+            let serving = self.requests.clone().serve_shortcut(calls, self.tasks.clone());
+            self.tasks.spawn(serving);
+        };
+        let token = self
+            .offer
+            .as_ref()
+            .and_then(|offer| offer.token(request.headers(), serve));
+        let call = self.requests.handle(request.map(Incoming::from));
+        let Some(token) = token else { return call };
+        Box::pin(call.map_ok(|mut response| {
+            response.headers_mut().insert(shortcut::HEADER, token);
+            response
+        }))
+    }
 }
 
 async fn connection(
     stream: support::Incoming,
-    router: Arc<Router>,
+    served: Served,
     limits: ConnectionLimits,
     stop: CancellationToken,
 ) {
-    let identity = stream.info().identity.clone();
-    let requests = Requests { router, identity };
     let mut builder = auto::Builder::new(TokioExecutor::new());
     builder
         .http1()
@@ -333,7 +384,7 @@ async fn connection(
         .initial_connection_window_size(CONNECTION_WINDOW);
     let output = CoalescedStream::new(stream);
     let stream = TokioIo::new(AnyAuthority::new(output.clone()));
-    let connection = builder.serve_connection_with_upgrades(stream, requests);
+    let connection = builder.serve_connection_with_upgrades(stream, served);
     let mut connection = std::pin::pin!(connection);
     let served = tokio::select! {
         biased;

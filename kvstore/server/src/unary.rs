@@ -10,13 +10,13 @@ use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use http::{HeaderMap, HeaderValue, Request, Response, header};
 use http_body::{Body as HttpBody, Frame};
 use http_body_util::BodyExt as _;
-use hyper::body::Incoming;
 use prost::Message;
 use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
+use support::shortcut::Body as Incoming;
 use support::traces::Span;
 use tonic::body::Body;
 use tonic::metadata::MetadataMap;
@@ -112,7 +112,7 @@ async fn first_message(body: &mut Incoming, limit: usize) -> Result<Bytes, Statu
 
 async fn next_data(body: &mut Incoming) -> Result<Bytes, Status> {
     while let Some(frame) = body.frame().await {
-        let frame = frame.map_err(|error| Status::from_error(Box::new(error)))?;
+        let frame = frame.map_err(Status::from_error)?;
         if let Ok(data) = frame.into_data()
             && !data.is_empty()
         {

@@ -34,7 +34,6 @@ use http::uri::{Authority, Scheme};
 use http::{HeaderMap, Method, Request, Response, StatusCode, Uri};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt as _, BodyStream, Full, StreamBody};
-use hyper::body::Incoming;
 use outage::Outage;
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
@@ -43,6 +42,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use support::Env;
 use support::panics::{self, Panicked};
+use support::shortcut::Body;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -59,7 +59,7 @@ const MIN_SWITCH_INTERVAL: Duration = Duration::from_secs(1);
 /// A path that every API server can serve without accessing the store.
 const PING: &str = "/livez/ping";
 
-pub(crate) type ResponseBody = UnsyncBoxBody<Bytes, hyper::Error>;
+pub(crate) type ResponseBody = UnsyncBoxBody<Bytes, BoxError>;
 
 /// An `http` request extension. If the request gets no response within this time, later requests go to another server.
 /// The request itself isn't cancelled.
@@ -214,7 +214,7 @@ impl Transport {
         channel: &Channel,
         connection: &Connection,
         uri: &Uri,
-        response: Response<Incoming>,
+        response: Response<Body>,
     ) -> Response<ResponseBody> {
         // These statuses mean that another server may be able to serve the request. A watch gets 429 from a stale watch
         // cache.
@@ -249,7 +249,7 @@ impl Transport {
         channel: &Channel,
         connection: &Connection,
         request: Request<Full<Bytes>>,
-    ) -> Result<Response<Incoming>, ExchangeError> {
+    ) -> Result<Response<Body>, ExchangeError> {
         let mut guard = AbandonGuard {
             transport: self,
             channel,
@@ -276,10 +276,7 @@ impl Transport {
                 self.0.outage.responded(connection.server());
                 Ok(response)
             }
-            Ok(Err(mut error)) => Err(ExchangeError {
-                unseen: error.take_message().is_some(),
-                source: Box::new(error.into_error()),
-            }),
+            Ok(Err(error)) => Err(error),
             Err(_) => Err(ExchangeError {
                 unseen: false,
                 source: Box::new(TransportError::Timeout {
@@ -364,7 +361,9 @@ impl Transport {
         }
         let (env, settings) = (&self.0.env, &settings);
         let connect = |server: String| async move { connect_http2(env, &server, settings).await };
-        let (_, connection) = self.connect_any(connect).await?;
+        let (_, mut connection) = self.connect_any(connect).await?;
+        let ping = self.request_for(PING, &connection);
+        connection.seek_shortcut(env, ping).await;
         channel.set(connection.clone());
         Ok(connection)
     }
@@ -425,7 +424,7 @@ impl Transport {
             .send_request(Request::from_parts(parts, Full::new(body)))
             .await?;
         self.0.outage.responded(&server);
-        Ok(response.map(UnsyncBoxBody::new))
+        Ok(response.map(|body| Body::from(body).boxed_unsync()))
     }
 }
 

@@ -1,5 +1,6 @@
 //! Everything outside the process that a component may access, as a single value.
 
+use crate::shortcut::Shortcuts;
 use crate::{InjectedBug, Network, Random, SystemClock, TokioNetwork, WallClock};
 use std::sync::Arc;
 
@@ -10,6 +11,8 @@ pub struct Env {
     pub net: Arc<dyn Network>,
     pub random: Random,
     pub clock: Arc<dyn WallClock>,
+    /// Components that share these send their requests to each other through memory.
+    pub shortcuts: Option<Arc<Shortcuts>>,
     /// A deliberate bug that a simulation test is expected to detect. Otherwise, this is [`InjectedBug::NONE`].
     pub injected_bug: InjectedBug,
 }
@@ -21,6 +24,7 @@ impl Env {
             net: Arc::new(TokioNetwork),
             random: Random::from_os(),
             clock: Arc::new(SystemClock),
+            shortcuts: None,
             injected_bug: InjectedBug::NONE,
         }
     }

@@ -19,6 +19,7 @@ mod net;
 pub mod panics;
 mod private_directory;
 mod random;
+pub mod shortcut;
 #[cfg(feature = "simulation")]
 pub mod sim;
 mod stopping;

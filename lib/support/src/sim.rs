@@ -29,6 +29,7 @@ pub fn sim_env(seed: u64, trace: &Trace) -> Env {
         net: Arc::new(SimNetwork::new(trace.clone())),
         random: Random::seeded(seed),
         clock: Arc::new(SimClock::default()),
+        shortcuts: None,
         injected_bug: InjectedBug::NONE,
     }
 }

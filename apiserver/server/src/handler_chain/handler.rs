@@ -14,6 +14,7 @@ use crate::flow_control::{FlowController, Seat};
 use crate::health::Health;
 use crate::heartbeats::Heartbeats;
 use crate::history::{self, History};
+use crate::http::RequestBody;
 use crate::http::{
     Compressible, Handler, Peer, Response, bytes_response, compress, is_health_check, read_body,
     text_response,
@@ -29,7 +30,6 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderName};
 use http::{HeaderValue, Method, Request, StatusCode};
-use hyper::body::Incoming;
 use jiff::Timestamp;
 use std::sync::Arc;
 use std::time::Duration;
@@ -116,7 +116,7 @@ impl HandlerChain {
         .await;
     }
 
-    async fn respond(&self, peer: Peer, request: Request<Incoming>) -> Response {
+    async fn respond(&self, peer: Peer, request: Request<RequestBody>) -> Response {
         let started = Instant::now();
         let (remote, connection) = (peer.remote, peer.connection.clone());
         if let Some(identity) = &peer.identity {
@@ -204,7 +204,7 @@ impl HandlerChain {
         &self,
         peer: Peer,
         mut parts: http::request::Parts,
-        body: Incoming,
+        body: RequestBody,
         request_state: &mut RequestState,
     ) -> Result<Response, ApiError> {
         let state = &self.state;
@@ -455,7 +455,7 @@ impl HandlerChain {
 }
 
 impl Handler for HandlerChain {
-    async fn handle(self: Arc<Self>, peer: Peer, request: Request<Incoming>) -> Response {
+    async fn handle(self: Arc<Self>, peer: Peer, request: Request<RequestBody>) -> Response {
         let (connected_at, retire) = (peer.connected_at, peer.retire.clone());
         let mut response = self.respond(peer, request).await;
         if self.state.store.can_fence() {

@@ -1,11 +1,11 @@
 //! Reads request bodies, with a size limit.
 
 use crate::clients::{Claim, Load};
+use crate::http::RequestBody;
 use apiserver_core::ApiError;
 use bytes::Bytes;
 use http_body::Body as _;
 use http_body_util::BodyExt as _;
-use hyper::body::Incoming;
 
 /// A body of this size needs no claim, so a client at its limit can still renew a Lease or delete an object.
 const FREE_BYTES: usize = 16 << 10;
@@ -15,7 +15,7 @@ const FREE_BYTES: usize = 16 << 10;
 /// # Errors
 /// 413 for more than `limit` bytes, 400 for an incomplete body, 429 if the claim can't grow.
 pub(crate) async fn read_body(
-    mut body: Incoming,
+    mut body: RequestBody,
     limit: usize,
     mut claim: Option<&mut Claim>,
 ) -> Result<Bytes, ApiError> {

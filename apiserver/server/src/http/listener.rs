@@ -2,11 +2,11 @@
 //! client's certificate expires.
 
 use super::ClientCertificate;
-use super::Response;
 use super::socket::Socket;
+use super::{RequestBody, Response, empty};
 use crate::clients::{Clients, Connection};
 use http::{Request, Version};
-use hyper::body::Incoming as IncomingBody;
+use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
@@ -15,9 +15,10 @@ use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
+use support::shortcut::{self, Calls, Offer};
 use support::tls::{PeerIdentity, ServerTls};
-use support::{Listener, WallClock, panics};
-use tokio_util::sync::CancellationToken;
+use support::{Env, Listener, WallClock, panics};
+use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
 /// The maximum number of concurrent streams on an HTTP/2 connection, as upstream.
@@ -40,7 +41,7 @@ pub(crate) struct Peer {
     pub hang_up: CancellationToken,
     /// Closes the connection after the requests in progress have completed.
     pub retire: CancellationToken,
-    /// Breaks the socket, even after an upgrade. It is also cancelled when the socket is dropped.
+    /// Breaks the socket, even after an upgrade. It is also cancelled when the socket and the requests of its shortcut are gone.
     pub closed: CancellationToken,
     /// The certificates whose revocation closes the connection.
     pub certificates: Arc<parking_lot::Mutex<Vec<ClientCertificate>>>,
@@ -54,7 +55,7 @@ pub(crate) trait Handler: Send + Sync + 'static {
     fn handle(
         self: Arc<Self>,
         peer: Peer,
-        request: Request<IncomingBody>,
+        request: Request<RequestBody>,
     ) -> impl Future<Output = Response> + Send;
 }
 
@@ -64,7 +65,7 @@ pub(crate) async fn serve<H: Handler>(
     tls: Option<ServerTls>,
     handler: Arc<H>,
     clients: Option<Arc<Clients>>,
-    clock: Arc<dyn WallClock>,
+    env: Env,
     cancel: CancellationToken,
 ) {
     let max_handshakes = clients.as_ref().map(|clients| clients.max_handshakes());
@@ -116,7 +117,7 @@ pub(crate) async fn serve<H: Handler>(
             remote: connection.info().remote,
             identity: connection.info().identity.clone(),
         };
-        let ends = last_request(&*clock, peer.identity.as_deref(), peer.retire.clone());
+        let ends = last_request(&*env.clock, peer.identity.as_deref(), peer.retire.clone());
         let (has_request, deadline) = (
             CancellationToken::new(),
             peer.connected_at + FIRST_REQUEST_TIMEOUT,
@@ -126,12 +127,42 @@ pub(crate) async fn serve<H: Handler>(
             ends.await;
             let _is_silent = tokio::time::timeout_at(deadline, first_request).await;
         };
-        let socket = Socket::new(connection, peer.connection.clone(), &peer.closed);
-        let (handler, requests) = (Arc::clone(&handler), connections.clone());
-        let service = service_fn(move |request: Request<IncomingBody>| {
+        let open = Arc::new(peer.closed.clone().drop_guard());
+        let socket = Socket::new(
+            connection,
+            peer.connection.clone(),
+            &peer.closed,
+            Arc::clone(&open),
+        );
+        let (handler, requests, offer) = (
+            Arc::clone(&handler),
+            connections.clone(),
+            Offer::new(&env, "apiserver"),
+        );
+        let service = service_fn(move |request: Request<Incoming>| {
             has_request.cancel();
+            let serve = |calls| {
+                let (handler, open) = (Arc::clone(&handler), Arc::clone(&open));
+                requests.spawn(serve_shortcut(
+                    calls,
+                    handler,
+                    peer.clone(),
+                    open,
+                    requests.clone(),
+                ));
+            };
+            let token = offer
+                .as_ref()
+                .and_then(|offer| offer.token(request.headers(), serve));
             let (handler, peer, requests) = (Arc::clone(&handler), peer.clone(), requests.clone());
+            let request = request.map(RequestBody::from);
             async move {
+                // The handlers aren't asked, because they may not be ready, and may relay the responses of others.
+                if let Some(token) = token {
+                    let mut response = Response::new(empty());
+                    response.headers_mut().insert(shortcut::HEADER, token);
+                    return Ok(response);
+                }
                 // hyper drops a request whose HTTP/1 client has left. A write must still reach the audit log.
                 if request.version() < Version::HTTP_2 && !request.method().is_safe() {
                     requests.spawn(handler.handle(peer, request)).await
@@ -167,6 +198,30 @@ pub(crate) async fn serve<H: Handler>(
         biased;
         () = connections.wait() => {}
         () = tokio::time::sleep(DRAIN_TIMEOUT) => tracing::warn!("failed to drain all requests before the shutdown timeout"),
+    }
+}
+
+/// Serves the requests of a connection's shortcut. They may outlive its socket. `open` keeps them within reach of a
+/// revocation until then.
+async fn serve_shortcut<H: Handler>(
+    mut calls: Calls,
+    handler: Arc<H>,
+    peer: Peer,
+    open: Arc<DropGuard>,
+    requests: TaskTracker,
+) {
+    while let Some(call) = calls.next().await {
+        let (handler, peer, open) = (Arc::clone(&handler), peer.clone(), Arc::clone(&open));
+        let serving = async move {
+            let (hang_up, closed, _open) = (peer.hang_up.clone(), peer.closed.clone(), open);
+            tokio::select! {
+                biased;
+                () = hang_up.cancelled() => {}
+                () = closed.cancelled() => {}
+                () = call.respond(|request| Box::pin(handler.handle(peer, request))) => {}
+            }
+        };
+        requests.spawn(panics::contained("request", serving));
     }
 }
 

@@ -13,17 +13,22 @@ pub(super) struct Socket<S> {
     _connection: Option<Arc<Connection>>,
     /// One for reading and one for writing, because different tasks may wait for them.
     closed: [Pin<Box<WaitForCancellationFutureOwned>>; 2],
-    _open: DropGuard,
+    _open: Arc<DropGuard>,
 }
 
 impl<S> Socket<S> {
-    /// All reads and writes fail once `closed` is cancelled. Dropping the socket cancels it.
-    pub(super) fn new(stream: S, connection: Option<Arc<Connection>>, closed: &CancellationToken) -> Self {
+    /// All reads and writes fail once `closed` is cancelled. `open` cancels it when it is dropped.
+    pub(super) fn new(
+        stream: S,
+        connection: Option<Arc<Connection>>,
+        closed: &CancellationToken,
+        open: Arc<DropGuard>,
+    ) -> Self {
         Self {
             stream,
             _connection: connection,
             closed: [(); 2].map(|()| Box::pin(closed.clone().cancelled_owned())),
-            _open: closed.clone().drop_guard(),
+            _open: open,
         }
     }
 

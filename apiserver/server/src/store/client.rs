@@ -19,6 +19,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
+use support::shortcut::GrpcChannel;
 use support::traces::{self, Span};
 use support::{Env, InjectedBug};
 use tokio::sync::{OnceCell, watch};
@@ -334,8 +335,8 @@ fn progress_is_exact(version: &str) -> bool {
     version >= (3, 5, 13) || ((3, 4, 31)..(3, 5, 0)).contains(&version)
 }
 
-pub(super) fn kv(channel: Channel) -> KvClient<Channel> {
-    KvClient::new(channel)
+pub(super) fn kv(channel: impl Into<GrpcChannel>) -> KvClient<GrpcChannel> {
+    KvClient::new(channel.into())
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES)
 }

@@ -26,6 +26,7 @@ use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use support::Env;
+use support::shortcut::GrpcChannel;
 use support::tls::ClientTls;
 use tokio::sync::{Mutex, watch};
 use tokio::time::{sleep, timeout};
@@ -42,7 +43,10 @@ const MAX_DOUBLINGS: u32 = 3;
 #[derive(Debug)]
 pub(super) struct Endpoint {
     pub address: String,
+    /// Always uses the network, so that health checks test what other clients get.
     pub channel: Channel,
+    /// Takes a shortcut if the member runs in this process.
+    calls: GrpcChannel,
     /// The cluster ID that this endpoint reports, if it isn't ours.
     foreign: RwLock<Option<u64>>,
     /// The number of responses from the member.
@@ -280,10 +284,10 @@ impl Endpoints {
 
     /// Returns the channel for new calls, and the choice to pass to [`Endpoints::reconsider`] or [`Endpoints::leave`]
     /// after a failure.
-    pub(super) fn channel(&self) -> (Chosen, Channel) {
+    pub(super) fn channel(&self) -> (Chosen, GrpcChannel) {
         let table = self.table.read();
         let chosen = table.chosen.clone();
-        let channel = chosen.endpoint.channel.clone();
+        let channel = chosen.endpoint.calls.clone();
         (chosen, channel)
     }
 
@@ -381,9 +385,11 @@ impl Endpoints {
 }
 
 fn endpoint(env: &Env, address: &str, tls: Option<ClientTls>) -> Arc<Endpoint> {
+    let channel = support::grpc_channel(env, address, tls);
     Arc::new(Endpoint {
         address: address.to_owned(),
-        channel: support::grpc_channel(env, address, tls),
+        calls: GrpcChannel::new(channel.clone(), env),
+        channel,
         foreign: RwLock::default(),
         responses: AtomicU64::new(0),
         checking: Mutex::default(),

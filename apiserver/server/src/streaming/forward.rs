@@ -1,6 +1,7 @@
 //! Forwards a request to a backend and returns its response, with support for upgrades.
 
 use super::Target;
+use crate::http::RequestBody;
 use crate::http::{Body, Response, empty};
 use crate::state::State;
 use apiserver_core::{ApiError, Reason};
@@ -21,7 +22,7 @@ const MAX_RESPONSE_BYTES: usize = 16 << 20;
 pub(super) async fn forward(
     state: &State,
     target: Target,
-    request: Request<Incoming>,
+    request: Request<RequestBody>,
 ) -> Result<Response, ApiError> {
     let stream = target.backend.connect(state).await?;
     let (host, path) = (&target.backend.address, &target.path_and_query);
@@ -39,7 +40,7 @@ pub(crate) async fn proxy_request(
     host: &str,
     path_and_query: &str,
     add: HeaderMap,
-    mut request: Request<Incoming>,
+    mut request: Request<RequestBody>,
 ) -> Result<Response, ApiError> {
     let upgrading = request.headers().contains_key(UPGRADE);
     let client = upgrading.then(|| hyper::upgrade::on(&mut request));

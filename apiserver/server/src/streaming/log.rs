@@ -5,6 +5,7 @@
 
 use super::Target;
 use super::forward::forward;
+use crate::http::RequestBody;
 use crate::http::{Body, Response, accept_websocket, text_response};
 use crate::state::State;
 use apiserver_core::{ApiError, Reason};
@@ -14,7 +15,6 @@ use futures::{SinkExt as _, StreamExt as _};
 use http::header::{SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_PROTOCOL, UPGRADE};
 use http::{HeaderMap, HeaderValue, Request, StatusCode};
 use http_body_util::{BodyExt as _, Limited};
-use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
@@ -29,7 +29,7 @@ const PROTOCOLS: [&str; 2] = ["binary.k8s.io", BASE64];
 pub(super) async fn handle(
     state: &State,
     target: Option<Target>,
-    mut request: Request<Incoming>,
+    mut request: Request<RequestBody>,
 ) -> Result<Response, ApiError> {
     let socket = WebSocketRequest::from_headers(request.headers())?;
     let upgrade = socket.is_some().then(|| hyper::upgrade::on(&mut request));

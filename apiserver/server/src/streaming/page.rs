@@ -3,6 +3,7 @@
 use super::links::View;
 use super::{Target, proxy_request};
 use crate::backend::{FOR_AGENT, Protocol};
+use crate::http::RequestBody;
 use crate::http::{Body, Response, full, stream_body};
 use crate::in_flight::{Charge, Transfer};
 use crate::state::State;
@@ -12,7 +13,6 @@ use futures::StreamExt as _;
 use http::header::{ACCEPT, ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, HOST, LOCATION};
 use http::{HeaderMap, HeaderName, HeaderValue, Request};
 use http_body_util::BodyExt as _;
-use hyper::body::Incoming;
 
 /// Pages above this size are sent without rewriting their links.
 const LARGEST_PAGE: usize = 16 << 20;
@@ -21,7 +21,7 @@ pub(super) async fn handle(
     state: &State,
     target: Target,
     info: &RequestInfo,
-    mut request: Request<Incoming>,
+    mut request: Request<RequestBody>,
 ) -> Result<Response, ApiError> {
     let text = |name: HeaderName| {
         let value = request.headers().get(name);

@@ -5,12 +5,12 @@
 
 use super::Target;
 use super::forward::{forward, pass_on, send};
+use crate::http::RequestBody;
 use crate::http::{Response, empty};
 use crate::state::State;
 use apiserver_core::ApiError;
 use http::header::{CONNECTION, HOST, UPGRADE};
 use http::{Request, StatusCode};
-use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 use kubestream::remote_command::{self, Streams};
 use kubestream::upgrade::{self, UpgradeRequest};
@@ -32,7 +32,7 @@ pub(super) async fn handle(
     state: &State,
     target: Target,
     translation: Translation,
-    mut request: Request<Incoming>,
+    mut request: Request<RequestBody>,
 ) -> Result<Response, ApiError> {
     let (of_client, of_node) = match translation {
         Translation::RemoteCommand(_) => (remote_command::V5, remote_command::SPDY_PROTOCOL),

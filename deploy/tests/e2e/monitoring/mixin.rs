@@ -52,6 +52,14 @@ fn missing(world: &World, node: &str) -> Vec<&'static str> {
         of_node("/metrics"),
         of_node("/metrics/cadvisor"),
     ];
+    for server in ["apiserver", "store"] {
+        let series = format!("trireme_shortcut_requests_total{{server=\"{server}\"}} ");
+        let mut counts = texts[0].lines().filter_map(|line| line.strip_prefix(&series));
+        assert!(
+            counts.any(|count| count != "0"),
+            "no request has taken a shortcut to the {server}"
+        );
+    }
     let [server, node, cadvisor] = texts.each_ref().map(|text| sampled(text));
     let lines = include_str!("mixin_metrics.txt")
         .lines()

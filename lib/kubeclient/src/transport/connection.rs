@@ -1,17 +1,19 @@
 //! Opens connections and checks that they are alive.
 
+use super::ExchangeError;
 use crate::credentials::{ActiveCredentials, Settings};
 use crate::term::FENCE;
 use bytes::Bytes;
 use http::{Request, Response};
 use http_body_util::Full;
-use hyper::body::Incoming;
-use hyper::client::conn::{TrySendError, http1, http2};
+use hyper::client::conn::{http1, http2};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use parking_lot::Mutex;
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
+use support::shortcut::{self, Body, SendError, Shortcut};
 use support::{Env, panics};
 use tokio::time::Instant;
 
@@ -29,6 +31,9 @@ const RARE_KEEPALIVE: (Duration, Duration) = (Duration::from_secs(15), Duration:
 const STREAM_WINDOW: u32 = 4 << 20;
 const CONNECTION_WINDOW: u32 = 256 << 20;
 
+/// A connection goes without a shortcut if the server takes longer to offer one.
+const SHORTCUT_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// The name of the connection tasks in panic reports. A panic closes the connection, and the next request opens
 /// another.
 const UNIT: &str = "API connection";
@@ -43,6 +48,7 @@ pub(super) struct Connection {
     /// Whether the last response had the fencing header.
     understands_fences: Arc<Mutex<Option<bool>>>,
     sender: http2::SendRequest<Full<Bytes>>,
+    shortcut: Option<Shortcut>,
 }
 
 impl Connection {
@@ -55,7 +61,9 @@ impl Connection {
     }
 
     pub(super) fn is_usable(&self, generation: u64) -> bool {
-        self.generation == generation && !self.sender.is_closed()
+        self.generation == generation
+            && !self.sender.is_closed()
+            && self.shortcut.as_ref().is_none_or(Shortcut::is_open)
     }
 
     pub(super) fn age(&self) -> Duration {
@@ -71,11 +79,38 @@ impl Connection {
         Arc::ptr_eq(&self.server, &other.server)
     }
 
-    pub(super) async fn send(
-        &self,
-        request: Request<Full<Bytes>>,
-    ) -> Result<Response<Incoming>, TrySendError<Request<Full<Bytes>>>> {
-        let response = self.sender.clone().try_send_request(request).await?;
+    /// Sends further requests through memory if the server runs in this process. `ping` is a request that no server
+    /// relays.
+    pub(super) async fn seek_shortcut(&mut self, env: &Env, mut ping: Request<Full<Bytes>>) {
+        let (Some(shortcuts), Ok(address)) = (&env.shortcuts, self.server.parse::<SocketAddr>()) else {
+            return;
+        };
+        let is_own = |own| own == address.ip();
+        if !address.ip().is_loopback() && !env.net.source_ip(&self.server).await.is_ok_and(is_own) {
+            return;
+        }
+        ping.headers_mut().insert(shortcut::HEADER, shortcut::ASK);
+        if let Ok(Ok(response)) = tokio::time::timeout(SHORTCUT_TIMEOUT, self.sender.send_request(ping)).await
+        {
+            self.shortcut = shortcuts.find(response.headers());
+        }
+    }
+
+    pub(super) async fn send(&self, request: Request<Full<Bytes>>) -> Result<Response<Body>, ExchangeError> {
+        let response = match &self.shortcut {
+            Some(shortcut) => shortcut.send(request).await.map_err(|error| ExchangeError {
+                unseen: error == SendError::Closed,
+                source: Box::new(error),
+            })?,
+            None => {
+                let response = self.sender.clone().try_send_request(request).await;
+                let response = response.map_err(|mut error| ExchangeError {
+                    unseen: error.take_message().is_some(),
+                    source: Box::new(error.into_error()),
+                })?;
+                response.map(Body::from)
+            }
+        };
         let understands = Some(response.headers().contains_key(FENCE));
         *self.understands_fences.lock() = understands;
         Ok(response)
@@ -116,6 +151,7 @@ pub(super) async fn connect_http2(env: &Env, server: &str, settings: &Settings) 
         opened_at: Instant::now(),
         understands_fences: Arc::default(),
         sender,
+        shortcut: None,
     })
 }
 

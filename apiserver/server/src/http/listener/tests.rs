@@ -1,18 +1,19 @@
 use super::{Handler, Peer, serve};
-use crate::http::{Response, empty, stream_body};
+use crate::http::{RequestBody, Response, empty, stream_body};
 use http::Request;
 use http_body_util::{BodyExt as _, Empty};
 use hyper::body::{Bytes, Incoming};
 use hyper::client::conn::{http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use std::sync::Arc;
+use support::shortcut::{self, SendError, Shortcuts};
 use support::{Env, panics};
 use tokio_util::sync::CancellationToken;
 
 struct Faulty;
 
 impl Handler for Faulty {
-    async fn handle(self: Arc<Self>, peer: Peer, request: Request<Incoming>) -> Response {
+    async fn handle(self: Arc<Self>, peer: Peer, request: Request<RequestBody>) -> Response {
         Response::new(match request.uri().path() {
             "/panic" => stream_body(futures::stream::poll_fn(|_| panic!("a faulty body"))),
             "/hang-up" => {
@@ -40,7 +41,7 @@ async fn a_panic_in_a_body_ends_only_its_stream_and_is_counted() {
         None,
         Arc::new(Faulty),
         None,
-        Arc::clone(&env.clock),
+        env.clone(),
         CancellationToken::new(),
     ));
     let connect = async || TokioIo::new(env.net.connect(&address).await.unwrap());
@@ -75,8 +76,14 @@ async fn a_connection_from_before_the_stop_gets_its_first_response() {
     let (env, stop) = (Env::production(), CancellationToken::new());
     let listener = env.net.listen("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
-    let clock = Arc::clone(&env.clock);
-    let serving = tokio::spawn(serve(listener, None, Arc::new(Faulty), None, clock, stop.clone()));
+    let serving = tokio::spawn(serve(
+        listener,
+        None,
+        Arc::new(Faulty),
+        None,
+        env.clone(),
+        stop.clone(),
+    ));
     let connect = async || TokioIo::new(env.net.connect(&address).await.unwrap());
     let get = || {
         Request::get(format!("http://{address}/"))
@@ -95,4 +102,61 @@ async fn a_connection_from_before_the_stop_gets_its_first_response() {
     tokio::spawn(connection);
     assert!(is_complete(client.send_request(get()).await).await);
     serving.await.unwrap();
+}
+
+/// Hands each request's peer to the test, and responds with a body that never ends.
+struct Endless(tokio::sync::mpsc::UnboundedSender<Peer>);
+
+impl Handler for Endless {
+    async fn handle(self: Arc<Self>, peer: Peer, _request: Request<RequestBody>) -> Response {
+        self.0.send(peer).unwrap();
+        Response::new(stream_body(futures::stream::pending()))
+    }
+}
+
+#[tokio::test]
+#[allow(clippy::disallowed_methods, reason = "the test controls the connection")]
+async fn a_shortcut_closes_with_its_connection_and_a_revocation_still_ends_its_requests() {
+    let shortcuts = Arc::new(Shortcuts::default());
+    let env = Env {
+        shortcuts: Some(Arc::clone(&shortcuts)),
+        ..Env::production()
+    };
+    let listener = env.net.listen("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let ((peers, mut seen), stop) = (tokio::sync::mpsc::unbounded_channel(), CancellationToken::new());
+    tokio::spawn(serve(
+        listener,
+        None,
+        Arc::new(Endless(peers)),
+        None,
+        env.clone(),
+        stop,
+    ));
+    let stream = TokioIo::new(env.net.connect(&address).await.unwrap());
+    let (mut client, connection) = http2::handshake(TokioExecutor::new(), stream).await.unwrap();
+    tokio::spawn(connection);
+    let get = || {
+        Request::get(format!("http://{address}/"))
+            .body(Empty::<Bytes>::new())
+            .unwrap()
+    };
+    let mut ask = get();
+    ask.headers_mut().insert(shortcut::HEADER, shortcut::ASK);
+    let offer = client.send_request(ask).await.unwrap().into_parts().0;
+    let shortcut = shortcuts.find(&offer.headers).unwrap();
+
+    let watch = shortcut.send(get()).await.unwrap();
+    let peer = seen.recv().await.unwrap();
+    peer.retire.cancel();
+    while shortcut.is_open() {
+        tokio::task::yield_now().await;
+    }
+    assert_eq!(shortcut.send(get()).await.err(), Some(SendError::Closed));
+    assert!(
+        !peer.closed.is_cancelled(),
+        "the revocation list must still guard the watch"
+    );
+    peer.closed.cancel();
+    assert!(watch.into_body().collect().await.is_err());
 }

@@ -16,8 +16,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use support::Backoff;
+use support::shortcut::GrpcChannel;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
-use tonic::transport::Channel;
 use tonic::{Response, Status};
 
 /// After this time without a response, the member gets a liveness check.
@@ -90,7 +90,7 @@ impl Endpoints {
     pub(in crate::store) async fn attempt<T, F, Fut>(&self, call: F) -> Result<T, StoreError>
     where
         T: StoreResponse,
-        F: Fn(Channel, Arc<StoreIdentity>) -> Fut,
+        F: Fn(GrpcChannel, Arc<StoreIdentity>) -> Fut,
         Fut: Future<Output = Result<Response<T>, Status>>,
     {
         self.repeat(RetryPolicy::Always, Freshness::Any, call, &mut false)
@@ -106,7 +106,7 @@ impl Endpoints {
     ) -> Result<(T, bool), StoreError>
     where
         T: StoreResponse,
-        F: Fn(Channel, Arc<StoreIdentity>) -> Fut,
+        F: Fn(GrpcChannel, Arc<StoreIdentity>) -> Fut,
         Fut: Future<Output = Result<Response<T>, Status>>,
     {
         let mut in_doubt = false;
@@ -123,7 +123,7 @@ impl Endpoints {
         call: F,
     ) -> Result<RangeResponse, StoreError>
     where
-        F: Fn(Channel, Arc<StoreIdentity>) -> Fut,
+        F: Fn(GrpcChannel, Arc<StoreIdentity>) -> Fut,
         Fut: Future<Output = Result<Response<RangeResponse>, Status>>,
     {
         let freshness = match (request.revision, request.serializable) {
@@ -143,7 +143,7 @@ impl Endpoints {
     ) -> Result<T, StoreError>
     where
         T: StoreResponse,
-        F: Fn(Channel, Arc<StoreIdentity>) -> Fut,
+        F: Fn(GrpcChannel, Arc<StoreIdentity>) -> Fut,
         Fut: Future<Output = Result<Response<T>, Status>>,
     {
         let began = Instant::now();

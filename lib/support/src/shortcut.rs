@@ -1,0 +1,205 @@
+//! Lets HTTP requests between two components of one process bypass TCP, TLS and HTTP/2.
+//!
+//! The client connects as usual, and asks for a shortcut with [`HEADER`]. The server responds with a token for that
+//! connection. If the client finds the token in its own [`Shortcuts`], it passes further requests through memory.
+//!
+//! Invariants:
+//! - A shortcut has the identity of its connection, and accepts requests only while that is open. So handshakes,
+//!   certificates and the choice of a server work as they do without it.
+//! - Handlers and response bodies run on the server's threads. Neither side keeps the other alive.
+//! - A request that [`Shortcut::send`] has refused as [`SendError::Closed`] wasn't seen by the server.
+
+mod body;
+mod grpc;
+#[cfg(test)]
+mod tests;
+
+pub use body::Body;
+pub use grpc::GrpcChannel;
+
+use crate::{Env, Random};
+use body::Piece;
+use bytes::Bytes;
+use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, Version};
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
+use tokio_util::sync::{CancellationToken, DropGuard};
+use tower::BoxError;
+
+/// In a request, asks for a shortcut. In the response, it has the token.
+pub const HEADER: HeaderName = HeaderName::from_static("trireme-shortcut");
+/// The value of [`HEADER`] in a request.
+pub const ASK: HeaderValue = HeaderValue::from_static("?1");
+
+/// The shortcuts of one process.
+#[derive(Default)]
+pub struct Shortcuts {
+    by_token: Mutex<BTreeMap<HeaderValue, Shortcut>>,
+    /// The number of requests, by server.
+    requests: Mutex<BTreeMap<&'static str, Arc<AtomicU64>>>,
+}
+
+impl Shortcuts {
+    /// Returns the shortcut that a response offers, if its server runs in this process. The response must be the
+    /// server's own, and not one that it relays.
+    pub fn find(&self, response: &HeaderMap) -> Option<Shortcut> {
+        self.by_token.lock().get(response.get(HEADER)?).cloned()
+    }
+
+    /// The counter `trireme_shortcut_requests_total`, in Prometheus' text format.
+    pub fn metrics(&self) -> String {
+        const NAME: &str = "trireme_shortcut_requests_total";
+        let mut text =
+            format!("# HELP {NAME} Requests between components of this process.\n# TYPE {NAME} counter\n");
+        for (server, count) in self.requests.lock().iter() {
+            text += &format!(
+                "{NAME}{{server=\"{server}\"}} {}\n",
+                count.load(Ordering::Relaxed)
+            );
+        }
+        text
+    }
+}
+
+/// The client's end of a shortcut.
+#[derive(Clone)]
+pub struct Shortcut(UnboundedSender<Call>);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum SendError {
+    #[error("the connection to the server in this process has closed")]
+    Closed,
+    #[error("the server in this process has aborted the request")]
+    Aborted,
+}
+
+impl Shortcut {
+    pub fn is_open(&self) -> bool {
+        !self.0.is_closed()
+    }
+
+    /// Sends a request. Dropping the future or the response's body cancels it.
+    ///
+    /// # Errors
+    /// When the shortcut has closed, or the server drops the request.
+    pub async fn send<B>(&self, request: Request<B>) -> Result<Response<Body>, SendError>
+    where
+        B: http_body::Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
+    {
+        let mut request = request.map(Body::of_request);
+        *request.version_mut() = Version::HTTP_2;
+        // Servers trust the extensions of a request, because they can't come from a client.
+        request.extensions_mut().clear();
+        let (pieces, mut received) = mpsc::unbounded_channel();
+        self.0
+            .send(Call { request, pieces })
+            .map_err(|_| SendError::Closed)?;
+        match received.recv().await {
+            Some(Piece::Head(head)) => Ok(Response::from_parts(*head, Body::of_response(received))),
+            _ => Err(SendError::Aborted),
+        }
+    }
+}
+
+/// A connection's offer of a shortcut. Dropping it closes the shortcut to new requests.
+pub struct Offer {
+    shortcuts: Arc<Shortcuts>,
+    random: Random,
+    server: &'static str,
+    open: OnceLock<(HeaderValue, DropGuard)>,
+}
+
+impl Offer {
+    /// Returns `None` if the environment has no shortcuts. `server` is the label in the metrics.
+    pub fn new(env: &Env, server: &'static str) -> Option<Self> {
+        Some(Self {
+            shortcuts: Arc::clone(env.shortcuts.as_ref()?),
+            random: env.random.clone(),
+            server,
+            open: OnceLock::new(),
+        })
+    }
+
+    /// Returns the value of [`HEADER`] for the response, if the request asks for a shortcut. The first such request
+    /// opens it, and passes its calls to `serve`.
+    pub fn token(&self, request: &HeaderMap, serve: impl FnOnce(Calls)) -> Option<HeaderValue> {
+        let open = || {
+            let token = HeaderValue::try_from(self.random.uuid()).expect("a UUID is visible ASCII");
+            let ((sender, queue), closed) = (mpsc::unbounded_channel(), CancellationToken::new());
+            self.shortcuts
+                .by_token
+                .lock()
+                .insert(token.clone(), Shortcut(sender));
+            let guard = closed.clone().drop_guard();
+            let count = Arc::clone(self.shortcuts.requests.lock().entry(self.server).or_default());
+            serve(Calls { queue, closed, count });
+            (token, guard)
+        };
+        request
+            .contains_key(HEADER)
+            .then(|| self.open.get_or_init(open).0.clone())
+    }
+}
+
+impl Drop for Offer {
+    fn drop(&mut self) {
+        if let Some((token, _)) = self.open.get() {
+            self.shortcuts.by_token.lock().remove(token);
+        }
+    }
+}
+
+/// The server's end of a shortcut.
+pub struct Calls {
+    queue: UnboundedReceiver<Call>,
+    closed: CancellationToken,
+    count: Arc<AtomicU64>,
+}
+
+impl Calls {
+    /// Returns `None` once the [`Offer`] has been dropped and all earlier calls have been taken.
+    pub async fn next(&mut self) -> Option<Call> {
+        let call = match self.closed.run_until_cancelled(self.queue.recv()).await {
+            Some(call) => call,
+            None => {
+                self.queue.close();
+                self.queue.recv().await
+            }
+        };
+        call.inspect(|_| {
+            self.count.fetch_add(1, Ordering::Relaxed);
+        })
+    }
+}
+
+/// A request that has arrived through a shortcut.
+pub struct Call {
+    request: Request<Body>,
+    pieces: UnboundedSender<Piece>,
+}
+
+impl Call {
+    /// Runs `handler`, and sends its response. Completes when all is sent, or when the client has left.
+    pub async fn respond<F, B>(self, handler: impl FnOnce(Request<Body>) -> F)
+    where
+        F: Future<Output = Response<B>>,
+        B: http_body::Body<Data = Bytes>,
+    {
+        let Self { request, pieces } = self;
+        let respond = async {
+            let (mut head, body) = handler(request).await.into_parts();
+            head.extensions.clear();
+            if pieces.send(Piece::Head(Box::new(head))).is_ok() {
+                body::send(body, &pieces).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = respond => {}
+            () = pieces.closed() => {}
+        }
+    }
+}

@@ -1,0 +1,126 @@
+use super::body::WINDOW;
+use super::{ASK, Calls, HEADER, Offer, SendError, Shortcut, Shortcuts};
+use crate::Env;
+use bytes::Bytes;
+use http::{HeaderMap, HeaderValue, Request, Response};
+use http_body::Frame;
+use http_body_util::{BodyExt as _, Full};
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+
+/// Time is paused, so this only passes once nothing else can happen.
+const FOREVER: Duration = Duration::from_secs(3600);
+
+type Frames = mpsc::Sender<io::Result<Frame<Bytes>>>;
+
+struct Streamed(mpsc::Receiver<io::Result<Frame<Bytes>>>);
+
+impl http_body::Body for Streamed {
+    type Data = Bytes;
+    type Error = io::Error;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
+        self.0.poll_recv(cx)
+    }
+}
+
+fn open() -> (Offer, Calls, Shortcut) {
+    let shortcuts = Arc::new(Shortcuts::default());
+    let env = Env {
+        shortcuts: Some(Arc::clone(&shortcuts)),
+        ..Env::production()
+    };
+    let (offer, mut calls) = (Offer::new(&env, "test").unwrap(), None);
+    assert_eq!(
+        offer.token(&HeaderMap::new(), |_| panic!("nobody has asked")),
+        None
+    );
+    let token = offer.token(&HeaderMap::from_iter([(HEADER, ASK)]), |opened| {
+        calls = Some(opened)
+    });
+    let response = HeaderMap::from_iter([(HEADER, token.unwrap())]);
+    assert!(Shortcuts::default().find(&response).is_none(), "another process");
+    (offer, calls.unwrap(), shortcuts.find(&response).unwrap())
+}
+
+fn request() -> Request<Full<Bytes>> {
+    Request::builder()
+        .extension("trusted")
+        .body(Full::from("ping"))
+        .unwrap()
+}
+
+/// Returns the server's end and the client's end of a response's body.
+async fn streamed() -> (Frames, super::Body) {
+    let ((_offer, mut calls, shortcut), (frames, body)) = (open(), mpsc::channel(1));
+    tokio::spawn(async move {
+        let handler = async |request: Request<super::Body>| {
+            assert!(request.extensions().is_empty());
+            assert_eq!(request.collect().await.unwrap().to_bytes(), "ping");
+            Response::new(Streamed(body))
+        };
+        calls.next().await.unwrap().respond(handler).await;
+    });
+    (frames, shortcut.send(request()).await.unwrap().into_body())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_response_outlives_its_connection_and_has_all_its_data_and_trailers() {
+    let (frames, mut body) = streamed().await;
+    frames.send(Ok(Frame::data("a".into()))).await.unwrap();
+    assert_eq!(body.frame().await.unwrap().unwrap().into_data().unwrap(), "a");
+    let trailers = HeaderMap::from_iter([(HEADER, HeaderValue::from(0))]);
+    frames
+        .send(Ok(Frame::data(vec![0; 2 * WINDOW].into())))
+        .await
+        .unwrap();
+    frames.send(Ok(Frame::trailers(trailers.clone()))).await.unwrap();
+    let rest = body.collect().await.unwrap();
+    assert_eq!(rest.trailers(), Some(&trailers));
+    assert_eq!(rest.to_bytes().len(), 2 * WINDOW);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_broken_response_is_not_taken_for_complete() {
+    let (frames, body) = streamed().await;
+    frames.send(Ok(Frame::data("a".into()))).await.unwrap();
+    frames.send(Err(io::ErrorKind::Other.into())).await.unwrap();
+    assert!(body.collect().await.is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_that_does_not_read_holds_the_server_back_and_one_that_leaves_cancels_it() {
+    let (frames, body) = streamed().await;
+    let mut sent = 0;
+    while timeout(FOREVER, frames.send(Ok(Frame::data(vec![0; WINDOW / 4].into()))))
+        .await
+        .is_ok()
+    {
+        sent += 1;
+        assert!(
+            sent <= 6,
+            "the window, the frame that waits for it, and the test's channel"
+        );
+    }
+    drop(body);
+    timeout(FOREVER, frames.closed()).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_closed_shortcut_hands_over_earlier_requests_and_refuses_later_ones() {
+    let (offer, mut calls, shortcut) = open();
+    let server = async {
+        drop(offer);
+        drop(calls.next().await.unwrap());
+        assert!(calls.next().await.is_none());
+    };
+    let (earlier, ()) = tokio::join!(biased; shortcut.send(request()), server);
+    assert_eq!(earlier.err(), Some(SendError::Aborted));
+    assert!(!shortcut.is_open());
+    assert_eq!(shortcut.send(request()).await.err(), Some(SendError::Closed));
+}
