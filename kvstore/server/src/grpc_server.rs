@@ -279,14 +279,18 @@ pub async fn serve(
         match accepted {
             Some(Ok(stream)) => {
                 let served = Served {
-                    offer: router.env.as_ref().and_then(|env| Offer::new(env, "store")),
+                    offer: router
+                        .env
+                        .as_ref()
+                        .and_then(|env| Offer::new(env, "store", limits.streams)),
                     tasks: connections.clone(),
+                    stop: stop.clone(),
                     requests: Requests {
                         router: Arc::clone(&router),
                         identity: stream.info().identity.clone(),
                     },
                 };
-                connections.spawn(connection(stream, served, limits, stop.clone()));
+                connections.spawn(connection(stream, served, limits));
             }
             Some(Err(error)) => tracing::debug!(%error, "failed to accept a connection"),
             None => break,
@@ -316,8 +320,8 @@ impl Requests {
         Box::pin(answered.map_ok(|response| response.map(ResponseBody::Other)))
     }
 
-    async fn serve_shortcut(self, mut calls: Calls, tasks: TaskTracker) {
-        while let Some(call) = calls.next().await {
+    async fn serve_shortcut(self, mut calls: Calls, tasks: TaskTracker, stop: CancellationToken) {
+        while let Some(call) = calls.next(&stop).await {
             let requests = self.clone();
             tasks.spawn(
                 call.respond(move |request| requests.handle(request).unwrap_or_else(|never| match never {})),
@@ -332,6 +336,7 @@ struct Served {
     offer: Option<Offer>,
     /// The tasks that a stopping server waits for.
     tasks: TaskTracker,
+    stop: CancellationToken,
 }
 
 impl hyper::service::Service<Request<hyper::body::Incoming>> for Served {
@@ -342,7 +347,10 @@ impl hyper::service::Service<Request<hyper::body::Incoming>> for Served {
 
     fn call(&self, request: Request<hyper::body::Incoming>) -> Call {
         let serve = |calls| {
-            let serving = self.requests.clone().serve_shortcut(calls, self.tasks.clone());
+            let serving = self
+                .requests
+                .clone()
+                .serve_shortcut(calls, self.tasks.clone(), self.stop.clone());
             self.tasks.spawn(serving);
         };
         let token = self
@@ -358,12 +366,8 @@ impl hyper::service::Service<Request<hyper::body::Incoming>> for Served {
     }
 }
 
-async fn connection(
-    stream: support::Incoming,
-    served: Served,
-    limits: ConnectionLimits,
-    stop: CancellationToken,
-) {
+async fn connection(stream: support::Incoming, served: Served, limits: ConnectionLimits) {
+    let stop = served.stop.clone();
     let mut builder = auto::Builder::new(TokioExecutor::new());
     builder
         .http1()

@@ -18,23 +18,14 @@
 //! assert_eq!(text, r#"{"spec":{"z":1,"a":2},"status":{"phase":"Running"}}"#);
 //! ```
 
-mod convert;
-mod document;
-mod index;
-pub mod map;
 mod parse;
-mod scan;
 #[cfg(test)]
 mod tests;
 mod value;
-mod write;
 
-pub use index::Index;
-pub use map::Map;
 pub use parse::{RESERVED_KEY, parse, parse_lazily};
 pub use serde_json::{Error, Number};
-pub use value::Value;
-pub use write::Size;
+pub use value::{Index, Map, Size, Value, map};
 
 #[doc(hidden)]
 pub use serde_json::json as serde_literal;

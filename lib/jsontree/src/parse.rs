@@ -5,14 +5,14 @@
 //! - It parses the string under [`RESERVED_KEY`] as another document, with a fresh depth limit. So a value can change
 //!   after validation, or overflow the stack.
 
-use crate::{Error, Map, Value, document};
+use crate::value::document;
+use crate::value::scan::MAX_DEPTH;
+use crate::{Error, Map, Value};
 use serde::de::{self, Deserialize, DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 
 /// No stored object may have this key, because typed clients would misread it.
 pub const RESERVED_KEY: &str = "$serde_json::private::RawValue";
-/// The depth limit. It is enough for the deepest request body together with its `managedFields`.
-pub(crate) const MAX_DEPTH: usize = 160;
 /// Values at this depth are parsed by a new `serde_json` parser, so that no parser reaches its recursion limit.
 const HANDOVER_DEPTH: usize = 100;
 

@@ -1,7 +1,8 @@
 //! `serde_json`'s tree gives the expected values.
 
-use crate::parse::MAX_DEPTH;
-use crate::{RESERVED_KEY, Value, document, json, parse, parse_lazily, scan};
+use crate::value::document;
+use crate::value::scan::{self, MAX_DEPTH};
+use crate::{RESERVED_KEY, Value, json, parse, parse_lazily};
 use proptest::prelude::*;
 use serde_json::Value as Plain;
 

@@ -1,6 +1,17 @@
 //! A JSON value, and the methods that read it.
 
-use crate::{Index, Map, Number};
+mod convert;
+pub(crate) mod document;
+mod index;
+pub mod map;
+pub(crate) mod scan;
+mod write;
+
+pub use index::Index;
+pub use map::Map;
+pub use write::Size;
+
+use crate::Number;
 
 /// Any JSON value.
 #[derive(Clone, Default, PartialEq, Eq)]

@@ -26,6 +26,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tower::BoxError;
 
@@ -33,6 +34,9 @@ use tower::BoxError;
 pub const HEADER: HeaderName = HeaderName::from_static("trireme-shortcut");
 /// The value of [`HEADER`] in a request.
 pub const ASK: HeaderValue = HeaderValue::from_static("?1");
+
+/// The limit of concurrent requests for a server that has none, or a higher one.
+const MAX_STREAMS: u32 = 16 << 10;
 
 /// The shortcuts of one process.
 #[derive(Default)]
@@ -66,7 +70,12 @@ impl Shortcuts {
 
 /// The client's end of a shortcut.
 #[derive(Clone)]
-pub struct Shortcut(UnboundedSender<Call>);
+pub struct Shortcut {
+    queue: UnboundedSender<Call>,
+    /// A permit for each request that the server may have. It is held until the server has dropped the request, so the
+    /// queue of a blocked server is bounded too.
+    streams: Arc<Semaphore>,
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum SendError {
@@ -78,7 +87,7 @@ pub enum SendError {
 
 impl Shortcut {
     pub fn is_open(&self) -> bool {
-        !self.0.is_closed()
+        !self.queue.is_closed()
     }
 
     /// Sends a request. Dropping the future or the response's body cancels it.
@@ -94,9 +103,14 @@ impl Shortcut {
         // Servers trust the extensions of a request, because they can't come from a client.
         request.extensions_mut().clear();
         let (pieces, mut received) = mpsc::unbounded_channel();
-        self.0
-            .send(Call { request, pieces })
-            .map_err(|_| SendError::Closed)?;
+        let stream = Arc::clone(&self.streams).acquire_owned().await;
+        let call = stream.ok().map(|_stream| Call {
+            request,
+            pieces,
+            _stream,
+        });
+        call.and_then(|call| self.queue.send(call).ok())
+            .ok_or(SendError::Closed)?;
         match received.recv().await {
             Some(Piece::Head(head)) => Ok(Response::from_parts(*head, Body::of_response(received))),
             _ => Err(SendError::Aborted),
@@ -109,16 +123,19 @@ pub struct Offer {
     shortcuts: Arc<Shortcuts>,
     random: Random,
     server: &'static str,
+    streams: Arc<Semaphore>,
     open: OnceLock<(HeaderValue, DropGuard)>,
 }
 
 impl Offer {
-    /// Returns `None` if the environment has no shortcuts. `server` is the label in the metrics.
-    pub fn new(env: &Env, server: &'static str) -> Option<Self> {
+    /// Returns `None` if the environment has no shortcuts. `server` is the label in the metrics, and `max_streams` the
+    /// server's limit of concurrent requests on a connection.
+    pub fn new(env: &Env, server: &'static str, max_streams: u32) -> Option<Self> {
         Some(Self {
             shortcuts: Arc::clone(env.shortcuts.as_ref()?),
             random: env.random.clone(),
             server,
+            streams: Arc::new(Semaphore::new(max_streams.min(MAX_STREAMS) as usize)),
             open: OnceLock::new(),
         })
     }
@@ -129,10 +146,11 @@ impl Offer {
         let open = || {
             let token = HeaderValue::try_from(self.random.uuid()).expect("a UUID is visible ASCII");
             let ((sender, queue), closed) = (mpsc::unbounded_channel(), CancellationToken::new());
-            self.shortcuts
-                .by_token
-                .lock()
-                .insert(token.clone(), Shortcut(sender));
+            let shortcut = Shortcut {
+                queue: sender,
+                streams: Arc::clone(&self.streams),
+            };
+            self.shortcuts.by_token.lock().insert(token.clone(), shortcut);
             let guard = closed.clone().drop_guard();
             let count = Arc::clone(self.shortcuts.requests.lock().entry(self.server).or_default());
             serve(Calls { queue, closed, count });
@@ -146,6 +164,7 @@ impl Offer {
 
 impl Drop for Offer {
     fn drop(&mut self) {
+        self.streams.close();
         if let Some((token, _)) = self.open.get() {
             self.shortcuts.by_token.lock().remove(token);
         }
@@ -160,9 +179,10 @@ pub struct Calls {
 }
 
 impl Calls {
-    /// Returns `None` once the [`Offer`] has been dropped and all earlier calls have been taken.
-    pub async fn next(&mut self) -> Option<Call> {
-        let call = match self.closed.run_until_cancelled(self.queue.recv()).await {
+    /// Returns `None` once `stop` is cancelled or the [`Offer`] is dropped, and all earlier calls have been taken.
+    pub async fn next(&mut self, stop: &CancellationToken) -> Option<Call> {
+        let next = stop.run_until_cancelled(self.closed.run_until_cancelled(self.queue.recv()));
+        let call = match next.await.flatten() {
             Some(call) => call,
             None => {
                 self.queue.close();
@@ -179,6 +199,7 @@ impl Calls {
 pub struct Call {
     request: Request<Body>,
     pieces: UnboundedSender<Piece>,
+    _stream: OwnedSemaphorePermit,
 }
 
 impl Call {
@@ -188,7 +209,11 @@ impl Call {
         F: Future<Output = Response<B>>,
         B: http_body::Body<Data = Bytes>,
     {
-        let Self { request, pieces } = self;
+        let Self {
+            request,
+            pieces,
+            _stream,
+        } = self;
         let respond = async {
             let (mut head, body) = handler(request).await.into_parts();
             head.extensions.clear();
@@ -196,10 +221,11 @@ impl Call {
                 body::send(body, &pieces).await;
             }
         };
+        // A request that its client has given up while it was queued must not start.
         tokio::select! {
             biased;
-            () = respond => {}
             () = pieces.closed() => {}
+            () = respond => {}
         }
     }
 }

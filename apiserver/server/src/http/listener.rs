@@ -5,7 +5,8 @@ use super::ClientCertificate;
 use super::socket::Socket;
 use super::{RequestBody, Response, empty};
 use crate::clients::{Clients, Connection};
-use http::{Request, Version};
+use http::header::CACHE_CONTROL;
+use http::{HeaderValue, Method, Request, Version};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -31,6 +32,9 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a stopping server waits for a new connection's first request, as Go's does. Until the protocol is known, it
 /// can only close the connection, and the client can't tell whether its request was seen.
 const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The only path at which a client can ask for a shortcut. It always succeeds, so the handlers may be left out.
+const PING: &str = "/livez/ping";
 
 /// The client of the connection.
 #[derive(Clone)]
@@ -69,6 +73,7 @@ pub(crate) async fn serve<H: Handler>(
     cancel: CancellationToken,
 ) {
     let max_handshakes = clients.as_ref().map(|clients| clients.max_handshakes());
+    let is_plain = tls.is_none();
     let mut incoming = support::incoming_within(listener, tls, max_handshakes, cancel.clone());
     let mut handshakes_are_overdue = pin!(async {
         cancel.cancelled().await;
@@ -134,11 +139,10 @@ pub(crate) async fn serve<H: Handler>(
             &peer.closed,
             Arc::clone(&open),
         );
-        let (handler, requests, offer) = (
-            Arc::clone(&handler),
-            connections.clone(),
-            Offer::new(&env, "apiserver"),
-        );
+        let (handler, requests) = (Arc::clone(&handler), connections.clone());
+        // The components of a server have certificates.
+        let offer =
+            Offer::new(&env, "apiserver", MAX_STREAMS).filter(|_| is_plain || peer.identity.is_some());
         let service = service_fn(move |request: Request<Incoming>| {
             has_request.cancel();
             let serve = |calls| {
@@ -151,16 +155,21 @@ pub(crate) async fn serve<H: Handler>(
                     requests.clone(),
                 ));
             };
+            let is_ping = request.method() == Method::GET && request.uri().path() == PING;
             let token = offer
                 .as_ref()
+                .filter(|_| is_ping)
                 .and_then(|offer| offer.token(request.headers(), serve));
             let (handler, peer, requests) = (Arc::clone(&handler), peer.clone(), requests.clone());
             let request = request.map(RequestBody::from);
             async move {
-                // The handlers aren't asked, because they may not be ready, and may relay the responses of others.
+                // The handlers would wait until the authorization rules are loaded.
                 if let Some(token) = token {
                     let mut response = Response::new(empty());
                     response.headers_mut().insert(shortcut::HEADER, token);
+                    response
+                        .headers_mut()
+                        .insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
                     return Ok(response);
                 }
                 // hyper drops a request whose HTTP/1 client has left. A write must still reach the audit log.
@@ -210,7 +219,7 @@ async fn serve_shortcut<H: Handler>(
     open: Arc<DropGuard>,
     requests: TaskTracker,
 ) {
-    while let Some(call) = calls.next().await {
+    while let Some(call) = calls.next(&peer.retire).await {
         let (handler, peer, open) = (Arc::clone(&handler), peer.clone(), Arc::clone(&open));
         let serving = async move {
             let (hang_up, closed, _open) = (peer.hang_up.clone(), peer.closed.clone(), open);

@@ -3,6 +3,7 @@
 use apiserver_core::{ApiError, Reason};
 use proto::etcdserverpb::StatusResponse;
 use std::error::Error as _;
+use support::shortcut::SendError;
 use tonic::{Code, ConnectError, Status};
 
 const NO_LEADER: &str = "etcdserver: no leader";
@@ -94,7 +95,9 @@ pub(super) fn is_not_executed(status: &Status) -> bool {
     let mut causes = std::iter::successors(status.source(), |cause| (*cause).source());
     (status.code() == Code::Unavailable && status.message() == NO_LEADER)
         || causes.any(|cause| {
-            cause.is::<ConnectError>() || cause.downcast_ref().is_some_and(hyper::Error::is_canceled)
+            cause.is::<ConnectError>()
+                || cause.downcast_ref() == Some(&SendError::Closed)
+                || cause.downcast_ref().is_some_and(hyper::Error::is_canceled)
         })
 }
 

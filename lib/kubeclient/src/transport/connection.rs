@@ -31,9 +31,6 @@ const RARE_KEEPALIVE: (Duration, Duration) = (Duration::from_secs(15), Duration:
 const STREAM_WINDOW: u32 = 4 << 20;
 const CONNECTION_WINDOW: u32 = 256 << 20;
 
-/// A connection goes without a shortcut if the server takes longer to offer one.
-const SHORTCUT_TIMEOUT: Duration = Duration::from_secs(1);
-
 /// The name of the connection tasks in panic reports. A panic closes the connection, and the next request opens
 /// another.
 const UNIT: &str = "API connection";
@@ -90,7 +87,7 @@ impl Connection {
             return;
         }
         ping.headers_mut().insert(shortcut::HEADER, shortcut::ASK);
-        if let Ok(Ok(response)) = tokio::time::timeout(SHORTCUT_TIMEOUT, self.sender.send_request(ping)).await
+        if let Ok(Ok(response)) = tokio::time::timeout(CONNECT_TIMEOUT, self.sender.send_request(ping)).await
         {
             self.shortcut = shortcuts.find(response.headers());
         }

@@ -16,7 +16,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tower::BoxError;
 
-/// How many bytes of a response may wait for the client. This is the stream window of our HTTP/2 clients.
+/// How many bytes of a response may wait for the client, unless one frame is larger. This is the stream window of our HTTP/2 clients.
 pub(super) const WINDOW: usize = 4 << 20;
 /// Frames that are ready are joined up to this size, so that the client wakes once for them.
 const JOINED_BYTES: usize = 64 << 10;
@@ -107,21 +107,24 @@ enum Next {
     Error,
 }
 
-/// Sends the body of a response as fast as the client reads it. The data is copied, as a socket would copy it: a server
-/// counts its frames against the client until they are dropped.
+/// Sends the body of a response as fast as the client reads it. A server counts its frames against the client until they
+/// are dropped. So they are held until the window has room, and then copied, as a socket would copy them.
 pub(super) async fn send(body: impl http_body::Body<Data = Bytes>, pieces: &UnboundedSender<Piece>) {
     let (mut body, window) = (pin!(body), Arc::new(Semaphore::new(WINDOW)));
     loop {
-        let mut data = Vec::new();
+        let (mut data, mut length) = (Vec::new(), 0);
         let read = poll_fn(|cx| {
-            while data.len() < JOINED_BYTES {
+            while length < JOINED_BYTES {
                 match body.as_mut().poll_frame(cx) {
-                    Poll::Pending if data.is_empty() => return Poll::Pending,
+                    Poll::Pending if length == 0 => return Poll::Pending,
                     Poll::Pending => break,
                     Poll::Ready(None) => return Poll::Ready(Next::End(None)),
                     Poll::Ready(Some(Err(_))) => return Poll::Ready(Next::Error),
                     Poll::Ready(Some(Ok(frame))) => match frame.into_data() {
-                        Ok(bytes) => data.extend_from_slice(&bytes),
+                        Ok(bytes) => {
+                            length += bytes.len();
+                            data.push(bytes);
+                        }
                         Err(frame) => {
                             return Poll::Ready(Next::End(frame.into_trailers().ok().map(Box::new)));
                         }
@@ -132,10 +135,10 @@ pub(super) async fn send(body: impl http_body::Body<Data = Bytes>, pieces: &Unbo
         });
         let next = read.await;
         // A send fails only if the client has left, which ends the call.
-        if !data.is_empty() {
-            let room = Arc::clone(&window).acquire_many_owned(data.len().min(WINDOW) as u32);
+        if length > 0 {
+            let room = Arc::clone(&window).acquire_many_owned(length.min(WINDOW) as u32);
             let room = room.await.expect("the window is never closed");
-            let _left = pieces.send(Piece::Data(data.into(), room));
+            let _left = pieces.send(Piece::Data(data.concat().into(), room));
         }
         match next {
             Next::More => {}

@@ -18,7 +18,8 @@ use tower::{BoxError, Service, ServiceExt as _};
 /// After a response without a shortcut, calls don't ask for one for this long.
 const ASK_AGAIN: Duration = Duration::from_secs(60);
 
-/// A channel for generated clients. A broken shortcut gives the status `Unavailable`.
+/// A channel for generated clients. A broken shortcut gives the status `Unavailable`, whose source is a
+/// [`SendError`](super::SendError).
 #[derive(Clone)]
 pub struct GrpcChannel {
     network: Channel,
@@ -51,7 +52,10 @@ impl GrpcChannel {
             .and_then(|search| search.found.lock().clone());
         let search = match found {
             Some(Ok(shortcut)) if shortcut.is_open() => {
-                let response = shortcut.send(request).await.map_err(unavailable)?;
+                let response = shortcut
+                    .send(request)
+                    .await
+                    .map_err(|error| unavailable(error.into()))?;
                 return Ok(response.map(|body| Body::new(body.map_err(unavailable))));
             }
             Some(Err(at)) if at.elapsed() < ASK_AGAIN => None,
@@ -68,8 +72,10 @@ impl GrpcChannel {
     }
 }
 
-fn unavailable(error: impl ToString) -> Status {
-    Status::unavailable(error.to_string())
+fn unavailable(error: BoxError) -> Status {
+    let mut status = Status::unavailable(error.to_string());
+    status.set_source(error.into());
+    status
 }
 
 /// A channel that always uses the network.

@@ -12,6 +12,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
 
 /// Time is paused, so this only passes once nothing else can happen.
 const FOREVER: Duration = Duration::from_secs(3600);
@@ -35,7 +36,7 @@ fn open() -> (Offer, Calls, Shortcut) {
         shortcuts: Some(Arc::clone(&shortcuts)),
         ..Env::production()
     };
-    let (offer, mut calls) = (Offer::new(&env, "test").unwrap(), None);
+    let (offer, mut calls) = (Offer::new(&env, "test", 1).unwrap(), None);
     assert_eq!(
         offer.token(&HeaderMap::new(), |_| panic!("nobody has asked")),
         None
@@ -64,7 +65,12 @@ async fn streamed() -> (Frames, super::Body) {
             assert_eq!(request.collect().await.unwrap().to_bytes(), "ping");
             Response::new(Streamed(body))
         };
-        calls.next().await.unwrap().respond(handler).await;
+        calls
+            .next(&CancellationToken::new())
+            .await
+            .unwrap()
+            .respond(handler)
+            .await;
     });
     (frames, shortcut.send(request()).await.unwrap().into_body())
 }
@@ -116,11 +122,24 @@ async fn a_closed_shortcut_hands_over_earlier_requests_and_refuses_later_ones() 
     let (offer, mut calls, shortcut) = open();
     let server = async {
         drop(offer);
-        drop(calls.next().await.unwrap());
-        assert!(calls.next().await.is_none());
+        drop(calls.next(&CancellationToken::new()).await.unwrap());
+        assert!(calls.next(&CancellationToken::new()).await.is_none());
     };
     let (earlier, ()) = tokio::join!(biased; shortcut.send(request()), server);
     assert_eq!(earlier.err(), Some(SendError::Aborted));
     assert!(!shortcut.is_open());
     assert_eq!(shortcut.send(request()).await.err(), Some(SendError::Closed));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_blocked_server_queues_no_more_than_its_streams_and_skips_what_was_given_up() {
+    let (_offer, mut calls, shortcut) = open();
+    for _ in 0..3 {
+        assert!(timeout(FOREVER, shortcut.send(request())).await.is_err());
+    }
+    let stop = CancellationToken::new();
+    stop.cancel();
+    let handler = async |_| -> Response<Full<Bytes>> { panic!("the client has left") };
+    calls.next(&stop).await.unwrap().respond(handler).await;
+    assert!(calls.next(&stop).await.is_none() && !shortcut.is_open());
 }

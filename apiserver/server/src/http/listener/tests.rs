@@ -135,7 +135,7 @@ async fn a_shortcut_closes_with_its_connection_and_a_revocation_still_ends_its_r
     ));
     let stream = TokioIo::new(env.net.connect(&address).await.unwrap());
     let (mut client, connection) = http2::handshake(TokioExecutor::new(), stream).await.unwrap();
-    tokio::spawn(connection);
+    let connection = tokio::spawn(connection);
     let get = || {
         Request::get(format!("http://{address}/"))
             .body(Empty::<Bytes>::new())
@@ -143,15 +143,17 @@ async fn a_shortcut_closes_with_its_connection_and_a_revocation_still_ends_its_r
     };
     let mut ask = get();
     ask.headers_mut().insert(shortcut::HEADER, shortcut::ASK);
+    let ordinary = client.send_request(ask.clone()).await.unwrap().into_parts().0;
+    assert!(seen.try_recv().is_ok() && !ordinary.headers.contains_key(shortcut::HEADER));
+    *ask.uri_mut() = format!("http://{address}/livez/ping").parse().unwrap();
     let offer = client.send_request(ask).await.unwrap().into_parts().0;
     let shortcut = shortcuts.find(&offer.headers).unwrap();
 
     let watch = shortcut.send(get()).await.unwrap();
     let peer = seen.recv().await.unwrap();
     peer.retire.cancel();
-    while shortcut.is_open() {
-        tokio::task::yield_now().await;
-    }
+    // The connection's task ends once the socket is closed.
+    connection.await.unwrap().unwrap();
     assert_eq!(shortcut.send(get()).await.err(), Some(SendError::Closed));
     assert!(
         !peer.closed.is_cancelled(),

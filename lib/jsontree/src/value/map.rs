@@ -6,7 +6,7 @@ pub(crate) use members::Members;
 pub use members::{IntoIter, Iter, IterMut};
 
 use crate::Value;
-use crate::document::Source;
+use crate::value::document::Source;
 use std::ops::{self, Range};
 use std::sync::OnceLock;
 use triomphe::Arc;

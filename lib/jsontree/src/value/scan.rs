@@ -1,9 +1,11 @@
 //! Checks a compact JSON text in one pass, and notes where its objects are.
 //!
-//! Whatever is accepted here, [`crate::parse`] accepts too. The reverse holds for texts without white space.
+//! Whatever is accepted here, [`parse`](fn@crate::parse) accepts too. The reverse holds for texts without white space.
 
 use crate::Number;
-use crate::parse::MAX_DEPTH;
+
+/// The depth limit. It is enough for the deepest request body together with its `managedFields`.
+pub(crate) const MAX_DEPTH: usize = 160;
 
 /// An object with at least one member.
 #[derive(Clone, Copy, Default)]

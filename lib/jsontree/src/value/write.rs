@@ -1,6 +1,6 @@
 //! Serializes and measures values.
 
-use crate::scan::is_plain;
+use crate::value::scan::is_plain;
 use crate::{Map, Value};
 use serde::{Serialize, Serializer};
 use std::fmt::{self, Write as _};

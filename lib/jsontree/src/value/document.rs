@@ -1,7 +1,7 @@
-//! Parses one level of an object in a text that [`crate::scan`] has checked.
+//! Parses one level of an object in a text that [`crate::value::scan`] has checked.
 
-use crate::map::Members;
-use crate::scan::{self, Span};
+use crate::value::map::Members;
+use crate::value::scan::{self, Span};
 use crate::{Map, Size, Value};
 use std::ops::Range;
 use triomphe::Arc;
