@@ -17,7 +17,7 @@ use trireme_config::flags::{self, ApiServer, Controllers, Server};
 use trireme_config::kube_apiserver::KubeApiserver;
 use trireme_config::pki::{Holder, Pki};
 
-static SHORTCUTS: LazyLock<Arc<Shortcuts>> = LazyLock::new(Arc::default);
+static SHORTCUTS: LazyLock<Arc<Shortcuts>> = LazyLock::new(|| Shortcuts::new(Env::production().random));
 
 /// Returns the environment of a part of the control plane. The parts in one process reach each other through shortcuts.
 pub fn env() -> Env {

@@ -18,10 +18,10 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use support::AnyAuthority;
-use support::shortcut::{self, Body as Incoming, Calls, Offer};
+use support::shortcut::{self, Body as Incoming, Calls, Offer, Shortcuts};
 use support::tls::{PeerIdentity, handshake_failure};
 use support::traces::Span;
-use support::{Env, Listener, Security};
+use support::{Listener, Security};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::Status;
@@ -61,8 +61,7 @@ pub struct Router {
     serves: Serves,
     /// Unary calls of clients that take longer than this are logged. Zero disables the log.
     slow: Duration,
-    /// Has the shortcuts that connections offer.
-    env: Option<Env>,
+    shortcuts: Option<Arc<Shortcuts>>,
 }
 
 impl Router {
@@ -113,9 +112,9 @@ impl Router {
         self
     }
 
-    /// Offers shortcuts to the clients in this process, if `env` has any.
-    pub fn with_shortcuts(mut self, env: Env) -> Self {
-        self.env = Some(env);
+    /// Offers shortcuts to the clients in this process.
+    pub fn with_shortcuts(mut self, shortcuts: Option<Arc<Shortcuts>>) -> Self {
+        self.shortcuts = shortcuts;
         self
     }
 
@@ -279,10 +278,7 @@ pub async fn serve(
         match accepted {
             Some(Ok(stream)) => {
                 let served = Served {
-                    offer: router
-                        .env
-                        .as_ref()
-                        .and_then(|env| Offer::new(env, "store", limits.streams)),
+                    offer: (router.shortcuts.clone()).map(|all| Offer::new(all, "store", limits.streams)),
                     tasks: connections.clone(),
                     stop: stop.clone(),
                     requests: Requests {

@@ -440,11 +440,8 @@ impl OpenMember {
             (ListenerSecurity::Tls, Some(tls)) => Security::Tls(tls.clone()),
             (ListenerSecurity::Either, Some(tls)) => Security::Either(tls.clone()),
         };
-        let (limits, slow, env) = (
-            self.config.client_limits,
-            self.config.slow_request,
-            self.env.clone(),
-        );
+        let (limits, slow) = (self.config.client_limits, self.config.slow_request);
+        let shortcuts = self.env.shortcuts.clone();
         let access = AccessControl {
             origins: self.config.cors.clone(),
             hosts: self.config.host_whitelist.clone(),
@@ -480,7 +477,7 @@ impl OpenMember {
                 .with_metrics(metrics)
                 .with_guard(guard)
                 .with_slow(slow)
-                .with_shortcuts(env)
+                .with_shortcuts(shortcuts)
                 .with_http(http)
                 .only(clients.serves);
             let secure = !matches!(security, Security::Plain);

@@ -17,7 +17,7 @@ mod tests;
 pub use body::Body;
 pub use grpc::GrpcChannel;
 
-use crate::{Env, Random};
+use crate::Random;
 use body::Piece;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, Version};
@@ -39,14 +39,23 @@ pub const ASK: HeaderValue = HeaderValue::from_static("?1");
 const MAX_STREAMS: u32 = 16 << 10;
 
 /// The shortcuts of one process.
-#[derive(Default)]
 pub struct Shortcuts {
+    /// Generates the tokens.
+    random: Random,
     by_token: Mutex<BTreeMap<HeaderValue, Shortcut>>,
     /// The number of requests, by server.
     requests: Mutex<BTreeMap<&'static str, Arc<AtomicU64>>>,
 }
 
 impl Shortcuts {
+    pub fn new(random: Random) -> Arc<Self> {
+        Arc::new(Self {
+            random,
+            by_token: Mutex::default(),
+            requests: Mutex::default(),
+        })
+    }
+
     /// Returns the shortcut that a response offers, if its server runs in this process. The response must be the
     /// server's own, and not one that it relays.
     pub fn find(&self, response: &HeaderMap) -> Option<Shortcut> {
@@ -121,30 +130,27 @@ impl Shortcut {
 /// A connection's offer of a shortcut. Dropping it closes the shortcut to new requests.
 pub struct Offer {
     shortcuts: Arc<Shortcuts>,
-    random: Random,
     server: &'static str,
     streams: Arc<Semaphore>,
     open: OnceLock<(HeaderValue, DropGuard)>,
 }
 
 impl Offer {
-    /// Returns `None` if the environment has no shortcuts. `server` is the label in the metrics, and `max_streams` the
-    /// server's limit of concurrent requests on a connection.
-    pub fn new(env: &Env, server: &'static str, max_streams: u32) -> Option<Self> {
-        Some(Self {
-            shortcuts: Arc::clone(env.shortcuts.as_ref()?),
-            random: env.random.clone(),
+    /// `server` is the label in the metrics. `max_streams` is the server's limit of concurrent requests on a connection.
+    pub fn new(shortcuts: Arc<Shortcuts>, server: &'static str, max_streams: u32) -> Self {
+        Self {
+            shortcuts,
             server,
             streams: Arc::new(Semaphore::new(max_streams.min(MAX_STREAMS) as usize)),
             open: OnceLock::new(),
-        })
+        }
     }
 
     /// Returns the value of [`HEADER`] for the response, if the request asks for a shortcut. The first such request
     /// opens it, and passes its calls to `serve`.
     pub fn token(&self, request: &HeaderMap, serve: impl FnOnce(Calls)) -> Option<HeaderValue> {
         let open = || {
-            let token = HeaderValue::try_from(self.random.uuid()).expect("a UUID is visible ASCII");
+            let token = HeaderValue::try_from(self.shortcuts.random.uuid()).expect("a UUID is visible ASCII");
             let ((sender, queue), closed) = (mpsc::unbounded_channel(), CancellationToken::new());
             let shortcut = Shortcut {
                 queue: sender,

@@ -141,8 +141,11 @@ pub(crate) async fn serve<H: Handler>(
         );
         let (handler, requests) = (Arc::clone(&handler), connections.clone());
         // The components of a server have certificates.
-        let offer =
-            Offer::new(&env, "apiserver", MAX_STREAMS).filter(|_| is_plain || peer.identity.is_some());
+        let shortcuts = env
+            .shortcuts
+            .clone()
+            .filter(|_| is_plain || peer.identity.is_some());
+        let offer = shortcuts.map(|shortcuts| Offer::new(shortcuts, "apiserver", MAX_STREAMS));
         let service = service_fn(move |request: Request<Incoming>| {
             has_request.cancel();
             let serve = |calls| {

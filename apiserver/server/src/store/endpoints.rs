@@ -388,7 +388,7 @@ fn endpoint(env: &Env, address: &str, tls: Option<ClientTls>) -> Arc<Endpoint> {
     let channel = support::grpc_channel(env, address, tls);
     Arc::new(Endpoint {
         address: address.to_owned(),
-        calls: GrpcChannel::new(channel.clone(), env),
+        calls: GrpcChannel::new(channel.clone(), env.shortcuts.clone()),
         channel,
         foreign: RwLock::default(),
         responses: AtomicU64::new(0),

@@ -1,7 +1,6 @@
 //! A gRPC channel that takes a shortcut if its server offers one.
 
 use super::{ASK, HEADER, Shortcut, Shortcuts};
-use crate::Env;
 use crate::tasks::BoxFuture;
 use http::{Request, Response};
 use http_body_util::BodyExt as _;
@@ -34,14 +33,14 @@ struct Search {
 
 impl GrpcChannel {
     /// The server of `network` must not relay the responses of others.
-    pub fn new(network: Channel, env: &Env) -> Self {
+    pub fn new(network: Channel, shortcuts: Option<Arc<Shortcuts>>) -> Self {
         let search = |shortcuts| {
             let found = Mutex::new(None);
             Arc::new(Search { shortcuts, found })
         };
         Self {
             network,
-            search: env.shortcuts.clone().map(search),
+            search: shortcuts.map(search),
         }
     }
 

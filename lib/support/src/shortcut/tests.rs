@@ -1,6 +1,6 @@
 use super::body::WINDOW;
 use super::{ASK, Calls, HEADER, Offer, SendError, Shortcut, Shortcuts};
-use crate::Env;
+use crate::Random;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Request, Response};
 use http_body::Frame;
@@ -31,12 +31,8 @@ impl http_body::Body for Streamed {
 }
 
 fn open() -> (Offer, Calls, Shortcut) {
-    let shortcuts = Arc::new(Shortcuts::default());
-    let env = Env {
-        shortcuts: Some(Arc::clone(&shortcuts)),
-        ..Env::production()
-    };
-    let (offer, mut calls) = (Offer::new(&env, "test", 1).unwrap(), None);
+    let shortcuts = Shortcuts::new(Random::from_os());
+    let (offer, mut calls) = (Offer::new(Arc::clone(&shortcuts), "test", 1), None);
     assert_eq!(
         offer.token(&HeaderMap::new(), |_| panic!("nobody has asked")),
         None
@@ -45,7 +41,10 @@ fn open() -> (Offer, Calls, Shortcut) {
         calls = Some(opened)
     });
     let response = HeaderMap::from_iter([(HEADER, token.unwrap())]);
-    assert!(Shortcuts::default().find(&response).is_none(), "another process");
+    assert!(
+        Shortcuts::new(Random::from_os()).find(&response).is_none(),
+        "another process"
+    );
     (offer, calls.unwrap(), shortcuts.find(&response).unwrap())
 }
 

@@ -117,7 +117,7 @@ impl Handler for Endless {
 #[tokio::test]
 #[allow(clippy::disallowed_methods, reason = "the test controls the connection")]
 async fn a_shortcut_closes_with_its_connection_and_a_revocation_still_ends_its_requests() {
-    let shortcuts = Arc::new(Shortcuts::default());
+    let shortcuts = Shortcuts::new(support::Random::from_os());
     let env = Env {
         shortcuts: Some(Arc::clone(&shortcuts)),
         ..Env::production()
