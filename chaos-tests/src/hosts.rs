@@ -18,6 +18,7 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
+use support::shortcut::Shortcuts;
 use support::sim::{SimClock, Skew};
 use support::{Env, Random};
 use tokio::task::JoinSet;
@@ -106,7 +107,9 @@ pub(crate) struct Hardware {
 /// Runs all roles of a machine from one boot to the next power failure. A store that stops by itself is recorded in
 /// `exits` and takes the machine's process with it, as in an installation. The same happens when the last role of a
 /// machine that was asked to stop has ended, or when a controller's write is rejected as invalid.
-pub(crate) async fn live(hardware: Hardware, env: Env, exits: Exits) {
+pub(crate) async fn live(hardware: Hardware, mut env: Env, exits: Exits) {
+    // The tokens have their own generator, so they don't shift the random numbers of the components.
+    env.shortcuts = Some(Shortcuts::new(Random::seeded(0)));
     let name = hardware.machine.name;
     let asked = hardware.node.terminator.boot();
     let mut roles = JoinSet::new();

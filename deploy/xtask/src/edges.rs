@@ -35,6 +35,8 @@ const DEPLOY: &[&str] = &[
 const TEST_EXCEPTIONS: &[(&str, &str)] = &[
     // Some controllers are tested against a real API server.
     ("controllers", "apiserver-server"),
+    // Debian's etcd lacks reliable progress notifications, which gets from the cache need.
+    ("apiserver-tests", "kvstore-server"),
 ];
 /// A crate and the workspace crates that it may use.
 const ALLOWED: &[(&str, &[&str])] = &[

@@ -7,12 +7,14 @@ use http_body_util::{BodyStream, StreamBody};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use kvstore_server::{DataDir, Member, MemberConfig};
 use serde_json::json;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
-use support::{BoxedIo, Listener, Network, TokioNetwork};
+use support::{BoxedIo, Env, Listener, Network, TokioNetwork};
+use tokio_util::sync::CancellationToken;
 
 /// The delay of a distant store. Concurrent gets overlap during it.
 const READ_DELAY: Duration = Duration::from_millis(20);
@@ -121,7 +123,19 @@ async fn concurrent_gets_share_reads_and_see_every_acknowledged_write() {
     const ALL: &str = "/api/v1/namespaces/default/configmaps";
     const ROUNDS: usize = 6;
     const GETS: usize = 40;
-    let mut cluster = Cluster::start().await;
+    let mut cluster = Cluster::without_server().await;
+    let store = format!("127.0.0.1:{}", test_ports::free_port());
+    let config = MemberConfig::single(
+        "one",
+        DataDir::Directory(cluster.directory().join("store"), Default::default()),
+        &store,
+    );
+    let member = Member::new(config, Env::production()).expect("a store");
+    let (ready, stop) = (member.ready(), CancellationToken::new());
+    let running = tokio::spawn(member.run(stop.clone()));
+    ready.cancelled().await;
+    cluster.stores = Some(vec![store]);
+    cluster.add_server().await;
     let (stalled, reads) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
     cluster.network = Arc::new(StalledWatches(Arc::clone(&stalled), Arc::clone(&reads)));
     cluster.add_server().await;
@@ -150,4 +164,9 @@ async fn concurrent_gets_share_reads_and_see_every_acknowledged_write() {
     // The cache now misses this creation.
     stalled.store(true, Ordering::SeqCst);
     round(ROUNDS).await;
+    for server in std::mem::take(&mut cluster.servers) {
+        server.stop().await;
+    }
+    stop.cancel();
+    running.await.expect("the store's task").expect("a clean stop");
 }
