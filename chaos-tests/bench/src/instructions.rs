@@ -56,12 +56,12 @@ enum Request {
 /// Each pod gets the requests in this order. Each has its row, and its budget in millions of instructions for the package
 /// on x86-64. A budget is about a tenth above the last measurement: lower it after a gain.
 const REQUESTS: [(Request, &str, f64); 6] = [
-    (Request::Create, "create", 2.8),
-    (Request::Bind, "bind", 1.85),
-    (Request::PatchStatus, "patch-status", 2.8),
-    (Request::AddLabel, "add-label", 3.75),
+    (Request::Create, "create", 2.05),
+    (Request::Bind, "bind", 1.05),
+    (Request::PatchStatus, "patch-status", 1.35),
+    (Request::AddLabel, "add-label", 1.2),
     (Request::Get, "get", 0.45),
-    (Request::CreateEmpty, "create-empty", 0.58),
+    (Request::CreateEmpty, "create-empty", 0.53),
 ];
 
 pub async fn round(setup: &Setup<'_>, options: &Options) -> anyhow::Result<Rows> {
