@@ -89,7 +89,7 @@ const WITH_SECRET: [Field<Volume>; 7] = [
     Volume::STORAGEOS,
 ];
 
-/// The node authorizer passes only the parts of a pod that `NodeGraph::POD_PATHS` names.
+/// `NodeGraph::reads_only_spec` must know every reference outside of the spec.
 pub fn references(pod: &Value) -> Vec<Reference<'_>> {
     let (pod, mut found) = (Pod::new(pod), Collector::default());
     let spec = pod.spec();
