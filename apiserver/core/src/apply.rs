@@ -162,11 +162,11 @@ pub fn apply(
         canonicalize(&mut canonical, schema);
     }
     let config = &canonical;
-    let mut managed = match live {
-        Some(live) => ManagedFields::read(live)
-            .map_err(|e| ApiError::internal(format!("failed to decode managed fields: {e}")))?,
-        None => ManagedFields::default(),
-    };
+    // Earlier releases stored the invalid entries of a webhook. They are dropped here, because other writes don't parse
+    // whole field sets.
+    let mut managed = live
+        .and_then(|live| ManagedFields::read(live).ok())
+        .unwrap_or_default();
     let mut live_object = live.cloned().unwrap_or_else(|| empty_object(config));
     take_managed_fields(&mut live_object);
     managed.reconcile(typed::Node::new(schema), None);

@@ -12,6 +12,7 @@ mod contention;
 mod custom;
 mod deletions;
 mod diagnosis;
+mod earlier_releases;
 mod fences;
 mod front_proxy;
 mod history;

@@ -4,8 +4,8 @@ pub(super) mod extensions;
 pub(super) mod infrastructure;
 pub(super) mod workloads;
 
-use apiserver_objects_core::defaults;
 use apiserver_objects_core::field_error::{ErrorList, FieldError, FieldPath};
+use apiserver_objects_core::{GroupVersionKind, defaults, field_validation};
 use jsontree::Value;
 use kubeview::core_v1::PersistentVolumeClaim;
 use kubeview::{Field, Object, View};
@@ -24,7 +24,8 @@ fn immutable_in_spec<'a, V: View<'a>>(new: &'a Value, old: &'a Value, fields: &[
 }
 
 /// Calls `validate` with the stored object, and if that fails, again with the defaults that an earlier release may not
-/// have set. Otherwise a new default would count as a change of an immutable field.
+/// have set. The last attempt also drops the fields that only an earlier release knew, as a PUT does and a patch doesn't.
+/// Otherwise these differences would count as a change of an immutable field.
 fn with_current_defaults(
     group: &str,
     plural: &str,
@@ -40,7 +41,19 @@ fn with_current_defaults(
     if plural == "persistentvolumeclaims" {
         defaults::copy_data_source(PersistentVolumeClaim::edit(&mut old).spec());
     }
-    validate(&old)
+    let errors = validate(&old);
+    if errors.is_empty() {
+        return errors;
+    }
+    let stored = Object::new(&old);
+    let kind = GroupVersionKind::from_api_version(stored.api_version(), stored.kind());
+    if let Some(schema) = kubeschema::schema_for(&kind.group, &kind.version, &kind.kind)
+        && field_validation::normalize(&mut old, schema).is_ok()
+        && validate(&old).is_empty()
+    {
+        return ErrorList::new();
+    }
+    errors
 }
 
 fn finalizers(object: &Value) -> ErrorList {

@@ -1,0 +1,68 @@
+//! Objects that only earlier releases could store accept every kind of write.
+
+use crate::cluster::Cluster;
+use http::Method;
+use serde_json::{Value, json};
+
+const APPLY: &str = "application/apply-patch+yaml";
+const MERGE: &str = "application/merge-patch+json";
+const JSON_PATCH: &str = "application/json-patch+json";
+const PODS: &str = "/api/v1/namespaces/default/pods";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pod_with_an_unknown_field_a_missing_default_and_invalid_owners_can_be_written() {
+    let cluster = Cluster::start().await;
+    let client = cluster.client();
+    let account = json!({"metadata": {"name": "default"}});
+    client
+        .post("/api/v1/namespaces/default/serviceaccounts", account)
+        .await;
+    let pod = json!({"metadata": {"name": "new"}, "spec": {"containers": [{"name": "c", "image": "i"}]}});
+    let mut old = client.create(PODS, pod).await;
+    old["metadata"]
+        .as_object_mut()
+        .expect("metadata")
+        .remove("resourceVersion");
+    // The schema of 77c4e30 had this `kind`.
+    old["spec"]["securityContext"] = json!({"seLinuxOptions": {"kind": "SELinuxOptions", "level": "s0"}});
+    // Up to 6da0040, this didn't default to 1.
+    old["spec"]["terminationGracePeriodSeconds"] = json!(-1);
+    // Up to a032b507, a webhook could add this.
+    old["metadata"]["managedFields"][0]["fieldsV1"]["invalid"] = json!({});
+
+    // Each write gets its own pod, so that none depends on a repair by another.
+    let store = |name: &str| -> (String, Value) {
+        let mut pod = old.clone();
+        pod["metadata"]["name"] = json!(name);
+        let key = format!("/registry/pods/default/{name}");
+        cluster.etcd.etcdctl(&["put", &key, &pod.to_string()]);
+        (format!("{PODS}/{name}"), pod)
+    };
+    let (label, image) = ("/metadata/labels/a", "/spec/containers/0/image");
+    let labelled = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"labels": {"a": "b"}}});
+    let status = json!({"status": {"message": "b"}});
+    let new_image = json!([{"op": "replace", "path": image, "value": "b"}]);
+    for (name, target, content_type, body, changed) in [
+        ("label", "", MERGE, &labelled, label),
+        ("status", "/status", MERGE, &status, "/status/message"),
+        ("image", "", JSON_PATCH, &new_image, image),
+        ("apply", "?fieldManager=a", APPLY, &labelled, label),
+    ] {
+        let path = store(name).0 + target;
+        let (code, pod) = client.typed(Method::PATCH, &path, content_type, body).await;
+        assert_eq!(code, 200, "{name}: {pod}");
+        assert_eq!(pod.pointer(changed), Some(&json!("b")), "{name}");
+    }
+
+    let (path, pod) = store("put");
+    let mut forbidden = pod.clone();
+    forbidden["spec"]["securityContext"]["seLinuxOptions"]["level"] = json!("s1");
+    assert_eq!(client.json(Method::PUT, &path, &forbidden).await.0, 422);
+    let (code, pod) = client.json(Method::PUT, &path, &pod).await;
+    assert_eq!(code, 200, "{pod}");
+    assert_eq!(
+        pod["spec"]["securityContext"]["seLinuxOptions"],
+        json!({"level": "s0"})
+    );
+    assert_eq!(pod["spec"]["terminationGracePeriodSeconds"], 1);
+}
