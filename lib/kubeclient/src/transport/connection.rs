@@ -1,5 +1,8 @@
 //! Opens connections and checks that they are alive.
 
+#[cfg(test)]
+mod tests;
+
 use super::ExchangeError;
 use crate::credentials::{ActiveCredentials, Settings};
 use crate::term::FENCE;
@@ -11,14 +14,18 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use parking_lot::Mutex;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use support::shortcut::{self, Body, SendError, Shortcut};
-use support::{Env, panics};
+use support::Env;
+use support::panics::{self, Panicked};
+use support::shortcut::{self, Body, SendError, Shortcut, Shortcuts};
 use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
 
 /// How long connecting may take, including the TLS handshake. This is enough for a distant server and one lost packet.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The pause after a request for a shortcut has got no response.
+const ASK_AGAIN: Duration = Duration::from_secs(5);
 /// The interval between HTTP/2 keep-alive pings. Without them, a lost segment or a host that died without a FIN would
 /// block the connection forever. A ping's timeout is `KEEPALIVE_TIMEOUT` plus twice the time that connecting took.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
@@ -45,7 +52,9 @@ pub(super) struct Connection {
     /// Whether the last response had the fencing header.
     understands_fences: Arc<Mutex<Option<bool>>>,
     sender: http2::SendRequest<Full<Bytes>>,
-    shortcut: Option<Shortcut>,
+    shortcut: Arc<OnceLock<Shortcut>>,
+    /// The task that asks for a shortcut again. It ends with the last clone, or it would keep the connection open.
+    _search: Option<Arc<AbortOnDropHandle<Result<(), Panicked>>>>,
 }
 
 impl Connection {
@@ -60,7 +69,7 @@ impl Connection {
     pub(super) fn is_usable(&self, generation: u64) -> bool {
         self.generation == generation
             && !self.sender.is_closed()
-            && self.shortcut.as_ref().is_none_or(Shortcut::is_open)
+            && self.shortcut.get().is_none_or(Shortcut::is_open)
     }
 
     pub(super) fn age(&self) -> Duration {
@@ -77,7 +86,7 @@ impl Connection {
     }
 
     /// Sends further requests through memory if the server runs in this process. `ping` is a request that no server
-    /// relays.
+    /// relays. If it gets no response, it is repeated in the background. Any response is final.
     pub(super) async fn seek_shortcut(&mut self, env: &Env, mut ping: Request<Full<Bytes>>) {
         let (Some(shortcuts), Ok(address)) = (&env.shortcuts, self.server.parse::<SocketAddr>()) else {
             return;
@@ -87,14 +96,35 @@ impl Connection {
             return;
         }
         ping.headers_mut().insert(shortcut::HEADER, shortcut::ASK);
-        if let Ok(Ok(response)) = tokio::time::timeout(CONNECT_TIMEOUT, self.sender.send_request(ping)).await
-        {
-            self.shortcut = shortcuts.find(response.headers());
+        if self.ask(shortcuts, ping.clone()).await {
+            return;
         }
+        let (mut connection, shortcuts) = (self.clone(), Arc::clone(shortcuts));
+        let search = panics::spawn(UNIT, async move {
+            while !connection.sender.is_closed() {
+                tokio::time::sleep(ASK_AGAIN).await;
+                if connection.ask(&shortcuts, ping.clone()).await {
+                    break;
+                }
+            }
+        });
+        self._search = Some(Arc::new(AbortOnDropHandle::new(search)));
+    }
+
+    /// Asks for a shortcut once. Returns whether the server has responded.
+    async fn ask(&mut self, shortcuts: &Shortcuts, ping: Request<Full<Bytes>>) -> bool {
+        let sent = tokio::time::timeout(CONNECT_TIMEOUT, self.sender.send_request(ping));
+        let Ok(Ok(response)) = sent.await else {
+            return false;
+        };
+        if let Some(shortcut) = shortcuts.find(response.headers()) {
+            self.shortcut.get_or_init(|| shortcut);
+        }
+        true
     }
 
     pub(super) async fn send(&self, request: Request<Full<Bytes>>) -> Result<Response<Body>, ExchangeError> {
-        let response = match &self.shortcut {
+        let response = match self.shortcut.get() {
             Some(shortcut) => shortcut.send(request).await.map_err(|error| ExchangeError {
                 unseen: error == SendError::Closed,
                 source: Box::new(error),
@@ -148,7 +178,8 @@ pub(super) async fn connect_http2(env: &Env, server: &str, settings: &Settings) 
         opened_at: Instant::now(),
         understands_fences: Arc::default(),
         sender,
-        shortcut: None,
+        shortcut: Arc::default(),
+        _search: None,
     })
 }
 

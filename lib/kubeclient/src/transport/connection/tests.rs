@@ -1,0 +1,89 @@
+use super::Connection;
+use bytes::Bytes;
+use http::{HeaderMap, Request, Response};
+use http_body_util::Full;
+use hyper::body::Incoming;
+use hyper::{client, server};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use std::sync::Arc;
+use std::time::Duration;
+use support::shortcut::{ASK, HEADER, Offer, Shortcuts};
+use support::{Env, Random};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, timeout};
+
+/// Time is paused, so this only passes once nothing else can happen.
+const FOREVER: Duration = Duration::from_secs(3600);
+
+/// Responds to a request for a shortcut. Dropping it resets the stream.
+type Reply = oneshot::Sender<Response<Full<Bytes>>>;
+
+async fn next(asks: &mut mpsc::Receiver<Reply>) -> Option<Reply> {
+    timeout(FOREVER, asks.recv()).await.ok().flatten()
+}
+
+/// Returns a connection through a pipe whose first request for a shortcut has timed out, and its further requests.
+#[allow(clippy::disallowed_methods, reason = "this is the Kubernetes client")]
+async fn timed_out(shortcuts: Arc<Shortcuts>) -> (Connection, mpsc::Receiver<Reply>) {
+    let ((near, far), (replies, mut asks)) = (tokio::io::duplex(1 << 16), mpsc::channel::<Reply>(8));
+    let service = hyper::service::service_fn(move |request: Request<Incoming>| {
+        assert!(request.headers().contains_key(HEADER));
+        let (reply, response) = oneshot::channel();
+        replies.try_send(reply).unwrap();
+        response
+    });
+    let builder = server::conn::http2::Builder::new(TokioExecutor::new());
+    tokio::spawn(builder.serve_connection(TokioIo::new(far), service));
+    let handshake = client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(near));
+    let (sender, driver) = handshake.await.unwrap();
+    let mut connection = Connection {
+        server: Arc::from("127.0.0.1:0"),
+        tls: false,
+        generation: 0,
+        opened_at: Instant::now(),
+        understands_fences: Arc::default(),
+        sender,
+        shortcut: Arc::default(),
+        _search: None,
+    };
+    tokio::spawn(driver);
+    let env = Env {
+        shortcuts: Some(shortcuts),
+        ..Env::production()
+    };
+    let ping = Request::get("http://pipe/livez/ping").body(Full::default());
+    connection.seek_shortcut(&env, ping.unwrap()).await;
+    assert!(next(&mut asks).await.is_some());
+    (connection, asks)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_connection_asks_again_after_a_timeout_or_a_failure_and_its_clones_get_the_shortcut() {
+    let shortcuts = Shortcuts::new(Random::from_os());
+    let offer = Offer::new(Arc::clone(&shortcuts), "test", 1);
+    let (connection, mut asks) = timed_out(shortcuts).await;
+    let clone = connection.clone();
+    drop(connection);
+    drop(next(&mut asks).await.expect("asks after the timeout"));
+    let reply = next(&mut asks).await.expect("asks after the failure");
+    let token = offer.token(&HeaderMap::from_iter([(HEADER, ASK)]), drop).unwrap();
+    let response = Response::builder().header(HEADER, token).body(Full::default());
+    reply.send(response.unwrap()).unwrap();
+    assert!(next(&mut asks).await.is_none());
+    assert!(clone.shortcut.get().is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_response_without_a_shortcut_is_final() {
+    let (connection, mut asks) = timed_out(Shortcuts::new(Random::from_os())).await;
+    next(&mut asks).await.unwrap().send(Response::default()).unwrap();
+    assert!(next(&mut asks).await.is_none());
+    assert!(connection.is_usable(0) && connection.shortcut.get().is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dropped_connection_stops_asking() {
+    let (connection, mut asks) = timed_out(Shortcuts::new(Random::from_os())).await;
+    drop(connection);
+    assert!(next(&mut asks).await.is_none());
+}
