@@ -1,10 +1,14 @@
 use super::body::WINDOW;
-use super::{ASK, Calls, HEADER, Offer, SendError, Shortcut, Shortcuts};
+use super::grpc::ASK_AGAIN;
+use super::{ASK, Calls, GrpcChannel, HEADER, Offer, SendError, Shortcut, Shortcuts};
 use crate::Random;
 use bytes::Bytes;
-use http::{HeaderMap, HeaderValue, Request, Response};
+use http::{HeaderMap, HeaderValue, Request, Response, Uri};
 use http_body::Frame;
 use http_body_util::{BodyExt as _, Full};
+use hyper::body::Incoming;
+use hyper::server::conn::http2;
+use hyper_util::rt::{TokioExecutor, TokioIo};
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -13,6 +17,8 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
+use tonic::transport::Endpoint;
+use tower::ServiceExt as _;
 
 /// Time is paused, so this only passes once nothing else can happen.
 const FOREVER: Duration = Duration::from_secs(3600);
@@ -141,4 +147,66 @@ async fn a_blocked_server_queues_no_more_than_its_streams_and_skips_what_was_giv
     let handler = async |_| -> Response<Full<Bytes>> { panic!("the client has left") };
     calls.next(&stop).await.unwrap().respond(handler).await;
     assert!(calls.next(&stop).await.is_none() && !shortcut.is_open());
+}
+
+/// Behaves as the request's path says. The body tells whether the request has asked for a shortcut.
+async fn serve(request: Request<Incoming>, token: HeaderValue) -> io::Result<Response<Full<Bytes>>> {
+    let has_asked = request.headers().contains_key(HEADER);
+    let mut response = Response::new(Full::from(if has_asked { "asked" } else { "not asked" }));
+    match request.uri().path() {
+        "/hang" => std::future::pending::<()>().await,
+        "/fail" => return Err(io::ErrorKind::Other.into()),
+        "/offer" => drop(response.headers_mut().insert(HEADER, token)),
+        _ => {}
+    }
+    Ok(response)
+}
+
+/// A channel whose network is a pipe to [`serve`].
+fn grpc_channel(offer: &Offer) -> GrpcChannel {
+    let token = offer.open.get().unwrap().0.clone();
+    let connector = tower::service_fn(move |_: Uri| {
+        let ((client, server), token) = (tokio::io::duplex(1 << 16), token.clone());
+        let service = hyper::service::service_fn(move |request| serve(request, token.clone()));
+        tokio::spawn(
+            http2::Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(server), service),
+        );
+        std::future::ready(io::Result::Ok(TokioIo::new(client)))
+    });
+    let network = Endpoint::from_static("http://pipe").connect_with_connector_lazy(connector);
+    GrpcChannel::new(network, Some(Arc::clone(&offer.shortcuts)))
+}
+
+/// Returns the response's body, or `None` after a failure or a second of silence.
+async fn call(channel: &GrpcChannel, path: &str) -> Option<Bytes> {
+    let request = Request::post(path).body(tonic::body::Body::empty()).unwrap();
+    let response = timeout(Duration::from_secs(1), channel.clone().oneshot(request)).await;
+    Some(response.ok()?.ok()?.collect().await.unwrap().to_bytes())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_grpc_channel_asks_again_at_once_after_a_timeout_or_a_failure_but_not_after_a_refusal() {
+    let (offer, _calls, _) = open();
+    let channel = grpc_channel(&offer);
+    assert_eq!(call(&channel, "/hang").await, None);
+    assert_eq!(call(&channel, "/fail").await, None);
+    assert_eq!(call(&channel, "/refuse").await.unwrap(), "asked");
+    assert_eq!(call(&channel, "/refuse").await.unwrap(), "not asked");
+    tokio::time::advance(ASK_AGAIN).await;
+    assert_eq!(call(&channel, "/refuse").await.unwrap(), "asked");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_grpc_channel_takes_a_shortcut_until_it_closes() {
+    let (offer, mut calls, _) = open();
+    let channel = grpc_channel(&offer);
+    assert_eq!(call(&channel, "/offer").await.unwrap(), "asked");
+    let server = tokio::spawn(async move {
+        let only = calls.next(&CancellationToken::new()).await.unwrap();
+        let response = Response::new(Full::<Bytes>::from("shortcut"));
+        only.respond(|_| std::future::ready(response)).await;
+    });
+    assert_eq!(call(&channel, "/offer").await.unwrap(), "shortcut");
+    server.await.unwrap();
+    assert_eq!(call(&channel, "/offer").await.unwrap(), "asked");
 }
