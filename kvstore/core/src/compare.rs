@@ -1,8 +1,9 @@
 //! The conditions of a transaction (etcd `server/etcdserver/txn/txn.go`, `applyCompare`).
 
+use crate::encoding::parse_kv;
 use crate::key_range::KeyRange;
 use crate::range::range;
-use crate::read::{Read, ReadError};
+use crate::read::{Read, ReadError, Space};
 use crate::rejection::Error;
 use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use proto::etcdserverpb::{Compare, RangeRequest};
@@ -23,6 +24,10 @@ fn holds(view: &dyn Read, compare: &Compare) -> Result<bool, ReadError> {
     let range_of = KeyRange::new(compare.key.clone(), compare.range_end.clone());
     let found = if range_of.is_empty() {
         Vec::new()
+    } else if range_of.is_single() {
+        // Unlike a range, this doesn't copy the value.
+        let record = view.get(Space::Live, &range_of.start)?;
+        Vec::from_iter(record.map(|record| parse_kv(Space::Live, record)).transpose()?)
     } else {
         let request = RangeRequest {
             key: compare.key.clone(),

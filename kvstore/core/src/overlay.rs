@@ -2,16 +2,23 @@
 
 use crate::read::{Batch, Cursor, Read, ReadError, Space, Write};
 use bytes::Bytes;
-use std::collections::BTreeMap;
+use std::cell::RefCell;
 use std::collections::btree_map;
+use std::collections::{BTreeMap, VecDeque};
 use std::iter::Peekable;
 
 type Pending = BTreeMap<Bytes, Option<Bytes>>;
+
+/// How many lookups of live keys are remembered. A transaction compares its key and then replaces it, and those of an API
+/// server all compare the same few keys too.
+const LOOKUPS: usize = 6;
 
 /// A writable [`Read`]. The writes are returned as a single [`Batch`].
 pub struct Overlay<'a> {
     base: &'a dyn Read,
     pending: [Pending; Space::ALL.len()],
+    /// What `base` has for the keys that were read last, the newest first.
+    lookups: RefCell<VecDeque<(Vec<u8>, Option<Bytes>)>>,
 }
 
 impl<'a> Overlay<'a> {
@@ -19,6 +26,7 @@ impl<'a> Overlay<'a> {
         Self {
             base,
             pending: Default::default(),
+            lookups: RefCell::default(),
         }
     }
 
@@ -42,12 +50,25 @@ impl<'a> Overlay<'a> {
         }
         Batch(writes)
     }
+
+    fn live_in_base(&self, key: &[u8]) -> Result<Option<Bytes>, ReadError> {
+        let mut lookups = self.lookups.borrow_mut();
+        let known = lookups.iter().position(|(known, _)| known == key);
+        let (key, value) = match known.and_then(|at| lookups.remove(at)) {
+            Some(lookup) => lookup,
+            None => (key.to_vec(), self.base.get(Space::Live, key)?),
+        };
+        lookups.truncate(LOOKUPS - 1);
+        lookups.push_front((key, value.clone()));
+        Ok(value)
+    }
 }
 
 impl Read for Overlay<'_> {
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, ReadError> {
         match self.pending[space.number()].get(key) {
             Some(written) => Ok(written.clone()),
+            None if space == Space::Live => self.live_in_base(key),
             None => self.base.get(space, key),
         }
     }
