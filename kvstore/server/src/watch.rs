@@ -1,5 +1,6 @@
 //! The hub that distributes a member's events to its watchers.
 
+pub mod batching;
 mod changed_keys;
 pub(crate) mod event;
 mod hub;

@@ -7,7 +7,8 @@ use crate::consensus::Consensus;
 use crate::encoded::Encoded;
 use crate::status;
 use crate::store::Store;
-use crate::watch::event::{Behind, EncodedEvents, Interest, Message, Subscription};
+use crate::watch::batching::{merge, pause_after};
+use crate::watch::event::{Behind, Delivery, EncodedEvents, Interest, Message, Subscription};
 use bytes::Bytes;
 use kvstore_core::{KeyRange, Rejection, Revision};
 use prost::Message as _;
@@ -129,24 +130,16 @@ impl WatchStream {
                 },
                 message = self.subscription.queue.recv() => match message {
                     Some(message) => {
-                        let (mut message, mut passed) = (message, 0);
-                        loop {
-                            self.deliver(message).await?;
-                            self.delivered += 1;
-                            passed += 1;
-                            // Deliver a limited number of messages, so that the other `select!` branches get their
-                            // turn.
-                            if passed == AT_ONCE {
-                                break;
-                            }
-                            match self.subscription.queue.try_recv() {
-                                Ok(next) => message = next,
-                                Err(_) => break,
-                            }
-                        }
+                        // Take a limited number of messages, so that the other `select!` branches get their turn.
+                        let mut messages = vec![message];
+                        messages.extend(self.queued().take(AT_ONCE - 1));
+                        let pause = pause_after(&messages);
+                        self.deliver_all(messages).await?;
                         // A busy queue must not starve the watchers that are behind.
                         if self.behind || self.behind_queue {
                             self.behind = self.catch_up().await?;
+                        } else if let Some(pause) = pause {
+                            tokio::time::sleep(pause).await;
                         }
                     }
                     None => return Ok(()),
@@ -217,15 +210,25 @@ impl WatchStream {
         }
     }
 
+    /// Takes the messages that are in the queue now.
+    fn queued(&mut self) -> impl Iterator<Item = Message> {
+        let queue = &mut self.subscription.queue;
+        (0..queue.len()).map_while(|_| queue.try_recv().ok())
+    }
+
+    /// Sends messages that were taken from the queue.
+    async fn deliver_all(&mut self, messages: Vec<Message>) -> Result<(), Gone> {
+        self.delivered += messages.len() as u64;
+        for message in merge(messages) {
+            self.deliver(message).await?;
+        }
+        Ok(())
+    }
+
     /// Sends everything that is queued. Messages for watchers that no longer exist are dropped.
     async fn drain(&mut self) -> Result<(), Gone> {
-        for _ in 0..self.subscription.queue.len() {
-            let Ok(message) = self.subscription.queue.try_recv() else {
-                break;
-            };
-            self.deliver(message).await?;
-            self.delivered += 1;
-        }
+        let messages = self.queued().collect();
+        self.deliver_all(messages).await?;
         // Watchers that waited for the queue to drain can now catch up.
         self.behind |= self.behind_queue;
         Ok(())
@@ -329,54 +332,44 @@ impl WatchStream {
                 };
                 self.send(response).await
             }
-            Message::Events {
-                watch_id,
-                revision,
-                events,
-            } => self.send_events(watch_id, revision, events).await,
+            Message::Events(delivery) => self.send_events(delivery).await,
         }
     }
 
-    async fn send_events(
-        &mut self,
-        watch_id: i64,
-        revision: Revision,
-        events: EncodedEvents,
-    ) -> Result<(), Gone> {
-        let Some(watcher) = self.watchers.get(&watch_id) else {
-            // The watch was cancelled while these events were queued.
-            return Ok(());
-        };
-        self.options
-            .store
-            .metrics
-            .state
-            .events_sent
-            .inc_by(events.len() as u64);
-        self.busy.insert(watch_id);
-        let mut parts = if watcher.fragment {
-            events.parts(self.options.fragment_bytes)
-        } else {
-            vec![events.whole()]
-        };
-        if self.has_bug(Bug::SplitRevision) {
-            parts = events.parts(1);
-        }
-        let (begun, count) = (Instant::now(), events.len());
-        let last = parts.pop().unwrap_or_default();
-        for events in parts {
-            let response = WatchResponse {
-                watch_id,
-                fragment: watcher.fragment,
-                ..self.response(revision)
+    async fn send_events(&mut self, delivery: Delivery) -> Result<(), Gone> {
+        let (events, begun) = (delivery.events, Instant::now());
+        let (common, mut count) = (self.response(delivery.revision), 0);
+        for watch_id in delivery.watch_ids {
+            let Some(watcher) = self.watchers.get(&watch_id) else {
+                // The watch was cancelled while these events were queued.
+                continue;
             };
-            self.send_with(response, events).await?;
+            self.options
+                .store
+                .metrics
+                .state
+                .events_sent
+                .inc_by(events.len() as u64);
+            count += events.len();
+            if watcher.progress_notify {
+                self.busy.insert(watch_id);
+            }
+            let response = |fragment| WatchResponse {
+                watch_id,
+                fragment,
+                ..common.clone()
+            };
+            let mut parts = match watcher.fragment {
+                _ if self.has_bug(Bug::SplitRevision) => events.parts(1),
+                true => events.parts(self.options.fragment_bytes),
+                false => Vec::new(),
+            };
+            let last = parts.pop().unwrap_or_else(|| events.whole());
+            for part in parts {
+                self.send_with(response(watcher.fragment), part).await?;
+            }
+            self.send_with(response(false), last).await?;
         }
-        let response = WatchResponse {
-            watch_id,
-            ..self.response(revision)
-        };
-        self.send_with(response, last).await?;
         self.options.store.metrics.watching.sent(count, begun.elapsed());
         Ok(())
     }
@@ -403,8 +396,12 @@ impl WatchStream {
                 }
                 let (events, next) = (read.events, read.next_revision);
                 if !events.is_empty() {
-                    self.send_events(watch_id, to, EncodedEvents::new(&events, true))
-                        .await?;
+                    let delivery = Delivery {
+                        watch_ids: vec![watch_id],
+                        revision: to,
+                        events: EncodedEvents::new(&events, true),
+                    };
+                    self.send_events(delivery).await?;
                 }
                 self.options
                     .store

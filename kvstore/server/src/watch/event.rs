@@ -103,6 +103,28 @@ impl EncodedEvents {
         }
     }
 
+    /// The events of all `parts`, in their order.
+    pub fn concat(parts: &[Self]) -> Self {
+        if let [only] = parts {
+            return only.clone();
+        }
+        let mut bytes = BytesMut::with_capacity(parts.iter().map(Self::size).sum());
+        let mut ends = Vec::new();
+        for part in parts {
+            ends.extend(part.ends.iter().map(|end| bytes.len() + end));
+            bytes.put_slice(&part.bytes);
+        }
+        Self {
+            bytes: bytes.freeze(),
+            ends: ends.into(),
+        }
+    }
+
+    /// The number of bytes.
+    pub fn size(&self) -> usize {
+        self.bytes.len()
+    }
+
     pub fn len(&self) -> usize {
         self.ends.len()
     }
@@ -131,15 +153,19 @@ impl EncodedEvents {
     }
 }
 
+/// Events that one or more watchers of a stream get.
+#[derive(Debug)]
+pub struct Delivery {
+    pub watch_ids: Vec<i64>,
+    /// With these events, the watchers have all of theirs up to this revision.
+    pub revision: Revision,
+    pub events: EncodedEvents,
+}
+
 /// A message to a stream.
 #[derive(Debug)]
 pub enum Message {
-    Events {
-        watch_id: i64,
-        /// With this message, the watcher has all of its events up to this revision.
-        revision: Revision,
-        events: EncodedEvents,
-    },
+    Events(Delivery),
     Progress {
         /// The watcher that is notified; -1 addresses all watchers of the stream.
         watch_id: i64,

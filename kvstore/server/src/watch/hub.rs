@@ -10,7 +10,9 @@
 //!   that everything before it has been sent (etcd issue 15220).
 
 use super::changed_keys::{ChangedKeys, Spans};
-use super::event::{Behind, CatchUp, EncodedEvents, Interest, Message, Missed, Published, Subscription};
+use super::event::{
+    Behind, CatchUp, Delivery, EncodedEvents, Interest, Message, Missed, Published, Subscription,
+};
 use kvstore_core::{HistoryPage, Revision, WatchIndex};
 use parking_lot::Mutex;
 use proto::mvccpb::Event;
@@ -106,6 +108,46 @@ struct Stream {
     watchers: BTreeMap<i64, Watcher>,
 }
 
+impl Stream {
+    /// Queues events that begin at the revision `first`. Returns the watchers that have fallen behind instead.
+    fn push(&mut self, delivery: Delivery, first: Revision) -> Vec<i64> {
+        match self.queue.try_reserve() {
+            Ok(place) => {
+                place.send(Message::Events(delivery));
+                self.queued += 1;
+                Vec::new()
+            }
+            // The stream has ended and is about to unsubscribe.
+            Err(TrySendError::Closed(())) => Vec::new(),
+            Err(TrySendError::Full(())) => {
+                for watch_id in &delivery.watch_ids {
+                    if let Some(watcher) = self.watchers.get_mut(watch_id) {
+                        watcher.sync_state = SyncState::Behind {
+                            next: first,
+                            after: self.queued,
+                        };
+                    }
+                }
+                self.behind.notify_one();
+                delivery.watch_ids
+            }
+        }
+    }
+}
+
+/// Divides a group by stream, and by the first revision that its watchers get of a batch that starts at `begin`.
+fn receivers(group: &Group, begin: Revision) -> Vec<((u64, Revision), Vec<i64>)> {
+    let mut receivers: Vec<(_, Vec<i64>)> = Vec::new();
+    for ((stream, watch_id), first) in group {
+        let key = (*stream, begin.max(*first));
+        match receivers.last_mut() {
+            Some((last, watch_ids)) if *last == key => watch_ids.push(*watch_id),
+            _ => receivers.push((key, vec![*watch_id])),
+        }
+    }
+    receivers
+}
+
 #[derive(Default)]
 struct State {
     /// The last published revision.
@@ -142,7 +184,7 @@ impl State {
         page
     }
 
-    /// Sends the events of a batch to the synced watchers, in one message per watcher.
+    /// Sends the events of a batch to the synced watchers, in one message for the equal watchers of a stream.
     fn publish(&mut self, batch: Vec<Published>) {
         let Some(last) = batch.last().map(|published| published.revision) else {
             return;
@@ -170,38 +212,22 @@ impl State {
             let encode = |first| EncodedEvents::new(since(first).map(|(_, event)| *event), interest.previous);
             let begin = events.first().map_or(last, |(revision, _)| *revision);
             let shared = encode(begin);
-            for (watcher, first) in group {
-                let (begin, events) = if *first <= begin {
-                    (begin, shared.clone())
+            for ((stream_id, first), watch_ids) in receivers(group, begin) {
+                let events = if first == begin {
+                    shared.clone()
                 } else {
-                    (*first, encode(*first))
+                    encode(first)
                 };
-                if events.is_empty() {
-                    continue;
-                }
-                let Some(stream) = state.streams.get_mut(&watcher.0) else {
+                let Some(stream) = state.streams.get_mut(&stream_id).filter(|_| !events.is_empty()) else {
                     continue;
                 };
-                let message = Message::Events {
-                    watch_id: watcher.1,
+                let delivery = Delivery {
+                    watch_ids,
                     revision: last,
                     events,
                 };
-                match stream.queue.try_send(message) {
-                    Ok(()) => stream.queued += 1,
-                    // The stream has ended and is about to unsubscribe.
-                    Err(TrySendError::Closed(_)) => {}
-                    Err(TrySendError::Full(_)) => {
-                        if let Some(found) = stream.watchers.get_mut(&watcher.1) {
-                            found.sync_state = SyncState::Behind {
-                                next: begin,
-                                after: stream.queued,
-                            };
-                            fallen.push(*watcher);
-                        }
-                        stream.behind.notify_one();
-                    }
-                }
+                let behind = stream.push(delivery, first);
+                fallen.extend(behind.into_iter().map(|watch_id| (stream_id, watch_id)));
             }
         }
         for watcher in fallen {

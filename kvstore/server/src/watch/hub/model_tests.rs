@@ -54,13 +54,11 @@ impl Client {
             };
             self.delivered += 1;
             match message {
-                Message::Events {
-                    watch_id,
-                    revision,
-                    events,
-                } => {
-                    let response = WatchResponse::decode(events.whole()).unwrap();
-                    self.told(watch_id, revision, &response.events, history);
+                Message::Events(delivery) => {
+                    let response = WatchResponse::decode(delivery.events.whole()).unwrap();
+                    for watch_id in delivery.watch_ids {
+                        self.told(watch_id, delivery.revision, &response.events, history);
+                    }
                 }
                 Message::Progress { watch_id, revision } => {
                     for (id, watcher) in &self.watchers {

@@ -35,8 +35,8 @@ fn drain(subscription: &mut Subscription) -> (Vec<i64>, Vec<i64>) {
     let (mut events, mut progress) = (Vec::new(), Vec::new());
     while let Ok(message) = subscription.queue.try_recv() {
         match message {
-            Message::Events { events: new, .. } => {
-                let response = WatchResponse::decode(new.whole()).unwrap();
+            Message::Events(delivery) => {
+                let response = WatchResponse::decode(delivery.events.whole()).unwrap();
                 let revisions = response.events.iter();
                 events.extend(revisions.map(|event| event.kv.as_ref().unwrap().mod_revision));
             }
@@ -149,4 +149,18 @@ fn progress_that_is_requested_during_a_catch_up_never_speaks_for_the_watcher_tha
     hub.caught_up(stream.id, behind, Revision(22));
     hub.progress(stream.id, None);
     assert_eq!(drain(&mut stream), (vec![], vec![21]));
+}
+
+#[test]
+fn more_equal_watchers_than_a_queue_has_places_stay_synced() {
+    let hub = WatchHub::new(Revision(1));
+    let mut stream = hub.subscribe();
+    let watch_ids = Vec::from_iter(0..2 * STREAM_QUEUE as i64);
+    for watch_id in &watch_ids {
+        hub.watch(stream.id, *watch_id, interest(), Revision::NONE);
+    }
+    hub.publish(vec![published(2, "a/x")]);
+    assert_eq!(hub.sizes().behind, 0);
+    let message = stream.queue.try_recv().unwrap();
+    assert!(matches!(message, Message::Events(delivery) if delivery.watch_ids == watch_ids));
 }
