@@ -401,6 +401,7 @@ impl OpenMember {
                 contact: Arc::clone(contact),
                 log: self.log.clone(),
                 retention: Arc::clone(&self.store.retention),
+                awaited_commit: self.store.awaited_commit.clone(),
                 metrics: Arc::clone(metrics),
             },
             log.with_injected_bug(self.env.injected_bug),

@@ -11,6 +11,7 @@ use crate::auth::AuthKeeper;
 use crate::awaited_commands::AwaitedCommands;
 use crate::budget::Budget;
 use crate::checkpoints::Checkpoints;
+use crate::commit_notice::AwaitedCommit;
 use crate::lessor::Lessor;
 use crate::maintenance::MaintenanceState;
 use crate::metrics::Metrics;
@@ -47,6 +48,7 @@ pub struct Store {
     pub applied: AppliedIndex,
     /// The requests that wait for a command that was forwarded to the leader.
     pub awaited: AwaitedCommands,
+    pub awaited_commit: AwaitedCommit,
     pub alarms: ActiveAlarms,
     pub maintenance: MaintenanceState,
     pub budget: Budget,
@@ -76,6 +78,7 @@ impl Store {
             lessor: Lessor::default(),
             applied: AppliedIndex::new(applied.log_id.unwrap_or_default().index),
             awaited: AwaitedCommands::default(),
+            awaited_commit: AwaitedCommit::default(),
             alarms: ActiveAlarms::read(&*view)?,
             maintenance: MaintenanceState::read(&*view, &**state.engine())?,
             budget: Budget::default(),

@@ -9,6 +9,7 @@
 use super::network::{Route, append_in};
 use super::transfer_timeout::TransferTimeout;
 use super::types::TypeConfig;
+use crate::commit_notice::Notices;
 use crate::peers::{CallError, Lane, Link};
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt as _};
@@ -61,6 +62,7 @@ struct AppendStream<'s, S> {
     /// The gRPC stream; `None` until the first append is sent.
     open: Option<Open>,
     sent: VecDeque<Sent>,
+    notices: Notices<AppendEntriesRequest<TypeConfig>>,
 }
 
 /// Returns the stream of responses to the appends in `input`. The appends are sent only while that stream is polled.
@@ -74,6 +76,7 @@ where
         input: Some(input),
         open: None,
         sent: VecDeque::new(),
+        notices: Notices::new(route.network.awaited_commit.clone()),
     };
     futures::stream::unfold(Some(stream), |stream| async move {
         let mut stream = stream?;
@@ -94,7 +97,7 @@ where
     /// Sends pending appends until the next response arrives; `None` when all appends have their responses.
     async fn next(&mut self) -> Option<Item> {
         loop {
-            if self.input.is_none() && self.sent.is_empty() {
+            if self.input.is_none() && self.sent.is_empty() && !self.notices.is_holding() {
                 return None;
             }
             let allowed = self
@@ -104,28 +107,32 @@ where
             let deadline = self.sent.front().map(|sent| sent.since + allowed);
             let bytes: usize = self.sent.iter().map(|sent| sent.bytes).sum();
             let sends = self.sent.len() < IN_FLIGHT && bytes < BYTES_IN_FLIGHT;
-            tokio::select! {
+            let request = tokio::select! {
                 biased;
                 response = next_response(&mut self.open) => return Some(self.on_response(response, allowed)),
                 request = next_of(&mut self.input), if sends && self.input.is_some() => match request {
-                    Some(request) => {
-                        if request.entries.is_empty() {
-                            // An empty append only announces the commit index. Let the responses to clients go first.
-                            for _ in 0..AFTER_CLIENTS {
-                                tokio::task::yield_now().await;
-                            }
+                    Some(notice) if notice.entries.is_empty() => {
+                        let Some(notice) = self.notices.offer(notice) else { continue };
+                        for _ in 0..AFTER_CLIENTS {
+                            tokio::task::yield_now().await;
                         }
-                        if let Err(error) = self.send(&request).await {
-                            return Some(Err(self.error(error)));
-                        }
+                        notice
                     }
-                    None => self.input = None,
+                    Some(request) => request,
+                    None => {
+                        self.input = None;
+                        continue;
+                    }
                 },
+                Some(notice) = self.notices.due(), if sends => notice,
                 () = tokio::time::sleep_until(deadline.unwrap_or_else(Instant::now)), if deadline.is_some() => {
                     self.timeouts.ran_out();
                     let error = self.open.as_ref()?.link.timed_out(allowed);
                     return Some(Err(self.error(error)));
                 }
+            };
+            if let Err(error) = self.send(&request).await {
+                return Some(Err(self.error(error)));
             }
         }
     }
@@ -142,6 +149,8 @@ where
             Some(open) => enqueue(&open.requests, message)?,
             None => self.open = Some(connect(self.route, self.timeouts.for_request(), message).await?),
         }
+        let committed = request.leader_commit.map_or(0, |id| id.index);
+        self.notices.sent(committed, !request.entries.is_empty());
         self.sent.push_back(Sent {
             previous: request.prev_log_id,
             last: request

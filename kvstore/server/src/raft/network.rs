@@ -8,6 +8,7 @@ use super::snapshot_sender::send_snapshot;
 use super::state_machine::SnapshotData;
 use super::transfer_timeout::TransferTimeout;
 use super::types::{PeerNode, TypeConfig};
+use crate::commit_notice::AwaitedCommit;
 use crate::election::Contact;
 use crate::metrics::Metrics;
 use crate::peers::{CallError, Lane, Link, Peers};
@@ -47,6 +48,7 @@ pub struct RaftNetwork {
     pub contact: Arc<Contact>,
     pub log: RaftLog,
     pub retention: Arc<Retention>,
+    pub awaited_commit: AwaitedCommit,
     pub metrics: Arc<Metrics>,
 }
 

@@ -38,6 +38,7 @@ impl leader_server::Leader for LeaderService {
             return Err(status::not_leader());
         }
         let (reply, index) = self.shared.consensus.propose_as_leader(command).await?;
+        self.shared.store.awaited_commit.raise(index);
         Ok(Response::new(encode_reply(reply, index)))
     }
 
@@ -50,6 +51,9 @@ impl leader_server::Leader for LeaderService {
             return Err(status::not_leader());
         }
         let responses = self.shared.consensus.propose_many_as_leader(commands).await?;
+        if let Some((_, index)) = responses.iter().flatten().next_back() {
+            self.shared.store.awaited_commit.raise(*index);
+        }
         let responses = responses.into_iter().map(|response| match response {
             Ok((reply, index)) => encode_reply(reply, index),
             Err(status) => ProposeResponse {
@@ -72,6 +76,7 @@ impl leader_server::Leader for LeaderService {
             .consensus
             .read_index_for(Some(request.into_inner()))
             .await?;
+        self.shared.store.awaited_commit.raise(index);
         Ok(Response::new(ReadIndexResponse { index }))
     }
 
