@@ -63,7 +63,7 @@ fn reader(table: &Table, field: &Field) -> String {
     )
 }
 
-/// Generates the `Edit` method that accesses `field`, if the field holds a struct or a list of structs.
+/// Generates the `Edit` method that accesses `field`, if the field holds a struct, a scalar or a list of either.
 fn editor(table: &Table, field: &Field) -> Option<String> {
     let (json, method) = (&field.json, method_name(&field.json));
     let (ty, body) = match &field.ty {
@@ -75,11 +75,23 @@ fn editor(table: &Table, field: &Field) -> Option<String> {
             format!("Items<'_, {}>", rust_type(table, item, "'static")),
             "children",
         ),
-        _ => return None,
+        ty => (format!("Slot<'_, {}>", slot_type(ty)?), "slot"),
     };
     Some(format!(
         "#[inline] pub fn {method}(&mut self) -> {ty} {{ self.{body}({json:?}) }}\n"
     ))
+}
+
+fn slot_type(ty: &Type) -> Option<String> {
+    Some(match ty {
+        Type::Scalar(Scalar::Int32 | Scalar::Int64) => "i64".to_owned(),
+        Type::Scalar(Scalar::Bool) => "bool".to_owned(),
+        Type::Scalar(Scalar::Double) => "f64".to_owned(),
+        Type::Scalar(Scalar::Quantity | Scalar::IntOrString) => "IntOrString".to_owned(),
+        Type::Scalar(_) => "String".to_owned(),
+        Type::List { item, .. } => format!("Vec<{}>", slot_type(item)?),
+        _ => return None,
+    })
 }
 
 fn rust_type(table: &Table, ty: &Type, lifetime: &str) -> String {

@@ -96,9 +96,7 @@ pub fn delete(
             .remove(ObjectMeta::DELETION_GRACE_PERIOD_SECONDS);
     }
     if style == DeleteStyle::Namespace {
-        Namespace::edit(&mut new)
-            .status()
-            .set(NamespaceStatus::PHASE, "Terminating");
+        Namespace::edit(&mut new).status().phase().set("Terminating");
     }
     Ok(DeletionOutcome::Update(new))
 }
@@ -140,10 +138,10 @@ fn shorten(object: &mut Value, now: jiff::Timestamp, grace: i64) -> bool {
         let began = deadline.as_second() - current.min(MAX_GRACE_SECONDS);
         let ends = (began + grace.min(MAX_GRACE_SECONDS)).max(now.as_second());
         if let Ok(ends) = jiff::Timestamp::from_second(ends) {
-            metadata.set(ObjectMeta::DELETION_TIMESTAMP, rfc3339(ends));
+            metadata.deletion_timestamp().set(rfc3339(ends));
         }
     }
-    metadata.set(ObjectMeta::DELETION_GRACE_PERIOD_SECONDS, grace);
+    metadata.deletion_grace_period_seconds().set(grace);
     true
 }
 
@@ -151,12 +149,12 @@ fn mark(object: &mut Value, now: jiff::Timestamp, grace: i64) {
     let ends = jiff::Timestamp::from_second(now.as_second() + grace.min(MAX_GRACE_SECONDS)).unwrap_or(now);
     let mut object = Object::edit(object);
     let mut metadata = object.metadata();
-    metadata.set(ObjectMeta::DELETION_TIMESTAMP, rfc3339(ends));
-    metadata.set(ObjectMeta::DELETION_GRACE_PERIOD_SECONDS, grace);
+    metadata.deletion_timestamp().set(rfc3339(ends));
+    metadata.deletion_grace_period_seconds().set(grace);
     // Upstream increments the generation on deletion, for resources that have one.
     let generation = metadata.view().generation();
     if generation > 0 {
-        metadata.set(ObjectMeta::GENERATION, generation.saturating_add(1));
+        metadata.generation().set(generation.saturating_add(1));
     }
 }
 
@@ -202,7 +200,7 @@ fn set_propagation_finalizers(object: &mut Value, resource: &Resource, options: 
     }
     let after = (!after.is_empty()).then(|| Value::from(after));
     match after {
-        Some(after) => Object::edit(object).metadata().set(ObjectMeta::FINALIZERS, after),
+        Some(after) => Object::edit(object).metadata().finalizers().set(after),
         None => drop(Object::edit(object).metadata().remove(ObjectMeta::FINALIZERS)),
     }
     true

@@ -52,8 +52,8 @@ pub fn begin_create(
     ] {
         metadata.remove(field);
     }
-    metadata.set(ObjectMeta::UID, creation.uid);
-    metadata.set(ObjectMeta::CREATION_TIMESTAMP, creation.now);
+    metadata.uid().set(creation.uid);
+    metadata.creation_timestamp().set(creation.now);
     generate_name(object, creation.random);
     Ok(())
 }
@@ -65,7 +65,7 @@ pub fn generate_name(object: &mut Value, random: [u8; 5]) -> bool {
         return false;
     }
     let name = names::generate(base, random);
-    Object::edit(object).metadata().set(ObjectMeta::NAME, name);
+    Object::edit(object).metadata().name().set(name);
     true
 }
 
@@ -84,9 +84,7 @@ pub fn check_namespace(object: &mut Value, resource: &Resource, namespace: &str)
             "the namespace of the provided object does not match the namespace sent on the request",
         ));
     }
-    Object::edit(object)
-        .metadata()
-        .set(ObjectMeta::NAMESPACE, namespace);
+    Object::edit(object).metadata().namespace().set(namespace);
     Ok(())
 }
 

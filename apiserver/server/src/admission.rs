@@ -153,9 +153,8 @@ pub(crate) async fn connect(
     // An options object has no metadata, so the name and the namespace come from the request.
     let mut about = options.clone();
     let mut edit = Object::edit(&mut about);
-    edit.metadata().set(ObjectMeta::NAME, info.name.as_str());
-    edit.metadata()
-        .set(ObjectMeta::NAMESPACE, info.namespace.as_str());
+    edit.metadata().name().set(info.name.as_str());
+    edit.metadata().namespace().set(info.namespace.as_str());
     let subject = Subject::new(state, resource, &writer, Operation::Connect, &about, None).await?;
     hooks::mutate(
         state,

@@ -75,13 +75,12 @@ pub(crate) async fn handle(
         edit.remove(SubjectAccessReview::METADATA);
     }
     if resource.gvr.resource == "selfsubjectrulesreviews" {
-        edit.set(SubjectAccessReview::SPEC, json!({}));
+        edit.set_json(SubjectAccessReview::SPEC, json!({}));
     }
     if resource.gvr.resource == "selfsubjectreviews" {
-        edit.metadata()
-            .set(ObjectMeta::CREATION_TIMESTAMP, call.now_text());
+        edit.metadata().creation_timestamp().set(call.now_text());
     }
-    edit.set(SubjectAccessReview::STATUS, status);
+    edit.set_json(SubjectAccessReview::STATUS, status);
     edit.metadata().ensure();
     Ok(value_response(201, &review, call.accepted))
 }
@@ -128,15 +127,15 @@ async fn review_access(
     let mut status = json!({"allowed": allowed});
     let mut edit = SubjectAccessReviewStatus::edit(&mut status);
     if denied {
-        edit.set(SubjectAccessReviewStatus::DENIED, true);
+        edit.denied().set(true);
     }
     if !reason.is_empty() {
-        edit.set(SubjectAccessReviewStatus::REASON, reason);
+        edit.reason().set(reason);
     }
     let mut errors = Vec::from_iter(Some(error).filter(|error| !error.is_empty()));
     errors.extend(validation::ignored_selectors(spec.resource_attributes()));
     if !errors.is_empty() {
-        edit.set(SubjectAccessReviewStatus::EVALUATION_ERROR, errors.join("; "));
+        edit.evaluation_error().set(errors.join("; "));
     }
     Ok(status)
 }
@@ -170,9 +169,9 @@ fn rules(state: &State, review: &Value, user: &UserInfo) -> Result<Value, ApiErr
         "incomplete": false});
     if state.authorizers.has_webhook() {
         let mut status = SubjectRulesReviewStatus::edit(&mut status);
-        status.set(SubjectRulesReviewStatus::INCOMPLETE, true);
+        status.incomplete().set(true);
         let why = "webhook authorizer does not support user rule resolution";
-        status.set(SubjectRulesReviewStatus::EVALUATION_ERROR, why);
+        status.evaluation_error().set(why);
     }
     Ok(status)
 }

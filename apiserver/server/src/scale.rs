@@ -39,12 +39,12 @@ pub(crate) fn scale_of(object: &Value, resource: &Resource) -> Value {
         Some(paths) => (paths.spec_replicas(object), paths.status_replicas(object)),
         None => (workload.spec().replicas(), workload.status().replicas()),
     };
-    edit.status().set(ScaleStatus::REPLICAS, present);
+    edit.status().replicas().set(present);
     if !selector.is_empty() {
-        edit.status().set(ScaleStatus::SELECTOR, selector);
+        edit.status().selector().set(selector);
     }
     if let Some(replicas) = wanted.filter(|replicas| *replicas != 0) {
-        edit.spec().set(ScaleSpec::REPLICAS, replicas);
+        edit.spec().replicas().set(replicas);
     }
     scale
 }
@@ -89,15 +89,11 @@ pub(crate) fn scaled(
     let mut new = current.clone();
     match resource.defined_by.as_ref().and_then(|version| version.scale()) {
         Some(paths) => paths.set_replicas(&mut new, replicas),
-        None => ReplicaSet::edit(&mut new)
-            .spec()
-            .set(ReplicaSetSpec::REPLICAS, replicas),
+        None => ReplicaSet::edit(&mut new).spec().replicas().set(replicas),
     }
     let version = tree::resource_version(scale);
     if !version.is_empty() {
-        Object::edit(&mut new)
-            .metadata()
-            .set(ObjectMeta::RESOURCE_VERSION, version);
+        Object::edit(&mut new).metadata().resource_version().set(version);
     }
     Ok(new)
 }

@@ -71,15 +71,14 @@ async fn write(state: &State, resource: &Resource, policy: &Value) -> Result<(),
             let found = warnings(current, &state.registry());
             let generation = Object::new(current).metadata().generation();
             let mut edit = ValidatingAdmissionPolicy::edit(&mut new);
-            edit.status()
-                .set(ValidatingAdmissionPolicyStatus::OBSERVED_GENERATION, generation);
+            edit.status().observed_generation().set(generation);
             let checking = if found.is_empty() {
                 json!({})
             } else {
                 json!({"expressionWarnings": found})
             };
             edit.status()
-                .set(ValidatingAdmissionPolicyStatus::TYPE_CHECKING, checking);
+                .set_json(ValidatingAdmissionPolicyStatus::TYPE_CHECKING, checking);
         }
         Ok(new)
     };

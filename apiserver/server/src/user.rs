@@ -31,10 +31,10 @@ impl UserInfo {
         let mut user = json!({"username": self.username, "groups": self.groups});
         let mut edit = authentication_v1::UserInfo::edit(&mut user);
         if !self.uid.is_empty() {
-            edit.set(authentication_v1::UserInfo::UID, self.uid.as_str());
+            edit.uid().set(self.uid.as_str());
         }
         if !self.extra.is_empty() {
-            edit.set(authentication_v1::UserInfo::EXTRA, json!(self.extra));
+            edit.set_json(authentication_v1::UserInfo::EXTRA, json!(self.extra));
         }
         user
     }

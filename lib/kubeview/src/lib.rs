@@ -14,15 +14,16 @@
 //!
 //! `null` reads as absent. A value of the wrong type reads as the zero value; the API server rejects it earlier.
 //!
-//! Each field also has a [`Field`] constant, which identifies the field in calls of generic functions and of [`Edit`].
+//! An [`Edit`] has the same methods. Those of scalars return a [`Slot`], which takes only values of the field's type.
+//! Each field also has a [`Field`] constant, which identifies it in calls of generic functions.
 //!
 //! ```
 //! use kubeview::View;
-//! use kubeview::core_v1::{Container, Pod};
+//! use kubeview::core_v1::Pod;
 //!
 //! let mut tree = jsontree::json!({"spec": {"containers": [{"name": "web"}]}});
 //! for mut container in Pod::edit(&mut tree).spec().containers() {
-//!     container.set_default(Container::IMAGE, "nginx");
+//!     container.image().set_default("nginx");
 //! }
 //! let spec = Pod::new(&tree).spec();
 //! assert!(spec.containers().iter().all(|container| container.image() == "nginx"));
@@ -37,7 +38,7 @@ mod view;
 
 pub use collections::{Iter, List, Map};
 pub use generated::*;
-pub use view::{Edit, Field, Items, Read, View};
+pub use view::{Edit, Field, Fits, IntOrString, Items, Read, Slot, View};
 
 use jsontree::Value;
 use view::{child, view};

@@ -51,7 +51,7 @@ fn only_writes_create_absent_structs() {
     assert_eq!(pod.view().raw(), Some(&json!({})));
 
     let mut spec = pod.spec();
-    spec.security_context().set(PodSecurityContext::RUN_AS_USER, 0);
+    spec.security_context().run_as_user().set(0);
     assert_eq!(spec.view().security_context().run_as_user(), Some(0));
     spec.list_mut(PodSpec::CONTAINERS).push(json!({}));
     spec.map_mut(PodSpec::NODE_SELECTOR)
@@ -65,9 +65,9 @@ fn a_default_replaces_a_zero_only_on_request() {
     let mut tree = json!({"priority": 0, "dnsPolicy": "", "hostname": "kept", "nodeName": "n"});
     let old = json!({"subdomain": "s"});
     let mut spec = PodSpec::edit(&mut tree);
-    spec.set_default(PodSpec::PRIORITY, 7);
-    spec.set_if_zero(PodSpec::DNS_POLICY, "ClusterFirst");
-    spec.set_if_zero(PodSpec::HOSTNAME, "other");
+    spec.priority().set_default(7);
+    spec.dns_policy().set_if_zero("ClusterFirst");
+    spec.hostname().set_if_zero("other");
     spec.copy_from(PodSpec::new(&old), PodSpec::SUBDOMAIN);
     spec.copy_from(PodSpec::new(&old), PodSpec::NODE_NAME);
     assert_eq!(

@@ -1,8 +1,10 @@
 //! The traits that all views share. A view gives typed, read-only access to a JSON value.
 
 mod edit;
+mod slot;
 
 pub use edit::{Edit, Items};
+pub use slot::{Fits, IntOrString, Slot};
 
 use jsontree::Value;
 use std::fmt;

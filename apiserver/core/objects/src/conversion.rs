@@ -28,8 +28,8 @@ pub fn convert(object: &mut Value, to: &GroupVersionKind) {
         _ => {}
     }
     let mut object = Object::edit(object);
-    object.set(Object::API_VERSION, to.api_version());
-    object.set(Object::KIND, to.kind.as_str());
+    object.api_version().set(to.api_version());
+    object.kind().set(to.kind.as_str());
 }
 
 /// The Event fields that are named differently in the core group and in `events.k8s.io`.
@@ -49,7 +49,7 @@ const EVENT_FIELDS: [(Field<core_v1::Event>, Field<events_v1::Event>); 7] = {
 fn event_to_new(event: &mut Value) {
     for (core, new) in EVENT_FIELDS {
         if let Some(value) = core_v1::Event::edit(event).remove(core) {
-            events_v1::Event::edit(event).set(new, value);
+            events_v1::Event::edit(event).set_json(new, value);
         }
     }
 }
@@ -57,7 +57,7 @@ fn event_to_new(event: &mut Value) {
 fn event_to_core(event: &mut Value) {
     for (core, new) in EVENT_FIELDS {
         if let Some(value) = events_v1::Event::edit(event).remove(new) {
-            core_v1::Event::edit(event).set(core, value);
+            core_v1::Event::edit(event).set_json(core, value);
         }
     }
 }

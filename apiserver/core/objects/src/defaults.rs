@@ -90,7 +90,9 @@ fn infrastructure(group: &str, plural: &str, object: &mut Value) {
         ("networking.k8s.io", "ingressclasses") => networking::ingress_class(object),
         ("rbac.authorization.k8s.io", "rolebindings" | "clusterrolebindings") => role_binding(object),
         ("scheduling.k8s.io", "priorityclasses") => {
-            PriorityClass::edit(object).set_default(PriorityClass::PREEMPTION_POLICY, "PreemptLowerPriority");
+            PriorityClass::edit(object)
+                .preemption_policy()
+                .set_default("PreemptLowerPriority");
         }
         ("resource.k8s.io", "resourceclaims") => devices::claim(object),
         ("resource.k8s.io", "resourceslices") => devices::slice(object),
@@ -151,7 +153,7 @@ fn inherited(labels: Map<'_, &str>, current: Map<'_, &str>) -> Option<Value> {
 /// Defaults a Secret, and moves the write-only `stringData` into `data` as base64.
 fn secret(object: &mut Value) {
     let mut secret = Secret::edit(object);
-    secret.set_if_zero(Secret::TYPE, "Opaque");
+    secret.type_().set_if_zero("Opaque");
     if let Some(Value::Object(texts)) = secret.remove(Secret::STRING_DATA) {
         for (key, text) in texts {
             let encoded = STANDARD.encode(text.as_str().unwrap_or(""));
@@ -162,7 +164,7 @@ fn secret(object: &mut Value) {
 
 fn namespace(object: &mut Value) {
     let mut namespace = Namespace::edit(object);
-    namespace.status().set_if_zero(NamespaceStatus::PHASE, "Active");
+    namespace.status().phase().set_if_zero("Active");
     let mut metadata = namespace.metadata();
     let name = metadata.view().name().to_owned();
     if !name.is_empty() {
@@ -189,11 +191,11 @@ fn pod_cidrs(mut spec: Edit<'_, NodeSpec<'static>>) {
         ("", None) => {}
         ("", Some(first)) => {
             let first = first.to_owned();
-            spec.set(NodeSpec::POD_CIDR, first);
+            spec.pod_cidr().set(first);
         }
         (single, first) if first != Some(single) => {
             let single = single.to_owned();
-            spec.set(NodeSpec::POD_CIDRS, [single]);
+            spec.pod_cidrs().set([single]);
         }
         _ => {}
     }
@@ -227,10 +229,10 @@ fn limit_range(object: &mut Value) {
 fn role_binding(object: &mut Value) {
     const GROUP: &str = "rbac.authorization.k8s.io";
     let mut binding = RoleBinding::edit(object);
-    binding.role_ref().set_if_zero(RoleRef::API_GROUP, GROUP);
+    binding.role_ref().api_group().set_if_zero(GROUP);
     for mut subject in binding.subjects() {
         if matches!(subject.view().kind(), "User" | "Group") {
-            subject.set_if_zero(Subject::API_GROUP, GROUP);
+            subject.api_group().set_if_zero(GROUP);
         }
     }
 }

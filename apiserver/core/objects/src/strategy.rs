@@ -107,7 +107,7 @@ impl Strategy for Plain {}
 
 /// Sets `metadata.generation` at creation.
 pub fn first_generation(object: &mut Value) {
-    Object::edit(object).metadata().set(ObjectMeta::GENERATION, 1);
+    Object::edit(object).metadata().generation().set(1);
 }
 
 /// Adds one to the generation if `changed`.
@@ -116,8 +116,6 @@ pub fn count_generation(new: &mut Value, old: &Value, changed: bool) {
     let before = Object::new(old).metadata().generation();
     let generation = before.saturating_add(i64::from(changed));
     if changed || generation > 0 {
-        Object::edit(new)
-            .metadata()
-            .set(ObjectMeta::GENERATION, generation);
+        Object::edit(new).metadata().generation().set(generation);
     }
 }

@@ -34,17 +34,17 @@ pub(super) fn mutate(
     let mut pod = Pod::edit(pod.to_mut());
     let mut spec = pod.spec();
     for mut container in spec.init_containers() {
-        container.set(Container::IMAGE_PULL_POLICY, ALWAYS);
+        container.image_pull_policy().set(ALWAYS);
     }
     for mut container in spec.containers() {
-        container.set(Container::IMAGE_PULL_POLICY, ALWAYS);
+        container.image_pull_policy().set(ALWAYS);
     }
     for mut container in spec.ephemeral_containers() {
-        container.set(EphemeralContainer::IMAGE_PULL_POLICY, ALWAYS);
+        container.image_pull_policy().set(ALWAYS);
     }
     for mut volume in spec.volumes() {
         if let Some(mut image) = volume.image().present() {
-            image.set(ImageVolumeSource::PULL_POLICY, ALWAYS);
+            image.pull_policy().set(ALWAYS);
         }
     }
     Ok(())

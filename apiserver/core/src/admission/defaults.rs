@@ -34,7 +34,8 @@ pub(super) fn ingress_class(
     if let Some(class) = newest {
         Ingress::edit(ingress.to_mut())
             .spec()
-            .set(IngressSpec::INGRESS_CLASS_NAME, class.name());
+            .ingress_class_name()
+            .set(class.name());
     }
     Ok(())
 }

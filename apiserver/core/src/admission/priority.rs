@@ -46,13 +46,13 @@ pub(super) fn mutate(
         )));
     }
     if named.is_empty() && class.is_set() {
-        spec.set(PodSpec::PRIORITY_CLASS_NAME, class.metadata().name());
+        spec.priority_class_name().set(class.metadata().name());
     }
-    spec.set(PodSpec::PRIORITY, value);
+    spec.priority().set(value);
     let policy = class.preemption_policy().filter(|policy| !policy.is_empty());
     let policy = policy.unwrap_or("PreemptLowerPriority");
     match spec.view().preemption_policy() {
-        None => spec.set(PodSpec::PREEMPTION_POLICY, policy),
+        None => spec.preemption_policy().set(policy),
         Some(given) if given != policy => {
             return Err(request.forbidden(format!(
                 "the string value of PreemptionPolicy ({given}) must not be provided in pod spec; priority \

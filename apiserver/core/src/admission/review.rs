@@ -113,7 +113,7 @@ impl<'a> Review<'a> {
             (AdmissionRequest::NAMESPACE, self.namespace),
         ] {
             if !text.is_empty() {
-                request.set(field, text);
+                request.set_json(field, text);
             }
         }
         let mut user = request.user_info();
@@ -122,14 +122,14 @@ impl<'a> Review<'a> {
             (UserInfo::UID, self.user.uid),
         ] {
             if !text.is_empty() {
-                user.set(field, text);
+                user.set_json(field, text);
             }
         }
         if !self.user.groups.is_empty() {
-            user.set(UserInfo::GROUPS, self.user.groups);
+            user.groups().set(self.user.groups);
         }
         if !self.user.extra.is_empty() {
-            user.set(UserInfo::EXTRA, json!(self.user.extra));
+            user.set_json(UserInfo::EXTRA, json!(self.user.extra));
         }
         std::mem::take(request.ensure())
     }

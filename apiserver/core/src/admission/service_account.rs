@@ -28,9 +28,9 @@ pub(super) fn mutate(
     }
     let mut pod = Pod::edit(pod.to_mut());
     let mut spec = pod.spec();
-    spec.set_if_zero(PodSpec::SERVICE_ACCOUNT_NAME, "default");
+    spec.service_account_name().set_if_zero("default");
     let name = spec.view().service_account_name().to_owned();
-    spec.set(PodSpec::SERVICE_ACCOUNT, name);
+    spec.service_account().set(name);
     let account = account_of(request, spec.view(), context)?;
     let account = ServiceAccount::new(&account);
     let automount = spec.view().automount_service_account_token();
@@ -42,7 +42,7 @@ pub(super) fn mutate(
     }
     let secrets = account.image_pull_secrets();
     if spec.view().image_pull_secrets().is_empty() && !secrets.is_empty() {
-        spec.set(PodSpec::IMAGE_PULL_SECRETS, secrets.as_slice());
+        spec.set_json(PodSpec::IMAGE_PULL_SECRETS, secrets.as_slice());
     }
     Ok(())
 }

@@ -39,7 +39,8 @@ pub(super) fn default_class(
     if let Some(class) = newest {
         PersistentVolumeClaim::edit(claim.to_mut())
             .spec()
-            .set(PersistentVolumeClaimSpec::STORAGE_CLASS_NAME, class.name());
+            .storage_class_name()
+            .set(class.name());
     }
     Ok(())
 }

@@ -115,9 +115,9 @@ impl Webhook {
         })?;
         let mut request = Value::Object(review.request(matched));
         let mut fields = AdmissionRequest::edit(&mut request);
-        fields.set(AdmissionRequest::UID, uid);
-        fields.set(AdmissionRequest::OBJECT, review.object.cloned());
-        fields.set(AdmissionRequest::OLD_OBJECT, review.old.cloned());
+        fields.uid().set(uid);
+        fields.set_json(AdmissionRequest::OBJECT, review.object.cloned());
+        fields.set_json(AdmissionRequest::OLD_OBJECT, review.old.cloned());
         let mut body =
             json!({"kind": "AdmissionReview", "apiVersion": format!("admission.k8s.io/{version}")});
         body["request"] = request;

@@ -25,7 +25,9 @@ pub(super) fn adjust(object: &mut Value, whole: &Value, is_new: bool) {
         "Job" if given.metadata().labels().is_empty() => {
             let labels = Job::new(whole).spec().template().metadata().labels().raw();
             if let Some(labels) = labels.cloned() {
-                Object::edit(object).metadata().set(ObjectMeta::LABELS, labels);
+                Object::edit(object)
+                    .metadata()
+                    .set_json(ObjectMeta::LABELS, labels);
             }
         }
         // Defaulting sets the label before a name is generated (`pkg/apis/core/v1/defaults.go`).

@@ -151,7 +151,7 @@ impl ManagedFields {
         list.sort_by(|a, b| order(a).cmp(&order(b)));
         Object::edit(object)
             .metadata()
-            .set(ObjectMeta::MANAGED_FIELDS, list);
+            .set_json(ObjectMeta::MANAGED_FIELDS, list);
     }
 
     /// Adapts the entries to a schema in which fields have become atomic since they were written. With `along`, only the

@@ -76,7 +76,7 @@ pub fn check_admitted(object: &mut Value, tracked: Option<Value>) -> Option<Stri
     match tracked {
         Some(tracked) => Object::edit(object)
             .metadata()
-            .set(ObjectMeta::MANAGED_FIELDS, tracked),
+            .set_json(ObjectMeta::MANAGED_FIELDS, tracked),
         None => drop(take_managed_fields(object)),
     }
     Some(format!(

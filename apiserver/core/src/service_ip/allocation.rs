@@ -107,7 +107,7 @@ impl ServiceAllocator {
         let spec = &mut service.spec();
         if !spec.view().cluster_ip().is_empty() && spec.view().cluster_ips().is_empty() {
             let ip = spec.view().cluster_ip().to_owned();
-            spec.set(ServiceSpec::CLUSTER_IPS, [ip]);
+            spec.cluster_ips().set([ip]);
         }
         if spec.view().type_() != "ExternalName" {
             errors = families::complete(spec, old, &self.networks);
@@ -177,9 +177,9 @@ impl ServiceAllocator {
             }
         }
         if let Some(first) = ips.first() {
-            spec.set(ServiceSpec::CLUSTER_IP, first.as_str());
+            spec.cluster_ip().set(first.as_str());
         }
-        spec.set(ServiceSpec::CLUSTER_IPS, ips);
+        spec.cluster_ips().set(ips);
         given
     }
 
@@ -228,7 +228,7 @@ impl ServiceAllocator {
                             given.push(picked);
                         }
                         by_port.push((number, protocol, picked));
-                        port.set(ServicePort::NODE_PORT, picked);
+                        port.node_port().set(picked);
                     }
                     None => errors.push(FieldError::internal(
                         &path,
@@ -250,7 +250,7 @@ impl ServiceAllocator {
             let used = |port| taken.port(port) || had.contains(&port) || given.contains(&port);
             if let Some(port) = pick_port(&self.node_ports, used, random.rotate_left(17)) {
                 given.push(port);
-                spec.set(ServiceSpec::HEALTH_CHECK_NODE_PORT, port);
+                spec.health_check_node_port().set(port);
             }
         }
         given

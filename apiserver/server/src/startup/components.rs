@@ -156,8 +156,8 @@ pub(super) fn bindings() -> Vec<Value> {
 fn role_binding(namespace: &str, name: &str, subject: (&str, &str)) -> Value {
     let mut binding = binding(name, name, subject);
     let mut edit = RoleBinding::edit(&mut binding);
-    edit.metadata().set(ObjectMeta::NAMESPACE, namespace);
-    edit.role_ref().set(RoleRef::KIND, "Role");
+    edit.metadata().namespace().set(namespace);
+    edit.role_ref().kind().set("Role");
     binding
 }
 

@@ -43,8 +43,10 @@ pub(super) async fn create_all(
 ) -> Result<(), ApiError> {
     futures::stream::iter(objects.into_iter().map(Ok))
         .try_for_each_concurrent(CONCURRENT, |mut object| async move {
-            TypeMeta::edit(&mut object).set(TypeMeta::KIND, resource.kind.as_str());
-            TypeMeta::edit(&mut object).set(TypeMeta::API_VERSION, resource.api_version());
+            TypeMeta::edit(&mut object).kind().set(resource.kind.as_str());
+            TypeMeta::edit(&mut object)
+                .api_version()
+                .set(resource.api_version());
             let namespace = tree::namespace(&object).to_owned();
             let mut writer = Writer::loopback(state.now());
             match create_object(

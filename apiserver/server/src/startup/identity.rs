@@ -23,9 +23,7 @@ pub(super) async fn renew(state: &State) -> Result<(), ApiError> {
                     "apiserver.kubernetes.io/identity": "kube-apiserver"}},
                 "spec": {"holderIdentity": name, "leaseDurationSeconds": LIVES_SECONDS}})
         });
-        Lease::edit(&mut object)
-            .spec()
-            .set(LeaseSpec::RENEW_TIME, now.clone());
+        Lease::edit(&mut object).spec().renew_time().set(now.clone());
         Ok(Next {
             object,
             ownership: Ownership::Update,

@@ -45,6 +45,6 @@ fn available(service: &Value, now: &str) -> Option<Value> {
         "message": "Local APIServices are always available"});
     APIService::edit(&mut new)
         .status()
-        .set(APIServiceStatus::CONDITIONS, [condition]);
+        .set_json(APIServiceStatus::CONDITIONS, [condition]);
     Some(new)
 }

@@ -69,8 +69,8 @@ async fn bind(state: &State, pods: &Resource, call: &mut Call, name: &str) -> Re
     let now = writer.now_text();
     let namespace = call.info.namespace.clone();
     let mut edit = Binding::edit(&mut binding);
-    edit.metadata().set(ObjectMeta::NAME, name.as_str());
-    edit.metadata().set(ObjectMeta::NAMESPACE, namespace.as_str());
+    edit.metadata().name().set(name.as_str());
+    edit.metadata().namespace().set(namespace.as_str());
     for (label, value) in topology_labels(state, &node).await? {
         edit.metadata()
             .map_mut(ObjectMeta::LABELS)
@@ -149,7 +149,7 @@ fn bound(
     }
     let mut new = pod.clone();
     let mut edit = Pod::edit(&mut new);
-    edit.spec().set(PodSpec::NODE_NAME, node);
+    edit.spec().node_name().set(node);
     for field in [ObjectMeta::ANNOTATIONS, ObjectMeta::LABELS] {
         if let Some(Value::Object(entries)) = Binding::new(binding).metadata().get(field)
             && !entries.is_empty()

@@ -70,8 +70,8 @@ pub(super) async fn create(state: &State, pods: &Resource, call: &mut Call) -> R
     writer.dry_run = delete_options.dry_run;
     let pod = fetch(state, pods, &namespace, &name).await?;
     let mut edit = Eviction::edit(&mut eviction);
-    edit.metadata().set(ObjectMeta::NAME, name.as_str());
-    edit.metadata().set(ObjectMeta::NAMESPACE, namespace.as_str());
+    edit.metadata().name().set(name.as_str());
+    edit.metadata().namespace().set(namespace.as_str());
     admission::admit_posted(state, pods, &mut writer, &mut eviction).await?;
     // The NodeRestriction plugin ensures that a node evicts only its own pods.
     admission::validate(state, pods, &mut writer, Operation::Create, Some(&eviction), None).await?;
@@ -166,7 +166,9 @@ fn newest_version(body: &Bytes, kind: &GroupVersionKind) -> Bytes {
     let parsed = yaml::Document::parse(body).and_then(|document| document.root.to_json());
     match parsed.map(Value::from) {
         Ok(mut eviction) if TypeMeta::new(&eviction).api_version() == OLD => {
-            TypeMeta::edit(&mut eviction).set(TypeMeta::API_VERSION, kind.api_version());
+            TypeMeta::edit(&mut eviction)
+                .api_version()
+                .set(kind.api_version());
             eviction.to_string().into()
         }
         _ => body.clone(),
@@ -209,7 +211,9 @@ fn disrupted(pod: &Value, now: &str) -> Value {
     let mut condition = json!({"type": "DisruptionTarget", "status": "True", "reason": "EvictionByEvictionAPI",
         "message": "Eviction API: evicting", "lastProbeTime": null, "lastTransitionTime": now});
     if let Some(generation) = Pod::new(pod).metadata().get(ObjectMeta::GENERATION) {
-        PodCondition::edit(&mut condition).set(PodCondition::OBSERVED_GENERATION, generation.clone());
+        PodCondition::edit(&mut condition)
+            .observed_generation()
+            .set(generation.clone());
     }
     let mut edit = Pod::edit(&mut new);
     let mut status = edit.status();
@@ -331,15 +335,15 @@ fn spent(budget: &Value, pod: &str, ready: bool, now: &str) -> Result<Value, Api
     let mut new = budget.clone();
     let mut edit = PodDisruptionBudget::edit(&mut new);
     let mut status = edit.status();
-    status.set(PodDisruptionBudgetStatus::DISRUPTIONS_ALLOWED, allowed - 1);
+    status.disruptions_allowed().set(allowed - 1);
     status
         .map_mut(PodDisruptionBudgetStatus::DISRUPTED_PODS)
         .insert(pod.to_owned(), now.into());
     for mut condition in status.conditions().filter(|_| allowed == 1) {
         if condition.view().type_() == DISRUPTION_ALLOWED && condition.view().status() != "False" {
-            condition.set(Condition::STATUS, "False");
-            condition.set(Condition::REASON, "InsufficientPods");
-            condition.set(Condition::LAST_TRANSITION_TIME, now);
+            condition.status().set("False");
+            condition.reason().set("InsufficientPods");
+            condition.last_transition_time().set(now);
         }
     }
     Ok(new)

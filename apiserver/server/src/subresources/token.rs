@@ -49,11 +49,10 @@ pub(super) async fn create(
         ));
     }
     let mut edit = TokenRequest::edit(&mut request);
-    edit.metadata().set(ObjectMeta::UID, uid);
-    edit.metadata().set(ObjectMeta::NAME, name.as_str());
-    edit.metadata().set(ObjectMeta::NAMESPACE, namespace.as_str());
-    edit.spec()
-        .set_default(TokenRequestSpec::EXPIRATION_SECONDS, DEFAULT_SECONDS);
+    edit.metadata().uid().set(uid);
+    edit.metadata().name().set(name.as_str());
+    edit.metadata().namespace().set(namespace.as_str());
+    edit.spec().expiration_seconds().set_default(DEFAULT_SECONDS);
     // The NodeRestriction plugin ensures that a node gets tokens only for its own pods.
     let mut writer = Writer::from_call(call, &options);
     crate::ownership::request(&mut request, None, &blanks, accounts, &writer);
@@ -129,11 +128,10 @@ pub(super) async fn create(
     let token = state.tokens.sign(&claims).map_err(ApiError::internal)?;
     let expires = jiff::Timestamp::from_second(now + seconds).map_err(ApiError::internal)?;
     let mut edit = TokenRequest::edit(&mut request);
-    edit.metadata()
-        .set(ObjectMeta::CREATION_TIMESTAMP, call.now_text());
-    edit.spec().set(TokenRequestSpec::EXPIRATION_SECONDS, seconds);
-    edit.spec().set(TokenRequestSpec::AUDIENCES, audiences);
-    edit.set(
+    edit.metadata().creation_timestamp().set(call.now_text());
+    edit.spec().expiration_seconds().set(seconds);
+    edit.spec().audiences().set(audiences);
+    edit.set_json(
         TokenRequest::STATUS,
         json!({"token": token, "expirationTimestamp": deletion::rfc3339(expires)}),
     );

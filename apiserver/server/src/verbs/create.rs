@@ -151,13 +151,13 @@ fn name_requester(request: &mut Value, writer: &Writer) {
     let user = &writer.user;
     let mut request = CertificateSigningRequest::edit(request);
     let mut spec = request.spec();
-    spec.set(CertificateSigningRequestSpec::USERNAME, user.username.clone());
+    spec.username().set(user.username.clone());
     if !user.uid.is_empty() {
-        spec.set(CertificateSigningRequestSpec::UID, user.uid.clone());
+        spec.uid().set(user.uid.clone());
     }
-    spec.set(CertificateSigningRequestSpec::GROUPS, user.groups.clone());
+    spec.groups().set(user.groups.clone());
     if !user.extra.is_empty() {
-        spec.set(CertificateSigningRequestSpec::EXTRA, jsontree::json!(user.extra));
+        spec.set_json(CertificateSigningRequestSpec::EXTRA, jsontree::json!(user.extra));
     }
 }
 

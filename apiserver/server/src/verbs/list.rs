@@ -33,10 +33,12 @@ impl Listed {
     pub(super) fn metadata(&self) -> Value {
         let mut metadata = json!({"resourceVersion": self.revision.to_string()});
         if let Some(token) = &self.continue_token {
-            ListMeta::edit(&mut metadata).set(ListMeta::CONTINUE, token.as_str());
+            ListMeta::edit(&mut metadata).continue_().set(token.as_str());
         }
         if let Some(remaining) = self.remaining {
-            ListMeta::edit(&mut metadata).set(ListMeta::REMAINING_ITEM_COUNT, remaining);
+            ListMeta::edit(&mut metadata)
+                .remaining_item_count()
+                .set(remaining);
         }
         metadata
     }

@@ -50,7 +50,7 @@ pub(crate) async fn patch(state: &State, resource: &Resource, call: &mut Call) -
 /// Sets the name of an object that apply creates to the name in the URL, or checks that they match.
 fn set_name(object: &mut Value, name: &str) -> Result<(), ApiError> {
     match apiserver_core::tree::name(object) {
-        "" => Object::edit(object).metadata().set(ObjectMeta::NAME, name),
+        "" => Object::edit(object).metadata().name().set(name),
         given if given != name => {
             return Err(ApiError::bad_request(format!(
                 "the name of the object ({given}) does not match the name on the URL ({name})"

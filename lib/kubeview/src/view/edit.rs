@@ -1,21 +1,17 @@
 //! Modifies the JSON of a Kubernetes object through typed fields.
 
-use super::{Field, Read, View, child};
+use super::{Field, Read, Slot, View, child};
 use jsontree::{Map, Value};
 use std::marker::PhantomData;
 
-/// Mutable access to the JSON of the API struct `V`. It has a method for each field that holds a struct or a list of
-/// structs.
+/// Mutable access to the JSON of the API struct `V`. It has a method for each field that holds a struct, a scalar or
+/// a list of either.
 ///
 /// Getting an editor for an absent struct doesn't change the JSON. Setting a field creates the struct and its parents,
 /// so use [`Edit::present`] where an absent struct must stay absent.
 #[derive(Debug)]
 pub struct Edit<'a, V> {
-    /// The JSON of this struct, or of its nearest existing ancestor if the struct was absent when the editor was
-    /// created.
-    base: &'a mut Value,
-    /// The fields that lead from `base` to this struct.
-    path: Vec<&'static str>,
+    place: Place<'a>,
     view: PhantomData<V>,
 }
 
@@ -24,12 +20,15 @@ pub type Items<'a, V> = std::iter::Map<std::slice::IterMut<'a, Value>, fn(&'a mu
 
 impl<'a, V: View<'static>> Edit<'a, V> {
     pub(crate) fn new(base: &'a mut Value) -> Self {
-        Self::at(base, Vec::new())
+        Self::at(Place {
+            base,
+            path: Vec::new(),
+        })
     }
 
     /// Returns a read-only view of the struct that is being edited.
     pub fn view(&self) -> V::With<'_> {
-        Read::read(self.path.iter().copied().fold(Some(&*self.base), child))
+        Read::read(self.place.value())
     }
 
     /// Returns the editor if the struct is present.
@@ -40,65 +39,58 @@ impl<'a, V: View<'static>> Edit<'a, V> {
 
     /// Returns a second editor of the same struct, to pass to a function.
     pub fn reborrow(&mut self) -> Edit<'_, V> {
-        Edit::at(self.base, self.path.clone())
+        Edit::at(self.place.reborrow())
     }
 
     /// Reinterprets the same JSON as the struct `U`, which this struct must embed or share its fields with.
     pub fn cast<U: View<'static>>(self) -> Edit<'a, U> {
-        Edit::at(self.base, self.path)
+        Edit::at(self.place)
     }
 
     /// Creates the struct if it is absent, and returns its fields.
     pub fn ensure(&mut self) -> &mut Map {
-        let path = self.path.iter();
-        path.fold(object(self.base), |parent, name| object(entry(parent, name)))
+        self.place.ensure()
     }
 
-    pub fn set(&mut self, field: Field<V>, value: impl Into<Value>) {
-        *entry(self.ensure(), field.name()) = value.into();
+    /// Sets a field that holds structs or a map, or that is chosen at run time. The type of `value` isn't checked.
+    pub fn set_json(&mut self, field: Field<V>, value: impl Into<Value>) {
+        *self.place.entry(field.name()) = value.into();
     }
 
-    /// Sets a field if it is absent. This is Go's `if x == nil`.
-    pub fn set_default(&mut self, field: Field<V>, value: impl Into<Value>) {
-        if self.get(field).is_none() {
-            self.set(field, value);
-        }
-    }
-
-    /// Sets a field if it is absent, `""` or 0. This is Go's `if x == ""` or `if x == 0`.
-    pub fn set_if_zero(&mut self, field: Field<V>, value: impl Into<Value>) {
-        if self.get(field).is_none_or(|old| *old == "" || *old == 0) {
-            self.set(field, value);
+    /// Like [`Self::set_json`], if the field is absent.
+    pub fn set_default_json(&mut self, field: Field<V>, value: impl Into<Value>) {
+        if self.place.get(field.name()).is_none() {
+            self.set_json(field, value);
         }
     }
 
     /// Removes a field and returns its value.
     pub fn remove(&mut self, field: Field<V>) -> Option<Value> {
-        self.existing()?.as_object_mut()?.remove(field.name())
+        self.place.existing()?.as_object_mut()?.remove(field.name())
     }
 
     /// Gives a field the value that it has in `source`, or removes it if it is absent there.
     pub fn copy_from(&mut self, source: V::With<'_>, field: Field<V>) {
         match child(source.raw(), field.name()) {
-            Some(value) if self.get(field) == Some(value) => {}
-            Some(value) => self.set(field, value.clone()),
+            Some(value) if self.place.get(field.name()) == Some(value) => {}
+            Some(value) => self.set_json(field, value.clone()),
             None => drop(self.remove(field)),
         }
     }
 
     /// Returns the JSON value of a field, if the field is present.
     pub fn raw_mut(&mut self, field: Field<V>) -> Option<&mut Value> {
-        child_mut(self.existing(), field.name())
+        child_mut(self.place.existing(), field.name())
     }
 
     /// Returns the entries of a map, which is created if it is absent.
     pub fn map_mut(&mut self, field: Field<V>) -> &mut Map {
-        object(entry(self.ensure(), field.name()))
+        object(self.place.entry(field.name()))
     }
 
     /// Returns the items of a list, which is created if it is absent.
     pub fn list_mut(&mut self, field: Field<V>) -> &mut Vec<Value> {
-        let list = entry(self.ensure(), field.name());
+        let list = self.place.entry(field.name());
         if !list.is_array() {
             *list = Value::Array(Vec::new());
         }
@@ -106,27 +98,72 @@ impl<'a, V: View<'static>> Edit<'a, V> {
     }
 
     pub(crate) fn child<U: View<'static>>(&mut self, name: &'static str) -> Edit<'_, U> {
-        if child(self.view().raw(), name).is_some() {
-            return Edit::new(child_mut(self.existing(), name).expect("the field was just read"));
-        }
-        Edit::at(self.base, [&self.path[..], &[name]].concat())
+        Edit::at(self.place.child(name))
+    }
+
+    pub(crate) fn slot<T>(&mut self, name: &'static str) -> Slot<'_, T> {
+        Slot::new(self.place.reborrow(), name)
     }
 
     pub(crate) fn children<U: View<'static>>(&mut self, name: &str) -> Items<'_, U> {
-        let items = child_mut(self.existing(), name).and_then(Value::as_array_mut);
+        let items = child_mut(self.place.existing(), name).and_then(Value::as_array_mut);
         items
             .map(|items| items.iter_mut())
             .unwrap_or_default()
             .map(Edit::new)
     }
 
-    fn at(base: &'a mut Value, path: Vec<&'static str>) -> Self {
+    fn at(place: Place<'a>) -> Self {
         let view = PhantomData;
-        Self { base, path, view }
+        Self { place, view }
+    }
+}
+
+/// Where a struct is, or will be once a field of it is set.
+#[derive(Debug)]
+pub(super) struct Place<'a> {
+    /// The JSON of the struct, or of its nearest existing ancestor if the struct was absent at first.
+    base: &'a mut Value,
+    /// The fields that lead from `base` to the struct.
+    path: Vec<&'static str>,
+}
+
+impl Place<'_> {
+    pub(super) fn get(&self, name: &str) -> Option<&Value> {
+        child(self.value(), name)
     }
 
-    fn get(&self, field: Field<V>) -> Option<&Value> {
-        child(self.view().raw(), field.name())
+    pub(super) fn entry(&mut self, name: &str) -> &mut Value {
+        entry(self.ensure(), name)
+    }
+
+    fn value(&self) -> Option<&Value> {
+        self.path.iter().copied().fold(Some(&*self.base), child)
+    }
+
+    fn reborrow(&mut self) -> Place<'_> {
+        Place {
+            base: self.base,
+            path: self.path.clone(),
+        }
+    }
+
+    fn child(&mut self, name: &'static str) -> Place<'_> {
+        if self.get(name).is_some() {
+            let base = child_mut(self.existing(), name).expect("the field was just read");
+            return Place {
+                base,
+                path: Vec::new(),
+            };
+        }
+        let mut place = self.reborrow();
+        place.path.push(name);
+        place
+    }
+
+    fn ensure(&mut self) -> &mut Map {
+        let path = self.path.iter();
+        path.fold(object(self.base), |parent, name| object(entry(parent, name)))
     }
 
     fn existing(&mut self) -> Option<&mut Value> {

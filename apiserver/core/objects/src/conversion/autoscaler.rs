@@ -225,7 +225,7 @@ pub(super) fn to_v1(object: &mut Value) {
             .filter(|_| resource.name() == "cpu")
     };
     if let Some(percent) = metrics.iter().find_map(cpu_target) {
-        hpa.spec().cast().set(TARGET_CPU, percent);
+        hpa.spec().cast().set_json(TARGET_CPU, percent);
     }
     metrics.retain(|metric| cpu_target(metric).is_none());
     let current = into_list(hpa.status().remove(HpaStatus::CURRENT_METRICS));
@@ -235,7 +235,7 @@ pub(super) fn to_v1(object: &mut Value) {
             .average_utilization()
             .filter(|_| resource.name() == "cpu")
         {
-            hpa.status().cast().set(CURRENT_CPU, percent);
+            hpa.status().cast().set_json(CURRENT_CPU, percent);
         }
     }
     let conditions = into_list(hpa.status().remove(HpaStatus::CONDITIONS));
@@ -372,16 +372,16 @@ pub(super) fn to_v2(object: &mut Value) {
         json!([{"type": "Resource", "resource": {"name": "cpu", "current": {"averageUtilization": percent}}}])
     });
     if !metrics.is_empty() {
-        hpa.spec().set(HpaSpec::METRICS, metrics);
+        hpa.spec().set_json(HpaSpec::METRICS, metrics);
     }
     if let Some(current) = current.or(current_cpu) {
-        hpa.status().set(HpaStatus::CURRENT_METRICS, current);
+        hpa.status().set_json(HpaStatus::CURRENT_METRICS, current);
     }
     if let Some(conditions) = conditions {
-        hpa.status().set(HpaStatus::CONDITIONS, conditions);
+        hpa.status().set_json(HpaStatus::CONDITIONS, conditions);
     }
     if let Some(behavior) = behavior {
-        hpa.spec().set(HpaSpec::BEHAVIOR, behavior);
+        hpa.spec().set_json(HpaSpec::BEHAVIOR, behavior);
     }
 }
 

@@ -45,7 +45,7 @@ pub fn update_status(crd: &mut Value, claimed: &UsedNames, now: &str) {
     for (field, reason, used) in single {
         let wanted: &str = requested.get_as(field);
         if wanted == accepted.get_as::<&str>(field) || !used.contains(wanted) {
-            names.set(field, wanted);
+            names.set_json(field, wanted);
         } else {
             conflict = Some((reason, in_use(wanted)));
         }
@@ -64,7 +64,7 @@ pub fn update_status(crd: &mut Value, claimed: &UsedNames, now: &str) {
     }
     names.copy_from(requested, Names::CATEGORIES);
     names.ensure();
-    Crd::edit(crd).status().set(Status::ACCEPTED_NAMES, result);
+    Crd::edit(crd).status().set_json(Status::ACCEPTED_NAMES, result);
     match conflict {
         Some((reason, message)) => {
             set_condition(crd, "NamesAccepted", "False", reason, &message, now);

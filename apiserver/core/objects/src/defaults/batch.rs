@@ -11,28 +11,29 @@ pub(super) fn job(object: &mut Value) {
     let mut spec = job.spec();
     pod::template(spec.template());
     if spec.view().parallelism().is_none() {
-        spec.set_default(JobSpec::COMPLETIONS, 1);
-        spec.set(JobSpec::PARALLELISM, 1);
+        spec.completions().set_default(1);
+        spec.parallelism().set(1);
     }
     let is_per_index = spec.view().backoff_limit_per_index().is_some();
-    spec.set_default(JobSpec::BACKOFF_LIMIT, if is_per_index { i32::MAX } else { 6 });
-    spec.set_default(JobSpec::COMPLETION_MODE, "NonIndexed");
-    spec.set_default(JobSpec::SUSPEND, false);
-    spec.set_default(JobSpec::MANUAL_SELECTOR, false);
+    spec.backoff_limit()
+        .set_default(if is_per_index { i32::MAX } else { 6 });
+    spec.completion_mode().set_default("NonIndexed");
+    spec.suspend().set_default(false);
+    spec.manual_selector().set_default(false);
     let has_policy = spec.view().pod_failure_policy().is_set();
     let replacement = if has_policy {
         "Failed"
     } else {
         "TerminatingOrFailed"
     };
-    spec.set_default(JobSpec::POD_REPLACEMENT_POLICY, replacement);
+    spec.pod_replacement_policy().set_default(replacement);
     failure_policy(spec);
 }
 
 fn failure_policy(mut spec: Edit<'_, JobSpec<'static>>) {
     for mut rule in spec.pod_failure_policy().rules() {
         for mut condition in rule.on_pod_conditions() {
-            condition.set_if_zero(PodFailurePolicyOnPodConditionsPattern::STATUS, "True");
+            condition.status().set_if_zero("True");
         }
     }
 }
@@ -42,8 +43,8 @@ pub(super) fn cron_job(object: &mut Value) {
     let mut spec = job.spec();
     pod::template(spec.job_template().spec().template());
     failure_policy(spec.job_template().spec());
-    spec.set_if_zero(CronJobSpec::CONCURRENCY_POLICY, "Allow");
-    spec.set_default(CronJobSpec::SUSPEND, false);
-    spec.set_default(CronJobSpec::SUCCESSFUL_JOBS_HISTORY_LIMIT, 3);
-    spec.set_default(CronJobSpec::FAILED_JOBS_HISTORY_LIMIT, 1);
+    spec.concurrency_policy().set_if_zero("Allow");
+    spec.suspend().set_default(false);
+    spec.successful_jobs_history_limit().set_default(3);
+    spec.failed_jobs_history_limit().set_default(1);
 }

@@ -17,7 +17,7 @@ pub(super) fn claim(object: &mut Value) {
 
 fn tolerations(list: Items<'_, DeviceToleration<'static>>) {
     for mut toleration in list {
-        toleration.set_if_zero(DeviceToleration::OPERATOR, "Equal");
+        toleration.operator().set_if_zero("Equal");
     }
 }
 
@@ -32,9 +32,9 @@ pub(super) fn claim_spec(mut spec: Edit<'_, ResourceClaimSpec<'static>>) {
 /// Defaults a device request to exactly one device.
 fn amount(mut request: Edit<'_, ExactDeviceRequest<'static>>) {
     tolerations(request.tolerations());
-    request.set_if_zero(ExactDeviceRequest::ALLOCATION_MODE, "ExactCount");
+    request.allocation_mode().set_if_zero("ExactCount");
     if request.view().allocation_mode() == "ExactCount" {
-        request.set_if_zero(ExactDeviceRequest::COUNT, 1);
+        request.count().set_if_zero(1);
     }
 }
 
@@ -47,7 +47,7 @@ pub(super) fn slice(object: &mut Value) {
             .into_iter()
             .flat_map(|amounts| amounts.values_mut())
         {
-            Counter::edit(amount).set_default(Counter::VALUE, "0");
+            Counter::edit(amount).value().set_default("0");
         }
     };
     let mut slice = ResourceSlice::edit(object);
@@ -67,7 +67,7 @@ pub(super) fn slice(object: &mut Value) {
 pub fn set_taint_times(slice: &mut Value, now: &str) {
     for mut device in ResourceSlice::edit(slice).spec().devices() {
         for mut taint in device.taints() {
-            taint.set_if_zero(DeviceTaint::TIME_ADDED, now);
+            taint.time_added().set_if_zero(now);
         }
     }
 }

@@ -28,13 +28,13 @@ fn admission(plural: &str, object: &mut Value) {
     match plural {
         "mutatingwebhookconfigurations" | "validatingwebhookconfigurations" => {
             for mut webhook in MutatingWebhookConfiguration::edit(object).webhooks() {
-                webhook.set_default(MutatingWebhook::FAILURE_POLICY, "Fail");
-                webhook.set_default(MutatingWebhook::TIMEOUT_SECONDS, 10);
+                webhook.failure_policy().set_default("Fail");
+                webhook.timeout_seconds().set_default(10);
                 if plural.starts_with("mutating") {
-                    webhook.set_default(MutatingWebhook::REINVOCATION_POLICY, "Never");
+                    webhook.reinvocation_policy().set_default("Never");
                 }
                 for mut rule in webhook.rules() {
-                    rule.set_default(RuleWithOperations::SCOPE, "*");
+                    rule.scope().set_default("*");
                 }
                 service_port(webhook.client_config().service());
                 match_resources(webhook.cast());
@@ -43,7 +43,7 @@ fn admission(plural: &str, object: &mut Value) {
         "validatingadmissionpolicies" | "mutatingadmissionpolicies" => {
             let mut policy = ValidatingAdmissionPolicy::edit(object);
             let mut spec = policy.spec();
-            spec.set_default(ValidatingAdmissionPolicySpec::FAILURE_POLICY, "Fail");
+            spec.failure_policy().set_default("Fail");
             match_resources(spec.match_constraints());
         }
         _ => {
@@ -57,20 +57,20 @@ fn match_resources(resources: Edit<'_, MatchResources<'static>>) {
     let Some(mut resources) = resources.present() else {
         return;
     };
-    resources.set_default(MatchResources::MATCH_POLICY, "Equivalent");
+    resources.match_policy().set_default("Equivalent");
     resources.namespace_selector().ensure();
     resources.object_selector().ensure();
     for mut rule in resources.resource_rules() {
-        rule.set_default(NamedRuleWithOperations::SCOPE, "*");
+        rule.scope().set_default("*");
     }
     for mut rule in resources.exclude_resource_rules() {
-        rule.set_default(NamedRuleWithOperations::SCOPE, "*");
+        rule.scope().set_default("*");
     }
 }
 
 fn service_port(service: Edit<'_, ServiceReference<'static>>) {
     if let Some(mut service) = service.present() {
-        service.set_default(ServiceReference::PORT, 443);
+        service.port().set_default(443);
     }
 }
 
@@ -80,10 +80,10 @@ fn crd(object: &mut Value) {
     let mut names = spec.names();
     let kind = names.view().kind().to_owned();
     if !kind.is_empty() {
-        names.set_if_zero(CustomResourceDefinitionNames::SINGULAR, kind.to_lowercase());
-        names.set_if_zero(CustomResourceDefinitionNames::LIST_KIND, kind + "List");
+        names.singular().set_if_zero(kind.to_lowercase());
+        names.list_kind().set_if_zero(kind + "List");
     }
-    spec.set_default(
+    spec.set_default_json(
         CustomResourceDefinitionSpec::CONVERSION,
         json!({"strategy": "None"}),
     );

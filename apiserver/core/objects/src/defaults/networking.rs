@@ -11,23 +11,23 @@ pub(super) fn network_policy(object: &mut Value) {
     let mut spec = policy.spec();
     for mut rule in spec.ingress() {
         for mut port in rule.ports() {
-            port.set_default(NetworkPolicyPort::PROTOCOL, "TCP");
+            port.protocol().set_default("TCP");
         }
     }
     for mut rule in spec.egress() {
         for mut port in rule.ports() {
-            port.set_default(NetworkPolicyPort::PROTOCOL, "TCP");
+            port.protocol().set_default("TCP");
         }
     }
     if spec.view().policy_types().is_empty() {
         let egress = (!spec.view().egress().is_empty()).then_some("Egress");
         let types: Value = ["Ingress"].into_iter().chain(egress).collect();
-        spec.set(NetworkPolicySpec::POLICY_TYPES, types);
+        spec.policy_types().set(types);
     }
 }
 
 pub(super) fn ingress_class(object: &mut Value) {
     if let Some(mut parameters) = IngressClass::edit(object).spec().parameters().present() {
-        parameters.set_default(IngressClassParametersReference::SCOPE, "Cluster");
+        parameters.scope().set_default("Cluster");
     }
 }

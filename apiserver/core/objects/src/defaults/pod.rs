@@ -20,14 +20,14 @@ pub(super) fn pod(object: &mut Value) {
     let mut pod = Pod::edit(object);
     let mut spec = pod.spec();
     pod_spec(&mut spec);
-    spec.set_default(PodSpec::ENABLE_SERVICE_LINKS, true);
+    spec.enable_service_links().set_default(true);
     let host_network = spec.view().host_network();
     let finish = |mut container: Edit<'_, Container<'static>>| {
         requests_from_limits(container.resources());
         // Pod templates don't get default host ports, because those would remain after `hostNetwork` is turned off.
         for mut port in container.ports().filter(|_| host_network) {
             if let Some(number) = port.view().get_as::<Option<i64>>(ContainerPort::CONTAINER_PORT) {
-                port.set_if_zero(ContainerPort::HOST_PORT, number);
+                port.host_port().set_if_zero(number);
             }
         }
     };
@@ -35,7 +35,7 @@ pub(super) fn pod(object: &mut Value) {
     spec.containers().for_each(finish);
     pod_level_resources(&mut spec);
     if spec.view().termination_grace_period_seconds() < Some(0) {
-        spec.set(PodSpec::TERMINATION_GRACE_PERIOD_SECONDS, 1);
+        spec.termination_grace_period_seconds().set(1);
     }
     pod_ips(pod.status());
 }
@@ -95,10 +95,10 @@ fn pod_ips(mut status: Edit<'_, PodStatus<'static>>) {
     );
     if single.is_empty() && !first.is_empty() {
         let first = first.to_owned();
-        status.set(PodStatus::POD_IP, first);
+        status.pod_ip().set(first);
     } else if single != first {
         let list = json!([{"ip": single}]);
-        status.set(PodStatus::POD_IPS, list);
+        status.set_json(PodStatus::POD_IPS, list);
     }
 }
 
@@ -118,17 +118,17 @@ pub(super) fn template(mut template: Edit<'_, PodTemplateSpec<'static>>) {
 
 /// Applies the defaults that pods and pod templates share.
 fn pod_spec(spec: &mut Edit<'_, PodSpec<'static>>) {
-    spec.set_if_zero(PodSpec::DNS_POLICY, "ClusterFirst");
-    spec.set_if_zero(PodSpec::RESTART_POLICY, "Always");
+    spec.dns_policy().set_if_zero("ClusterFirst");
+    spec.restart_policy().set_if_zero("Always");
     spec.security_context().ensure();
-    spec.set_default(PodSpec::TERMINATION_GRACE_PERIOD_SECONDS, 30);
-    spec.set_if_zero(PodSpec::SCHEDULER_NAME, "default-scheduler");
+    spec.termination_grace_period_seconds().set_default(30);
+    spec.scheduler_name().set_if_zero("default-scheduler");
     // `serviceAccount` is a deprecated alias of `serviceAccountName`; set both.
     let (name, alias) = (spec.view().service_account_name(), spec.view().service_account());
     if name != alias {
         let account = if name.is_empty() { alias } else { name }.to_owned();
-        spec.set(PodSpec::SERVICE_ACCOUNT_NAME, account.as_str());
-        spec.set(PodSpec::SERVICE_ACCOUNT, account);
+        spec.service_account_name().set(account.as_str());
+        spec.service_account().set(account);
     }
     spec.init_containers().for_each(container);
     spec.containers().for_each(container);
@@ -148,14 +148,16 @@ fn resources(mut resources: Edit<'_, ResourceRequirements<'static>>) {
 fn container(mut container: Edit<'_, Container<'static>>) {
     if container.view().image_pull_policy().is_empty() {
         let policy = pull_policy(container.view().image());
-        container.set(Container::IMAGE_PULL_POLICY, policy);
+        container.image_pull_policy().set(policy);
     }
-    container.set_if_zero(Container::TERMINATION_MESSAGE_PATH, "/dev/termination-log");
-    container.set_if_zero(Container::TERMINATION_MESSAGE_POLICY, "File");
+    container
+        .termination_message_path()
+        .set_if_zero("/dev/termination-log");
+    container.termination_message_policy().set_if_zero("File");
     container.resources().ensure();
     resources(container.resources());
     for mut port in container.ports() {
-        port.set_if_zero(ContainerPort::PROTOCOL, "TCP");
+        port.protocol().set_if_zero("TCP");
     }
     for mut variable in container.env() {
         if variable.view().value_from().is_set() {
@@ -199,30 +201,30 @@ fn probe(probe: Edit<'_, Probe<'static>>) {
     let Some(mut probe) = probe.present() else {
         return;
     };
-    probe.set_if_zero(Probe::TIMEOUT_SECONDS, 1);
-    probe.set_if_zero(Probe::PERIOD_SECONDS, 10);
-    probe.set_if_zero(Probe::SUCCESS_THRESHOLD, 1);
-    probe.set_if_zero(Probe::FAILURE_THRESHOLD, 3);
+    probe.timeout_seconds().set_if_zero(1);
+    probe.period_seconds().set_if_zero(10);
+    probe.success_threshold().set_if_zero(1);
+    probe.failure_threshold().set_if_zero(3);
     http_get(probe.http_get());
     if let Some(mut grpc) = probe.grpc().present() {
-        grpc.set_default(GRPCAction::SERVICE, "");
+        grpc.service().set_default("");
     }
 }
 
 fn http_get(get: Edit<'_, HTTPGetAction<'static>>) {
     if let Some(mut get) = get.present() {
-        get.set_if_zero(HTTPGetAction::PATH, "/");
-        get.set_if_zero(HTTPGetAction::SCHEME, "HTTP");
+        get.path().set_if_zero("/");
+        get.scheme().set_if_zero("HTTP");
     }
 }
 
 /// Defaults the `fieldRef` and `resourceFieldRef` of a downward API file or of an environment variable's source.
 fn field_selectors(mut holder: Edit<'_, DownwardAPIVolumeFile<'static>>) {
     if let Some(mut field) = holder.field_ref().present() {
-        field.set_if_zero(ObjectFieldSelector::API_VERSION, "v1");
+        field.api_version().set_if_zero("v1");
     }
     if let Some(mut field) = holder.resource_field_ref().present() {
-        field.set_default(ResourceFieldSelector::DIVISOR, "0");
+        field.divisor().set_default("0");
         canonicalize(&mut field, &[ResourceFieldSelector::DIVISOR]);
     }
 }
@@ -240,7 +242,7 @@ fn volume(mut volume: Edit<'_, Volume<'static>>) {
         Volume::PROJECTED,
     ] {
         if let Some(source) = volume.raw_mut(source) {
-            SecretVolumeSource::edit(source).set_default(SecretVolumeSource::DEFAULT_MODE, 0o644);
+            SecretVolumeSource::edit(source).default_mode().set_default(0o644);
         }
     }
     canonicalize(&mut volume.empty_dir(), &[EmptyDirVolumeSource::SIZE_LIMIT]);
@@ -251,12 +253,12 @@ fn volume(mut volume: Edit<'_, Volume<'static>>) {
     }
     if let Some(mut image) = volume.image().present() {
         let policy = pull_policy(image.view().reference());
-        image.set_if_zero(ImageVolumeSource::PULL_POLICY, policy);
+        image.pull_policy().set_if_zero(policy);
     }
     volume.downward_api().items().for_each(field_selectors);
     for mut source in volume.projected().sources() {
         if let Some(mut token) = source.service_account_token().present() {
-            token.set_default(ServiceAccountTokenProjection::EXPIRATION_SECONDS, 3600);
+            token.expiration_seconds().set_default(3600);
         }
         source.downward_api().items().for_each(field_selectors);
     }

@@ -10,28 +10,26 @@ use kubeview::discovery_v1::{self, EndpointSlice};
 pub(super) fn service(object: &mut Value) {
     let mut service = Service::edit(object);
     let mut spec = service.spec();
-    spec.set_if_zero(ServiceSpec::SESSION_AFFINITY, "None");
-    spec.set_if_zero(ServiceSpec::TYPE, "ClusterIP");
+    spec.session_affinity().set_if_zero("None");
+    spec.type_().set_if_zero("ClusterIP");
     match spec.view().session_affinity() {
         "None" => drop(spec.remove(ServiceSpec::SESSION_AFFINITY_CONFIG)),
         "ClientIP" => {
             let mut config = spec.session_affinity_config();
-            config
-                .client_ip()
-                .set_default(ClientIPConfig::TIMEOUT_SECONDS, 10800);
+            config.client_ip().timeout_seconds().set_default(10800);
         }
         _ => {}
     }
     for mut port in spec.ports() {
-        port.set_if_zero(ServicePort::PROTOCOL, "TCP");
+        port.protocol().set_if_zero("TCP");
         let number = port.view().port();
-        port.set_if_zero(ServicePort::TARGET_PORT, number);
+        port.target_port().set_if_zero(number);
     }
     if is_externally_accessible(spec.view()) {
-        spec.set_if_zero(ServiceSpec::EXTERNAL_TRAFFIC_POLICY, "Cluster");
+        spec.external_traffic_policy().set_if_zero("Cluster");
     }
     if matches!(spec.view().type_(), "ClusterIP" | "NodePort" | "LoadBalancer") {
-        spec.set_default(ServiceSpec::INTERNAL_TRAFFIC_POLICY, "Cluster");
+        spec.internal_traffic_policy().set_default("Cluster");
     }
     let is_valid = matches!(spec.view().internal_traffic_policy(), Some("Cluster" | "Local"));
     if spec.view().type_() == "ExternalName" && is_valid {
@@ -39,10 +37,10 @@ pub(super) fn service(object: &mut Value) {
         spec.remove(ServiceSpec::INTERNAL_TRAFFIC_POLICY);
     }
     if spec.view().type_() == "LoadBalancer" {
-        spec.set_default(ServiceSpec::ALLOCATE_LOAD_BALANCER_NODE_PORTS, true);
+        spec.allocate_load_balancer_node_ports().set_default(true);
         for mut ingress in service.status().load_balancer().ingress() {
             if !ingress.view().ip().is_empty() {
-                ingress.set_default(LoadBalancerIngress::IP_MODE, "VIP");
+                ingress.ip_mode().set_default("VIP");
             }
         }
     }
@@ -60,14 +58,14 @@ pub fn is_externally_accessible(spec: ServiceSpec<'_>) -> bool {
 pub(super) fn endpoints(object: &mut Value) {
     for mut subset in Endpoints::edit(object).subsets() {
         for mut port in subset.ports() {
-            port.set_if_zero(EndpointPort::PROTOCOL, "TCP");
+            port.protocol().set_if_zero("TCP");
         }
     }
 }
 
 pub(super) fn endpoint_slice(object: &mut Value) {
     for mut port in EndpointSlice::edit(object).ports() {
-        port.set_default(discovery_v1::EndpointPort::NAME, "");
-        port.set_default(discovery_v1::EndpointPort::PROTOCOL, "TCP");
+        port.name().set_default("");
+        port.protocol().set_default("TCP");
     }
 }

@@ -13,12 +13,10 @@ use super::canonicalize;
 
 pub(super) fn volume(object: &mut Value) {
     let mut volume = PersistentVolume::edit(object);
-    volume
-        .status()
-        .set_if_zero(PersistentVolumeStatus::PHASE, "Pending");
+    volume.status().phase().set_if_zero("Pending");
     let mut spec = volume.spec();
-    spec.set_if_zero(PersistentVolumeSpec::PERSISTENT_VOLUME_RECLAIM_POLICY, "Retain");
-    spec.set_default(PersistentVolumeSpec::VOLUME_MODE, "Filesystem");
+    spec.persistent_volume_reclaim_policy().set_if_zero("Retain");
+    spec.volume_mode().set_default("Filesystem");
     canonicalize(&mut spec, &[PersistentVolumeSpec::CAPACITY]);
     volume_source(spec.cast());
 }
@@ -26,25 +24,25 @@ pub(super) fn volume(object: &mut Value) {
 /// Defaults the sources that both a pod's volume and a PersistentVolume may have.
 pub(super) fn volume_source(mut source: Edit<'_, VolumeSource<'static>>) {
     if let Some(mut host) = source.host_path().present() {
-        host.set_default(HostPathVolumeSource::TYPE, "");
+        host.type_().set_default("");
     }
     if let Some(mut iscsi) = source.iscsi().present() {
-        iscsi.set_if_zero(ISCSIVolumeSource::ISCSI_INTERFACE, "default");
+        iscsi.iscsi_interface().set_if_zero("default");
     }
     if let Some(mut rbd) = source.rbd().present() {
-        rbd.set_if_zero(RBDVolumeSource::POOL, "rbd");
-        rbd.set_if_zero(RBDVolumeSource::USER, "admin");
-        rbd.set_if_zero(RBDVolumeSource::KEYRING, "/etc/ceph/keyring");
+        rbd.pool().set_if_zero("rbd");
+        rbd.user().set_if_zero("admin");
+        rbd.keyring().set_if_zero("/etc/ceph/keyring");
     }
     if let Some(mut disk) = source.azure_disk().present() {
-        disk.set_default(AzureDiskVolumeSource::CACHING_MODE, "ReadWrite");
-        disk.set_default(AzureDiskVolumeSource::KIND, "Shared");
-        disk.set_default(AzureDiskVolumeSource::FS_TYPE, "ext4");
-        disk.set_default(AzureDiskVolumeSource::READ_ONLY, false);
+        disk.caching_mode().set_default("ReadWrite");
+        disk.kind().set_default("Shared");
+        disk.fs_type().set_default("ext4");
+        disk.read_only().set_default(false);
     }
     if let Some(mut scale) = source.scale_io().present() {
-        scale.set_if_zero(ScaleIOVolumeSource::STORAGE_MODE, "ThinProvisioned");
-        scale.set_if_zero(ScaleIOVolumeSource::FS_TYPE, "xfs");
+        scale.storage_mode().set_if_zero("ThinProvisioned");
+        scale.fs_type().set_if_zero("xfs");
     }
 }
 
@@ -62,9 +60,7 @@ pub(super) fn attachment(object: &mut Value) {
 pub(super) fn claim_object(object: &mut Value) {
     let mut object = PersistentVolumeClaim::edit(object);
     claim(&mut object);
-    object
-        .status()
-        .set_if_zero(PersistentVolumeClaimStatus::PHASE, "Pending");
+    object.status().phase().set_if_zero("Pending");
 }
 
 /// Copies `dataSource` to `dataSourceRef` or back, if only one is set (`NormalizeDataSources`). A reference to another
@@ -80,7 +76,7 @@ pub fn copy_data_source(mut spec: Edit<'_, PersistentVolumeClaimSpec<'static>>) 
     };
     let mut source = source.clone();
     TypedObjectReference::edit(&mut source).remove(TypedObjectReference::NAMESPACE);
-    spec.set(target, source);
+    spec.set_json(target, source);
 }
 
 pub(super) fn claim(claim: &mut Edit<'_, PersistentVolumeClaim<'static>>) {
@@ -91,26 +87,26 @@ pub(super) fn claim(claim: &mut Edit<'_, PersistentVolumeClaim<'static>>) {
 /// Defaults a PVC spec, which may be inside a template.
 pub(super) fn claim_spec(mut spec: Edit<'_, PersistentVolumeClaimSpec<'static>>) {
     use VolumeResourceRequirements as Resources;
-    spec.set_default(PersistentVolumeClaimSpec::VOLUME_MODE, "Filesystem");
+    spec.volume_mode().set_default("Filesystem");
     canonicalize(&mut spec.resources(), &[Resources::REQUESTS, Resources::LIMITS]);
 }
 
 pub(super) fn class(object: &mut Value) {
     let mut class = StorageClass::edit(object);
-    class.set_default(StorageClass::RECLAIM_POLICY, "Delete");
-    class.set_default(StorageClass::VOLUME_BINDING_MODE, "Immediate");
+    class.reclaim_policy().set_default("Delete");
+    class.volume_binding_mode().set_default("Immediate");
 }
 
 pub(super) fn csi_driver(object: &mut Value) {
     let mut driver = CSIDriver::edit(object);
     let mut spec = driver.spec();
-    spec.set_default(CSIDriverSpec::ATTACH_REQUIRED, true);
-    spec.set_default(CSIDriverSpec::POD_INFO_ON_MOUNT, false);
-    spec.set_default(CSIDriverSpec::STORAGE_CAPACITY, false);
-    spec.set_default(CSIDriverSpec::REQUIRES_REPUBLISH, false);
-    spec.set_default(CSIDriverSpec::SE_LINUX_MOUNT, false);
-    spec.set_default(CSIDriverSpec::FS_GROUP_POLICY, "ReadWriteOnceWithFSType");
+    spec.attach_required().set_default(true);
+    spec.pod_info_on_mount().set_default(false);
+    spec.storage_capacity().set_default(false);
+    spec.requires_republish().set_default(false);
+    spec.se_linux_mount().set_default(false);
+    spec.fs_group_policy().set_default("ReadWriteOnceWithFSType");
     if spec.view().volume_lifecycle_modes().is_empty() {
-        spec.set(CSIDriverSpec::VOLUME_LIFECYCLE_MODES, ["Persistent"]);
+        spec.volume_lifecycle_modes().set(["Persistent"]);
     }
 }

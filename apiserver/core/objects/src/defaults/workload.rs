@@ -39,15 +39,15 @@ fn deployment(object: &mut Value) {
     let mut deployment = Deployment::edit(object);
     let mut spec = deployment.spec();
     pod::template(spec.template());
-    spec.set_default(DeploymentSpec::REPLICAS, 1);
-    spec.set_default(DeploymentSpec::REVISION_HISTORY_LIMIT, 10);
-    spec.set_default(DeploymentSpec::PROGRESS_DEADLINE_SECONDS, 600);
+    spec.replicas().set_default(1);
+    spec.revision_history_limit().set_default(10);
+    spec.progress_deadline_seconds().set_default(600);
     let mut strategy = spec.strategy();
-    strategy.set_if_zero(DeploymentStrategy::TYPE, "RollingUpdate");
+    strategy.type_().set_if_zero("RollingUpdate");
     if strategy.view().type_() == "RollingUpdate" {
         let mut rolling = strategy.rolling_update();
-        rolling.set_default(RollingUpdateDeployment::MAX_UNAVAILABLE, "25%");
-        rolling.set_default(RollingUpdateDeployment::MAX_SURGE, "25%");
+        rolling.max_unavailable().set_default("25%");
+        rolling.max_surge().set_default("25%");
     }
 }
 
@@ -55,7 +55,7 @@ fn replica_set(object: &mut Value) {
     let mut set = ReplicaSet::edit(object);
     let mut spec = set.spec();
     pod::template(spec.template());
-    spec.set_default(ReplicaSetSpec::REPLICAS, 1);
+    spec.replicas().set_default(1);
 }
 
 fn replication_controller(object: &mut Value) {
@@ -64,46 +64,44 @@ fn replication_controller(object: &mut Value) {
     let labels = given.spec().template().metadata().labels();
     let selector = inherited(labels, given.spec().selector());
     if let Some(labels) = inherited(labels, given.metadata().labels()) {
-        controller.metadata().set(ObjectMeta::LABELS, labels);
+        controller.metadata().set_json(ObjectMeta::LABELS, labels);
     }
     let mut spec = controller.spec();
     if let Some(selector) = selector {
-        spec.set(ReplicationControllerSpec::SELECTOR, selector);
+        spec.set_json(ReplicationControllerSpec::SELECTOR, selector);
     }
     if let Some(template) = spec.template().present() {
         pod::template(template);
     }
-    spec.set_default(ReplicationControllerSpec::REPLICAS, 1);
+    spec.replicas().set_default(1);
 }
 
 fn stateful_set(object: &mut Value) {
     let mut set = StatefulSet::edit(object);
     let mut spec = set.spec();
     pod::template(spec.template());
-    spec.set_default(StatefulSetSpec::REPLICAS, 1);
-    spec.set_default(StatefulSetSpec::REVISION_HISTORY_LIMIT, 10);
-    spec.set_if_zero(StatefulSetSpec::POD_MANAGEMENT_POLICY, "OrderedReady");
+    spec.replicas().set_default(1);
+    spec.revision_history_limit().set_default(10);
+    spec.pod_management_policy().set_if_zero("OrderedReady");
     let mut strategy = spec.update_strategy();
     if strategy.view().type_().is_empty() {
-        strategy.set(StatefulSetUpdateStrategy::TYPE, "RollingUpdate");
+        strategy.type_().set("RollingUpdate");
         strategy.rolling_update().ensure();
     }
     if strategy.view().type_() == "RollingUpdate"
         && let Some(mut rolling) = strategy.rolling_update().present()
     {
-        rolling.set_default(RollingUpdateStatefulSetStrategy::PARTITION, 0);
+        rolling.partition().set_default(0);
     }
     let mut retention = spec.persistent_volume_claim_retention_policy();
-    retention.set_if_zero(RetentionPolicy::WHEN_DELETED, "Retain");
-    retention.set_if_zero(RetentionPolicy::WHEN_SCALED, "Retain");
+    retention.when_deleted().set_if_zero("Retain");
+    retention.when_scaled().set_if_zero("Retain");
     for mut claim in spec.volume_claim_templates() {
         storage::claim(&mut claim);
         // As in upstream, stored claim templates have a `kind` and an `apiVersion`.
-        claim.set(PersistentVolumeClaim::KIND, "PersistentVolumeClaim");
-        claim.set(PersistentVolumeClaim::API_VERSION, "v1");
-        claim
-            .status()
-            .set_if_zero(PersistentVolumeClaimStatus::PHASE, "Pending");
+        claim.kind().set("PersistentVolumeClaim");
+        claim.api_version().set("v1");
+        claim.status().phase().set_if_zero("Pending");
     }
 }
 
@@ -111,13 +109,13 @@ fn daemon_set(object: &mut Value) {
     let mut set = DaemonSet::edit(object);
     let mut spec = set.spec();
     pod::template(spec.template());
-    spec.set_default(DaemonSetSpec::REVISION_HISTORY_LIMIT, 10);
+    spec.revision_history_limit().set_default(10);
     let mut strategy = spec.update_strategy();
-    strategy.set_if_zero(DaemonSetUpdateStrategy::TYPE, "RollingUpdate");
+    strategy.type_().set_if_zero("RollingUpdate");
     if strategy.view().type_() == "RollingUpdate" {
         let mut rolling = strategy.rolling_update();
-        rolling.set_default(RollingUpdateDaemonSet::MAX_UNAVAILABLE, 1);
-        rolling.set_default(RollingUpdateDaemonSet::MAX_SURGE, 0);
+        rolling.max_unavailable().set_default(1);
+        rolling.max_surge().set_default(0);
     }
 }
 
@@ -131,15 +129,15 @@ fn autoscaler(object: &mut Value) {
     }
     let mut autoscaler = HorizontalPodAutoscaler::edit(object);
     let mut spec = autoscaler.spec();
-    spec.set_default(HorizontalPodAutoscalerSpec::MIN_REPLICAS, 1);
+    spec.min_replicas().set_default(1);
     if spec.view().metrics().is_empty() {
         let target = json!({"type": "Utilization", "averageUtilization": 80});
         let metrics = json!([{"type": "Resource", "resource": {"name": "cpu", "target": target}}]);
-        spec.set(HorizontalPodAutoscalerSpec::METRICS, metrics);
+        spec.set_json(HorizontalPodAutoscalerSpec::METRICS, metrics);
     }
     if let Some(mut behavior) = spec.behavior().present() {
         let mut up = behavior.scale_up();
-        up.set_default(HPAScalingRules::STABILIZATION_WINDOW_SECONDS, 0);
+        up.stabilization_window_seconds().set_default(0);
         scaling_rules(up, &[("Pods", 4), ("Percent", 100)]);
         scaling_rules(behavior.scale_down(), &[("Percent", 100)]);
     }
@@ -147,10 +145,10 @@ fn autoscaler(object: &mut Value) {
 
 /// Defaults one direction of an HPA's behavior. `policies` has the type and value of each default policy.
 fn scaling_rules(mut rules: Edit<'_, HPAScalingRules<'static>>, policies: &[(&str, i32)]) {
-    rules.set_default(HPAScalingRules::SELECT_POLICY, "Max");
+    rules.select_policy().set_default("Max");
     if !rules.view().has(HPAScalingRules::POLICIES) {
         let policy = |(kind, value): &(&str, i32)| json!({"type": kind, "value": value, "periodSeconds": 15});
-        rules.set(
+        rules.set_json(
             HPAScalingRules::POLICIES,
             Value::from_iter(policies.iter().map(policy)),
         );

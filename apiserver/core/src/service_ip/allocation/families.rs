@@ -37,7 +37,7 @@ pub(super) fn complete(edit: &mut Edit<'_, Spec<'static>>, old: Spec<'_>, networ
     let default = old
         .ip_family_policy()
         .unwrap_or(if is_free { REQUIRE } else { SINGLE });
-    edit.set_default(Spec::IP_FAMILY_POLICY, default);
+    edit.ip_family_policy().set_default(default);
     let mut errors = validation::cluster_ip_fields(edit.view(), old);
     if !errors.is_empty() {
         return errors;
@@ -87,7 +87,7 @@ pub(super) fn complete(edit: &mut Edit<'_, Spec<'static>>, old: Spec<'_>, networ
         }
     }
     let families = Value::from(families);
-    edit.set(Spec::IP_FAMILIES, families);
+    edit.ip_families().set(families);
     errors
 }
 

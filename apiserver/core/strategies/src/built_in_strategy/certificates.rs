@@ -62,7 +62,7 @@ pub(super) fn set_condition_times(new: &mut Value, old: Option<&Value>, now: &st
     for mut condition in csr.status().conditions() {
         let since = known.get(&(condition.view().type_(), condition.view().status()));
         let since = since.map_or(now, |since| since).to_owned();
-        condition.set_default(Condition::LAST_UPDATE_TIME, now);
-        condition.set_default(Condition::LAST_TRANSITION_TIME, since);
+        condition.last_update_time().set_default(now);
+        condition.last_transition_time().set_default(since);
     }
 }

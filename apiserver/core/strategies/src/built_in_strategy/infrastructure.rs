@@ -62,10 +62,10 @@ impl Hooks for Infrastructure {
             // A LimitRange needs no name.
             ("", "limitranges") if tree::name(object).is_empty() => {
                 let name = tree::uid(object).to_owned();
-                Object::edit(object).metadata().set(ObjectMeta::NAME, name);
+                Object::edit(object).metadata().name().set(name);
             }
             ("", "serviceaccounts") => secret_names(object),
-            ("", "services") => Service::edit(object).set(Service::STATUS, json!({"loadBalancer": {}})),
+            ("", "services") => Service::edit(object).set_json(Service::STATUS, json!({"loadBalancer": {}})),
             ("certificates.k8s.io", "certificatesigningrequests") => {
                 super::certificates::prepare_create(object)
             }
@@ -142,7 +142,7 @@ impl Hooks for Infrastructure {
 
 /// Sets the phase of a new PersistentVolume or PVC to `Pending`.
 fn create_volume(volume: &mut Value) {
-    PersistentVolume::edit(volume).set(PersistentVolume::STATUS, json!({"phase": "Pending"}));
+    PersistentVolume::edit(volume).set_json(PersistentVolume::STATUS, json!({"phase": "Pending"}));
 }
 
 /// Sets the time of the last phase transition, unless the request contains it (`persistentvolume/strategy.go`).
@@ -153,7 +153,7 @@ pub(super) fn set_phase_transition_time(new: &mut Value, old: Option<&Value>, no
     let since = status.view().last_phase_transition_time();
     if status.view().phase() != old.phase() && (since.is_none() || since == old.last_phase_transition_time())
     {
-        status.set(PersistentVolumeStatus::LAST_PHASE_TRANSITION_TIME, now);
+        status.last_phase_transition_time().set(now);
     } else if since.is_none() {
         status.copy_from(old, PersistentVolumeStatus::LAST_PHASE_TRANSITION_TIME);
     }
@@ -162,7 +162,7 @@ pub(super) fn set_phase_transition_time(new: &mut Value, old: Option<&Value>, no
 /// Makes a new namespace active and adds the `kubernetes` finalizer (`namespace/strategy.go`).
 fn create_namespace(namespace: &mut Value) {
     let mut namespace = Namespace::edit(namespace);
-    namespace.set(Namespace::STATUS, json!({"phase": "Active"}));
+    namespace.set_json(Namespace::STATUS, json!({"phase": "Active"}));
     let mut spec = namespace.spec();
     if !spec.view().finalizers().contains("kubernetes") {
         spec.list_mut(NamespaceSpec::FINALIZERS).push("kubernetes".into());

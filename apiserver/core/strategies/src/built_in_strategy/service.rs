@@ -19,7 +19,7 @@ pub(super) fn prepare_update(new: &mut Value, old: &Value) {
     }
     drop_type_dependent_fields(&mut spec, old);
     if !is_load_balancer(spec.view()) {
-        service.status().set(ServiceStatus::LOAD_BALANCER, json!({}));
+        service.status().set_json(ServiceStatus::LOAD_BALANCER, json!({}));
     }
 }
 
@@ -85,7 +85,7 @@ fn keep_addresses(spec: &mut Edit<'_, ServiceSpec<'static>>, old: ServiceSpec<'_
     if is_same_list && !is_same {
         match spec.view().cluster_ip().to_owned() {
             ip if ip.is_empty() => drop(spec.remove(ServiceSpec::CLUSTER_IPS)),
-            ip => spec.set(ServiceSpec::CLUSTER_IPS, [ip]),
+            ip => spec.cluster_ips().set([ip]),
         }
     }
     if has_cluster_ip(old) && !has_cluster_ip(spec.view()) {
@@ -121,7 +121,7 @@ fn keep_node_ports(spec: &mut Edit<'_, ServiceSpec<'static>>, old: ServiceSpec<'
         for mut port in spec.ports() {
             let number = known.get(port.view().name()).copied().unwrap_or(0);
             if number != 0 && !requested.contains(&number) {
-                port.set_if_zero(ServicePort::NODE_PORT, number);
+                port.node_port().set_if_zero(number);
             }
         }
     } else if has_node_port(old) && !has_node_port(spec.view()) && requested.is_subset(&numbers(old)) {

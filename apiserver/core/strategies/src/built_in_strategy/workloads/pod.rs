@@ -19,11 +19,11 @@ pub(super) fn create(pod: &mut Value) {
     app_armor_fields(pod);
     let class = qos_class(pod);
     let mut pod = Pod::edit(pod);
-    pod.set(Pod::STATUS, json!({"phase": "Pending", "qosClass": class}));
+    pod.set_json(Pod::STATUS, json!({"phase": "Pending", "qosClass": class}));
     if !pod.view().spec().scheduling_gates().is_empty() {
         let gated = json!([{"type": "PodScheduled", "status": "False", "reason": "SchedulingGated",
             "message": "Scheduling is blocked due to non-empty scheduling gates"}]);
-        pod.status().set(PodStatus::CONDITIONS, gated);
+        pod.status().set_json(PodStatus::CONDITIONS, gated);
     }
     let labels = pod.view().metadata().labels().raw().cloned();
     let labels = kubeview::Read::read(labels.as_ref());
@@ -46,7 +46,7 @@ pub(super) fn create(pod: &mut Value) {
 /// Sets the time of the condition that a new pod with scheduling gates has.
 pub(in super::super) fn set_condition_times(pod: &mut Value, now: &str) {
     for mut condition in Pod::edit(pod).status().conditions() {
-        condition.set_default(PodCondition::LAST_TRANSITION_TIME, now);
+        condition.last_transition_time().set_default(now);
     }
 }
 
@@ -78,7 +78,7 @@ fn app_armor_fields(pod: &mut Value) {
         if let Some(profile) = profiles.remove(container.view().name()) {
             container
                 .security_context()
-                .set(SecurityContext::APP_ARMOR_PROFILE, profile);
+                .set_json(SecurityContext::APP_ARMOR_PROFILE, profile);
         }
     };
     Pod::edit(pod).spec().init_containers().for_each(&mut set);

@@ -339,7 +339,7 @@ fn is_same_affinity(new: VolumeNodeAffinity<'_>, old: VolumeNodeAffinity<'_>) ->
             .iter()
             .any(|&(beta, successor)| beta == old.view().key() && successor == new.key())
         {
-            old.set(NodeSelectorRequirement::KEY, new.key());
+            old.key().set(new.key());
         }
     };
     let terms = new.required().node_selector_terms();
