@@ -7,6 +7,7 @@
 use netlink::{Flow, Protocol};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::sync::Arc;
 
 /// The conntrack entries from any client to one frontend that are translated to `backend`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -30,34 +31,56 @@ impl StaleFlow {
 /// The destination to which clients send. Without an address, it is a port on all addresses of the node.
 type Frontend = (Option<IpAddr>, u16);
 
-/// All serving endpoints of each UDP Service address. Traffic policies and topology hints are ignored here, because an
-/// existing flow stays valid as long as its endpoint is serving.
+type Endpoints = BTreeSet<(IpAddr, u16)>;
+
+/// The serving endpoints of each UDP frontend of one Service. Traffic policies and topology hints are ignored here,
+/// because an existing flow stays valid as long as its endpoint is serving.
+pub(super) type UdpFrontends = BTreeMap<Frontend, Endpoints>;
+
+/// A Service's key, and its endpoints behind one frontend. `None` if the Service has just left that frontend.
+type Share = (Arc<str>, Option<Endpoints>);
+
+/// The UDP frontends of all Services, or of those that have changed. Services can share a frontend.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct UdpEndpoints(BTreeMap<Frontend, BTreeSet<(IpAddr, u16)>>);
+pub struct UdpEndpoints(BTreeMap<Frontend, Vec<Share>>);
 
 impl UdpEndpoints {
-    pub(super) fn insert(&mut self, frontend: Frontend, endpoints: BTreeSet<(IpAddr, u16)>) {
-        self.0.entry(frontend).or_default().extend(endpoints);
-    }
-
-    pub(super) fn extend(&mut self, other: Self) {
-        for (frontend, endpoints) in other.0 {
-            self.insert(frontend, endpoints);
+    /// Records the change of one Service. The frontends that it has left stay, so that their flows end.
+    pub(super) fn record(&mut self, service: &Arc<str>, old: UdpFrontends, new: UdpFrontends) {
+        for frontend in old.into_keys() {
+            self.set(frontend, (Arc::clone(service), None));
+        }
+        for (frontend, endpoints) in new {
+            self.set(frontend, (Arc::clone(service), Some(endpoints)));
         }
     }
 
-    /// Returns the same frontends without any endpoints.
-    pub(super) fn without_endpoints(self) -> Self {
-        let frontends = self.0.into_keys();
-        Self(frontends.map(|frontend| (frontend, BTreeSet::new())).collect())
+    /// Takes over later changes.
+    pub fn apply(&mut self, changes: &Self) {
+        for (frontend, shares) in &changes.0 {
+            for share in shares {
+                self.set(*frontend, share.clone());
+            }
+        }
     }
 
-    /// Returns the endpoints of `newer`. Frontends that it no longer has stay without endpoints, so that their flows end.
-    #[must_use]
-    pub fn followed_by(self, newer: Self) -> Self {
-        let mut all = self.without_endpoints();
-        all.extend(newer);
-        all
+    /// Forgets the frontends that `changes` have removed. Their flows are left alone from now on.
+    pub fn forget_removed(&mut self, changes: &Self) {
+        for frontend in changes.0.keys() {
+            let shares = self.0.entry(*frontend).or_default();
+            shares.retain(|(_, endpoints)| endpoints.is_some());
+            if shares.is_empty() {
+                self.0.remove(frontend);
+            }
+        }
+    }
+
+    fn set(&mut self, frontend: Frontend, share: Share) {
+        let shares = self.0.entry(frontend).or_insert_with(|| Vec::with_capacity(1));
+        match shares.binary_search_by(|(service, _)| service.cmp(&share.0)) {
+            Ok(position) => shares[position] = share,
+            Err(position) => shares.insert(position, share),
+        }
     }
 
     /// Whether the conntrack entry should be deleted.
@@ -65,14 +88,15 @@ impl UdpEndpoints {
         let (frontend, backend) = (flow.destination, flow.reply_source);
         let (address, port) = (frontend.ip(), frontend.port());
         let behind = self.0.get(&(Some(address), port));
-        let Some(endpoints) = behind.or_else(|| self.0.get(&(None, port))) else {
+        let Some(shares) = behind.or_else(|| self.0.get(&(None, port))) else {
             return false;
         };
-        if endpoints.is_empty() {
+        let all = || shares.iter().filter_map(|(_, endpoints)| endpoints.as_ref());
+        if all().all(BTreeSet::is_empty) {
             // Keep a flow that has no DNAT, because it goes to a server on the node itself.
             return frontend != backend;
         }
-        !endpoints.contains(&(backend.ip(), backend.port()))
+        !all().any(|endpoints| endpoints.contains(&(backend.ip(), backend.port())))
     }
 
     /// Returns those of the UDP flows in `listing` that go to endpoints that are gone.
@@ -87,7 +111,7 @@ impl UdpEndpoints {
 
 #[cfg(test)]
 mod tests {
-    use crate::proxy::{ProxySettings, Ruleset, StaleFlow};
+    use crate::proxy::{ProxySettings, Ruleset, StaleFlow, UdpEndpoints};
     use k8s_openapi::api::discovery::v1::EndpointSlice;
     use netlink::{Flow, Protocol};
     use serde_json::json;
@@ -129,7 +153,7 @@ mod tests {
 
     fn stale(rules: &mut Ruleset) -> Vec<String> {
         assert!(rules.change().is_some_and(|change| change.changes_udp_endpoints));
-        let stale = rules.udp_endpoints().stale_flows(&listing());
+        let stale = rules.take_udp_changes().stale_flows(&listing());
         let text = |flow: &StaleFlow| format!("{}:{} {}", flow.destination, flow.port, flow.backend);
         stale.iter().map(text).collect()
     }
@@ -170,6 +194,44 @@ mod tests {
         let mut rules = syslog(&last);
         rules.set_service("ns/syslog", None);
         assert_eq!(stale(&mut rules), expected);
+    }
+
+    #[test]
+    fn a_change_has_only_its_own_service_and_spares_another_one_at_the_same_frontend() {
+        let mut rules = syslog(&slice("10.244.1.8"));
+        let mut known = rules.take_udp_changes();
+        let before = known.clone();
+        let twin = json!({"metadata": {"name": "twin", "namespace": "ns"},
+            "spec": {"clusterIP": "10.96.0.5", "ports": [{"port": 514, "protocol": "UDP"}]}});
+        for service in [serde_json::from_value(twin).ok().map(Arc::new), None] {
+            rules.set_service("ns/twin", service);
+            rules.change();
+            let changes = rules.take_udp_changes();
+            let services = changes
+                .0
+                .values()
+                .flatten()
+                .map(|(service, _)| service.to_string());
+            assert_eq!(Vec::from_iter(services), ["ns/twin"]);
+            known.apply(&changes);
+            assert_eq!(known.stale_flows(&listing()), before.stale_flows(&listing()));
+            known.forget_removed(&changes);
+        }
+        assert_eq!(known, before);
+    }
+
+    #[test]
+    fn a_removal_outlasts_a_rewrite_and_is_forgotten_after_its_cleanup() {
+        let mut rules = syslog(&slice("10.244.1.8"));
+        let mut known = rules.take_udp_changes();
+        rules.set_service("ns/syslog", None);
+        rules.change();
+        rules.full();
+        let changes = rules.take_udp_changes();
+        known.apply(&changes);
+        assert_eq!(known.stale_flows(&listing()).len(), 3);
+        known.forget_removed(&changes);
+        assert_eq!(known, UdpEndpoints::default());
     }
 
     /// The rules send new flows elsewhere. Existing ones continue until the endpoint is gone.

@@ -1,7 +1,7 @@
 //! Generates the map elements for a Service and its EndpointSlices.
 
 use super::backends::{Backend, Backends};
-use super::flows::UdpEndpoints;
+use super::flows::UdpFrontends;
 use super::part::{
     ALLOWED, DROPPED, DROPPED_PORTS, HAIRPIN, INSIDE_NODE_PORTS, INSIDE_SERVICES, LIMITED, NODE_PORTS, Part,
     REJECTED, REJECTED_PORTS, SERVICES, Value,
@@ -396,8 +396,8 @@ pub(super) fn udp_endpoints<'a>(
     service: &Service,
     slices: impl Iterator<Item = &'a Arc<EndpointSlice>> + Clone,
     refused: &Refusals,
-) -> UdpEndpoints {
-    let mut found = UdpEndpoints::default();
+) -> UdpFrontends {
+    let mut found = UdpFrontends::new();
     let Some(spec) = served_spec(service, settings.family) else {
         return found;
     };
@@ -418,11 +418,14 @@ pub(super) fn udp_endpoints<'a>(
             .chain(external_addresses(service, spec));
         for address in addresses.filter(|address| settings.family.has(*address)) {
             if let Some(number) = number(Some(port.port)) {
-                found.insert((Some(address), number), behind(Some(address)));
+                found
+                    .entry((Some(address), number))
+                    .or_default()
+                    .extend(behind(Some(address)));
             }
         }
         if let Some(number) = number(port.node_port) {
-            found.insert((None, number), behind(None));
+            found.entry((None, number)).or_default().extend(behind(None));
         }
     }
     found

@@ -5,7 +5,7 @@
 //! - The cost of a change depends on the affected Services only, however many others there are.
 
 use super::clients::ClientMap;
-use super::flows::UdpEndpoints;
+use super::flows::{UdpEndpoints, UdpFrontends};
 use super::frame::{TABLE, frame};
 use super::frontends::{claims, part, proxied_service, udp_endpoints};
 use super::health::{HealthCheck, health_check, health_port};
@@ -70,8 +70,8 @@ pub struct Ruleset {
     conflicts: BTreeMap<ServiceKey, String>,
     sizes: ServiceSizes,
     rejected: BTreeMap<ServiceKey, ServiceLimitError>,
-    /// The UDP frontends whose endpoints changed in the last update, including frontends that no longer exist.
-    left: UdpEndpoints,
+    /// The changes that [`Self::take_udp_changes`] returns next.
+    udp_changes: UdpEndpoints,
     elements: BTreeMap<String, BTreeMap<Tuple, Claims>>,
 }
 
@@ -82,7 +82,7 @@ pub struct RulesetChange {
     /// The same transaction as netlink messages, which cost milliseconds less than a run of `nft`. `None` if it is
     /// large, or changes chains or ranges.
     pub messages: Option<Vec<u8>>,
-    /// Whether conntrack entries may have become stale; see [`Ruleset::udp_endpoints`].
+    /// Whether conntrack entries may have become stale; see [`Ruleset::take_udp_changes`].
     pub changes_udp_endpoints: bool,
 }
 
@@ -248,13 +248,9 @@ impl Ruleset {
         })
     }
 
-    /// The endpoints of all UDP frontends, and of those that were just removed.
-    pub fn udp_endpoints(&self) -> UdpEndpoints {
-        let mut all = self.left.clone();
-        for tracked in self.services.values() {
-            all.extend(tracked.merged.udp_endpoints(&self.settings));
-        }
-        all
+    /// Returns how the transactions since the last call have changed the UDP frontends.
+    pub fn take_udp_changes(&mut self) -> UdpEndpoints {
+        std::mem::take(&mut self.udp_changes)
     }
 
     /// Keys and values of one map or set.
@@ -353,7 +349,6 @@ impl Ruleset {
         self.claim_frontends();
         let mut touched = Touched::new();
         let mut changes_udp_endpoints = false;
-        self.left = UdpEndpoints::default();
         let before = ProxySettings {
             zone: std::mem::replace(&mut self.merged_zone, self.settings.zone.clone()),
             ..self.settings.clone()
@@ -370,9 +365,10 @@ impl Ruleset {
             let merged = std::mem::replace(&mut tracked.merged, now.clone());
             let old = merged.part(&before);
             let served = merged.udp_endpoints(&before);
-            if served != now.udp_endpoints(&self.settings) {
+            let serving = now.udp_endpoints(&self.settings);
+            if served != serving {
                 changes_udp_endpoints = true;
-                self.left.extend(served.without_endpoints());
+                self.udp_changes.record(&service, served, serving);
             }
             if is_gone {
                 self.services.remove(&service);
@@ -454,7 +450,7 @@ impl Inputs {
         self.service.as_ref().map(part).unwrap_or_default()
     }
 
-    fn udp_endpoints(&self, settings: &ProxySettings) -> UdpEndpoints {
+    fn udp_endpoints(&self, settings: &ProxySettings) -> UdpFrontends {
         let endpoints =
             |service: &Arc<Service>| udp_endpoints(settings, service, self.slices.values(), &self.refused);
         self.service.as_ref().map(endpoints).unwrap_or_default()

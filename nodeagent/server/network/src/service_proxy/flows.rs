@@ -9,7 +9,7 @@ use tokio::sync::{Mutex, MutexGuard, Notify};
 /// Ends the stale flows of one address family.
 pub(super) struct FlowCleaner {
     family: Family,
-    /// The endpoints in the kernel's rules, if they have changed since the last round began.
+    /// The changes of the kernel's rules since the last round began, if a round is due.
     pending: Mutex<Option<UdpEndpoints>>,
     changed: Notify,
 }
@@ -36,21 +36,25 @@ impl FlowCleaner {
         }
     }
 
-    /// Runs one round after each change. Changes during a round share the next one.
+    /// Runs one round after each change. Changes during a round share the next one. The future holds the endpoints
+    /// of all Services, so it must live as long as the ruleset.
     pub async fn run(&self, sink: &dyn RulesetSink) -> Infallible {
+        let mut endpoints = UdpEndpoints::default();
         loop {
             self.changed.notified().await;
-            let Some(mut endpoints) = self.pending.lock().await.take() else {
+            let Some(changes) = self.pending.lock().await.take() else {
                 continue;
             };
+            endpoints.apply(&changes);
             let listing = sink.udp_flows(self.family).await.unwrap_or_else(|error| {
                 tracing::warn!(%error, "failed to list the conntrack entries of UDP flows");
                 Vec::new()
             });
-            if let Some(newer) = self.pending.lock().await.clone() {
-                endpoints = endpoints.followed_by(newer);
+            if let Some(newer) = self.pending.lock().await.as_ref() {
+                endpoints.apply(newer);
             }
             let stale = endpoints.stale_flows(&listing);
+            endpoints.forget_removed(&changes);
             if !stale.is_empty()
                 && let Err(error) = sink.end_stale_flows(stale).await
             {
@@ -62,9 +66,8 @@ impl FlowCleaner {
 
 impl Update<'_> {
     /// Ends an update that has changed the UDP endpoints.
-    pub fn finish(mut self, endpoints: UdpEndpoints) {
-        let earlier = self.pending.take().unwrap_or_default();
-        *self.pending = Some(earlier.followed_by(endpoints));
+    pub fn finish(mut self, changes: &UdpEndpoints) {
+        self.pending.get_or_insert_default().apply(changes);
         self.changed.notify_one();
     }
 }

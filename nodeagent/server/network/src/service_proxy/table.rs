@@ -52,7 +52,7 @@ impl Table {
             changes_udp_endpoints = true;
         }
         if changes_udp_endpoints {
-            update.finish(self.rules.udp_endpoints());
+            update.finish(&self.rules.take_udp_changes());
         }
         Ok(())
     }

@@ -117,6 +117,10 @@ async fn a_slow_cleanup_delays_no_rule_and_spares_the_flows_to_newer_endpoints()
     assert_eq!(ended_after(1), ["10.244.1.7", "10.244.1.8"]);
     assert_eq!(ended_after(1).len(), 2, "both changes share one more round");
 
+    table.table_state = crate::nftables::TableState::Lost;
+    sync(&mut table, &kernel);
+    assert_eq!(ended_after(1).len(), 2, "a round also covers unchanged Services");
+
     // The flows of a deleted Service end, even if the table changes again before the next round.
     table.rules.set_service("ns/syslog", None);
     sync(&mut table, &kernel);
