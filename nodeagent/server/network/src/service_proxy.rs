@@ -173,8 +173,11 @@ impl ServiceProxy {
             }
             let zone = zones.borrow_and_update().clone();
             let mut result = Ok(());
+            // The first round has a change, because it sets the reservations.
+            let mut has_health_change = false;
             for table in &mut self.tables {
                 table.rules.set_zone(zone.clone());
+                has_health_change |= table.rules.take_health_change();
                 let began = Instant::now();
                 result = result.and(table.sync(self.sink.as_ref()).await);
                 observe_since(&METRICS.proxy_syncs, &[table.ip_family], began);
@@ -195,7 +198,7 @@ impl ServiceProxy {
                 backoff.delay()
             };
             let rested = Instant::now() + DEBOUNCE;
-            if self.serves.services {
+            if self.serves.services && has_health_change {
                 health.set(self.health_checks());
             }
             tokio::select! {

@@ -95,7 +95,14 @@ mod tests {
         assert_eq!(counts(&rules(Family::V6, "n1")), [(32000, 0)]);
         let mut rules = rules(Family::V4, "n1");
         assert_eq!(counts(&rules), [(32000, 1)]);
+        assert!(rules.take_health_change());
+        rules.set_service("ns/unrelated", Some(Arc::default()));
+        assert!(!rules.take_health_change());
+        rules.set_slice("ns/four", Some(&slices[0]), None);
+        assert!(rules.take_health_change());
+        assert_eq!(counts(&rules), [(32000, 0)]);
         rules.set_service("ns/web", None);
+        assert!(rules.take_health_change());
         assert!(counts(&rules).is_empty());
     }
 }

@@ -19,7 +19,7 @@ use netlink::nftables::{Batch, Tuple};
 use nodeagent_network_core::{Family, Frontend, FrontendOwners, Refusals, Reservations};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// The maximum number of elements in one statement. It keeps lines and nft's parser stack short.
 const BATCH: usize = 200;
@@ -59,8 +59,9 @@ pub struct Ruleset {
     services: BTreeMap<ServiceKey, TrackedService>,
     /// Services whose object or EndpointSlices have changed since the elements were last generated.
     changed: BTreeSet<ServiceKey>,
-    /// The Services that have a `healthCheckNodePort`, each with that port.
-    health_ports: BTreeMap<String, u16>,
+    /// The Services that have a `healthCheckNodePort`, each with that port. A check is kept until its Service changes.
+    health_ports: BTreeMap<String, (u16, OnceLock<HealthCheck>)>,
+    has_health_change: bool,
     /// The node's zone when the elements were last generated.
     merged_zone: Option<String>,
     /// The shared chains in the kernel, each with the number of Services that use it.
@@ -97,10 +98,11 @@ impl Ruleset {
 
     /// Updates a Service. `None` removes it. `key` is its `namespace/name`.
     pub fn set_service(&mut self, key: &str, service: Option<Arc<Service>>) {
-        match service.as_deref().and_then(health_port) {
-            Some(port) => self.health_ports.insert(key.to_owned(), port),
+        let before = match service.as_deref().and_then(health_port) {
+            Some(port) => self.health_ports.insert(key.to_owned(), (port, OnceLock::new())),
             None => self.health_ports.remove(key),
         };
+        self.has_health_change |= before.is_some();
         self.tracked(key).now.service = service;
     }
 
@@ -124,6 +126,7 @@ impl Ruleset {
 
     /// Sets the addresses and ports that no Service gets.
     pub fn set_reservations(&mut self, reserved: &Reservations) {
+        self.has_health_change = true;
         let affected = self.owners.reserve(reserved.clone());
         self.update_refusals(affected);
     }
@@ -233,7 +236,7 @@ impl Ruleset {
     /// The health checks, each with its `healthCheckNodePort`. Only the ruleset of a Service's primary family counts its
     /// endpoints.
     pub fn health_checks(&self) -> impl Iterator<Item = (u16, HealthCheck)> {
-        self.health_ports.iter().filter_map(|(key, port)| {
+        self.health_ports.iter().filter_map(|(key, (port, check))| {
             if self
                 .owners
                 .reserved
@@ -243,9 +246,16 @@ impl Ruleset {
                 return None;
             }
             let Inputs { service, slices, .. } = &self.services.get(key.as_str())?.now;
-            let check = health_check(service.as_deref()?, slices.values(), &self.settings.node_name);
-            Some((*port, check))
+            let service = service.as_deref()?;
+            let check =
+                check.get_or_init(|| health_check(service, slices.values(), &self.settings.node_name));
+            Some((*port, check.clone()))
         })
+    }
+
+    /// Returns whether [`Self::health_checks`] may have changed since the last call.
+    pub fn take_health_change(&mut self) -> bool {
+        std::mem::take(&mut self.has_health_change)
     }
 
     /// Returns how the transactions since the last call have changed the UDP frontends.
@@ -266,6 +276,10 @@ impl Ruleset {
     }
 
     fn tracked(&mut self, key: &str) -> &mut TrackedService {
+        if let Some((_, check)) = self.health_ports.get_mut(key) {
+            *check = OnceLock::new();
+            self.has_health_change = true;
+        }
         let key = match self.services.get_key_value(key) {
             Some((known, _)) => Arc::clone(known),
             None => Arc::from(key),

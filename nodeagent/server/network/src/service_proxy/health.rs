@@ -47,28 +47,30 @@ type HealthState = (Page, Syncs);
 /// Runs one HTTP server for each health check port.
 pub(super) struct HealthServers {
     env: Env,
-    syncs: Syncs,
-    running: BTreeMap<u16, (watch::Sender<HealthState>, AbortOnDropHandle<()>)>,
+    syncs: watch::Sender<Syncs>,
+    running: BTreeMap<u16, (watch::Sender<Page>, AbortOnDropHandle<()>)>,
 }
 
 impl HealthServers {
     pub(super) fn new(env: &Env) -> Self {
         Self {
             env: env.clone(),
-            syncs: Syncs::default(),
+            syncs: watch::Sender::default(),
             running: BTreeMap::new(),
         }
     }
 
-    /// Records an attempt to write the rules. The next call of [`Self::set`] publishes it.
+    /// Records an attempt to write the rules.
     pub(super) fn synced(&mut self, succeeded: bool) {
         let now = self.env.clock.now();
-        if succeeded {
-            self.syncs.last_success = now;
-            self.syncs.failing_since = None;
-        } else {
-            self.syncs.failing_since.get_or_insert(now);
-        }
+        self.syncs.send_modify(|syncs| {
+            if succeeded {
+                syncs.last_success = now;
+                syncs.failing_since = None;
+            } else {
+                syncs.failing_since.get_or_insert(now);
+            }
+        });
     }
 
     /// Serves exactly these checks, in addition to the node's own.
@@ -79,18 +81,17 @@ impl HealthServers {
         let pages = [(NODE_PORT, Page::Node), (STATUS_PORT, Page::Status)]
             .into_iter()
             .chain(checks);
-        let wanted: BTreeMap<u16, HealthState> =
-            pages.map(|(port, page)| (port, (page, self.syncs))).collect();
+        let wanted: BTreeMap<u16, Page> = pages.collect();
         self.running.retain(|port, _| wanted.contains_key(port));
-        for (port, state) in wanted {
+        for (port, page) in wanted {
             match self.running.get(&port) {
                 Some((current, _)) => {
-                    current.send_replace(state);
+                    current.send_replace(page);
                 }
                 None => {
-                    let (sender, states) = watch::channel(state);
-                    let env = self.env.clone();
-                    let serve = move || serve(env.clone(), port, states.clone());
+                    let (sender, pages) = watch::channel(page);
+                    let (env, syncs) = (self.env.clone(), self.syncs.subscribe());
+                    let serve = move || serve(env.clone(), port, pages.clone(), syncs.clone());
                     let serving = support::spawn(panics::supervise("health check server", serve));
                     self.running
                         .insert(port, (sender, AbortOnDropHandle::new(serving)));
@@ -100,7 +101,7 @@ impl HealthServers {
     }
 }
 
-async fn serve(env: Env, port: u16, states: watch::Receiver<HealthState>) {
+async fn serve(env: Env, port: u16, pages: watch::Receiver<Page>, syncs: watch::Receiver<Syncs>) {
     let host = if port == STATUS_PORT {
         "127.0.0.1"
     } else {
@@ -118,7 +119,7 @@ async fn serve(env: Env, port: u16, states: watch::Receiver<HealthState>) {
     loop {
         match listener.accept().await {
             Ok((stream, _)) => {
-                let state = states.borrow().clone();
+                let state = (pages.borrow().clone(), *syncs.borrow());
                 panics::spawn(
                     "health check",
                     timeout(TIMEOUT, reply(stream, state, env.clock.now())),
