@@ -1,7 +1,7 @@
 //! Lists objects. Lists are served from the watch cache, or from the store for revisions older than the cache's
 //! history. Events are listed from the store unless a watch has filled their cache.
 
-use super::selection::{after_conversion, filter};
+use super::selection::{after_conversion, filter, narrow};
 use super::store_list::StoreList;
 use crate::cache::{Entry, Filter, Page, WatchCache};
 use crate::call::Call;
@@ -79,7 +79,8 @@ async fn select_entries(
     options: &ListOptions,
 ) -> Result<Listed, ApiError> {
     let (namespace, name) = (&call.info.namespace, &call.info.name);
-    let filter = filter(resource, namespace, name, options)?;
+    let mut filter = filter(resource, namespace, name, options)?;
+    narrow(&mut filter, call, resource);
     let limit = usize::try_from(options.limit).unwrap_or(usize::MAX);
     let prefix = resource.key_prefix(namespace);
     if !options.continue_token.is_empty() {

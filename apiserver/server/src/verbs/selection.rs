@@ -9,6 +9,9 @@ use apiserver_core::{ApiError, Resource};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+/// A longer `Trireme-Namespaces` is ignored, because it is searched for every object.
+const MAX_NAMESPACES_BYTES: usize = 8192;
+
 /// Builds the filter of a list or a watch in `namespace` (empty: all). It omits the requirements of
 /// [`after_conversion`].
 ///
@@ -87,6 +90,21 @@ pub(crate) fn filter(
         label,
         is_reduced: false,
     })
+}
+
+/// Restricts a list or a watch to the namespaces in the header `Trireme-Namespaces`. No selector can name several.
+pub(super) fn narrow(filter: &mut Filter, call: &Call, resource: &Resource) {
+    let names = call.header("trireme-namespaces");
+    let applies = resource.namespaced && call.parts.method.is_safe();
+    if !applies || names.is_empty() || names.len() > MAX_NAMESPACES_BYTES {
+        return;
+    }
+    let (names, fields) = (names.to_owned(), filter.fields.take());
+    let predicate: EntryPredicate = Arc::new(move |entry: &Entry| {
+        names.split(',').any(|name| name == entry.namespace)
+            && fields.as_ref().is_none_or(|fields| fields(entry))
+    });
+    filter.fields = Some(predicate);
 }
 
 /// Reads the headers with which Trireme's own clients ask for less of each object. Unknown values are ignored, as other

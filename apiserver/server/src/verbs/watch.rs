@@ -2,7 +2,7 @@
 
 use super::chunk::Chunks;
 use super::pace::{BOOKMARK_INTERVAL, Pace, rest, until_first_bookmark};
-use super::selection::{after_conversion, filter, form};
+use super::selection::{after_conversion, filter, form, narrow};
 use crate::cache::{
     Change, Entry, Event, Filter, Form, Start, Subscription, WITHOUT_MANAGED_FIELDS, WatchCache, watch_line,
 };
@@ -54,6 +54,7 @@ pub(crate) async fn watch(
     }
     let form = form(&call, resource);
     let mut filter = filter(resource, &call.info.namespace, &call.info.name, &options)?;
+    narrow(&mut filter, &call, resource);
     filter.is_reduced = form.is_reduced;
     let from = for_watch(&options.resource_version)?;
     let cache = match from {

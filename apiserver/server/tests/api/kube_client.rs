@@ -179,3 +179,29 @@ async fn the_view_of_peers_has_only_what_policies_read_and_skips_other_changes()
     );
     assert_eq!(peer["status"], json!({"phase": "Pending"}));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_header_narrows_lists_and_watches_to_some_namespaces() {
+    const ALL: &str = "/apis/networking.k8s.io/v1/networkpolicies";
+    let cluster = Cluster::start().await;
+    let (_, first) = cluster.client().get(ALL).await;
+    for namespace in ["default", "kube-public", "kube-system"] {
+        let path = format!("/apis/networking.k8s.io/v1/namespaces/{namespace}/networkpolicies");
+        let policy = json!({"metadata": {"name": "a"}, "spec": {"podSelector": {}}});
+        cluster.client().create(&path, policy).await;
+    }
+    let headers = [("trireme-namespaces", "default,kube-public-2,kube-system")];
+    let sent = events(&cluster, ALL, &first["metadata"]["resourceVersion"], &headers).await;
+    let sent = sent.iter().map(|event| &event["object"]["metadata"]["namespace"]);
+    assert_eq!(Vec::from_iter(sent), ["default", "kube-system"]);
+
+    let path = format!("{ALL}?fieldSelector=metadata.namespace!%3Ddefault");
+    let (_, _, list) = cluster
+        .client()
+        .send(Method::GET, &path, &headers, Bytes::new())
+        .await;
+    let list: Value = serde_json::from_slice(&list).expect("a list");
+    let items = list["items"].as_array().expect("items");
+    let listed = items.iter().map(|item| &item["metadata"]["namespace"]);
+    assert_eq!(Vec::from_iter(listed), ["kube-system"]);
+}
