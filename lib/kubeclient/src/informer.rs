@@ -4,6 +4,8 @@ mod changes;
 mod error;
 mod index;
 mod kind;
+mod namespaces;
+mod narrow;
 mod progress;
 mod reader;
 mod reflector;
@@ -14,6 +16,8 @@ mod texts;
 
 pub use changes::{Change, Changes};
 pub use index::Index;
+pub use namespaces::Namespaces;
+pub use narrow::NarrowInformer;
 pub use source::Delivery;
 pub use store::{Store, Writer, object_key};
 pub use table::ObjectKey;
@@ -22,6 +26,7 @@ use crate::degraded::Degraded;
 use kind::{Converting, Kind};
 use kube::Api;
 use kube::runtime::watcher;
+use namespaces::Narrowing;
 use progress::Progress;
 use reflector::Reflector;
 use serde::de::DeserializeOwned;
@@ -112,7 +117,7 @@ impl<K: Send + Sync + 'static> Informer<K> {
         };
         let table = Table::new();
         Self {
-            task: Task::start(source, Box::new(kind), Arc::clone(&table), env),
+            task: Task::start(source, Box::new(kind), Arc::clone(&table), None, env),
             store: Store::new(table),
         }
     }
@@ -154,12 +159,19 @@ struct Task {
 }
 
 impl Task {
-    fn start(source: Source, kind: Box<dyn Kind>, table: Arc<Table>, env: &Env) -> Arc<Self> {
+    fn start(
+        source: Source,
+        kind: Box<dyn Kind>,
+        table: Arc<Table>,
+        narrowing: Option<Arc<Narrowing>>,
+        env: &Env,
+    ) -> Arc<Self> {
         let progress = Arc::new(Progress::new(source.resource()));
         let reflector = Reflector {
             source,
             kind,
             table,
+            narrowing,
             progress: Arc::clone(&progress),
         };
         let random = env.random.fork();

@@ -35,7 +35,10 @@ pub use election::{
     LeaderElection, LeaderElectionConfig, Leadership, LeadershipLost, LeaseLane, LeaseRecord,
 };
 pub use events::{EventKind, EventRecorder};
-pub use informer::{Change, Changes, Delivery, Index, Informer, ObjectKey, Store, Writer, object_key};
+pub use informer::{
+    Change, Changes, Delivery, Index, Informer, Namespaces, NarrowInformer, ObjectKey, Store, Writer,
+    object_key,
+};
 pub use kubekinds::from_value;
 pub use lanes::Lanes;
 pub use queue::{Measured, Processing, Queue, QueueMeters};

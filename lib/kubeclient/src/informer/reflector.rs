@@ -2,17 +2,23 @@
 //!
 //! Invariant: the store holds every change up to `revision`. So a refresh only has to learn the current revision, and
 //! to watch until it has reached that.
+//!
+//! A namespace that is added is listed beside the running watch. The next watch starts at the older of their two
+//! revisions, and each namespace skips the events that it already has. So none misses a change or goes back in time.
 
 use super::error::Error;
 use super::kind::Kind;
+use super::namespaces::{Namespaces, Narrowing};
 use super::progress::Progress;
 use super::reader::Versioned;
-use super::source::{SILENCE, Source};
+use super::source::{NamespaceList, SILENCE, Source};
 use super::table::{Table, key_of};
 use super::texts::Texts;
+use kube::core::ObjectMeta;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use std::cmp::Ordering;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use support::Backoff;
@@ -27,6 +33,8 @@ pub(super) struct Reflector {
     pub(super) source: Source,
     pub(super) kind: Box<dyn Kind>,
     pub(super) table: Arc<Table>,
+    /// `None` if the namespaces never change.
+    pub(super) narrowing: Option<Arc<Narrowing>>,
     pub(super) progress: Arc<Progress>,
 }
 
@@ -39,9 +47,23 @@ struct Position {
     catching_up_since: Option<Instant>,
     /// `None` unless watches ask for deltas.
     texts: Option<Texts>,
+    /// The namespaces that the store holds.
+    namespaces: Namespaces,
+    /// The revisions of the namespaces that may be ahead of `revision`.
+    ahead: BTreeMap<String, u64>,
 }
 
 impl Position {
+    /// Whether the store needs an event with this object.
+    fn needs(&self, meta: &ObjectMeta) -> bool {
+        let namespace = meta.namespace.as_deref().unwrap_or_default();
+        let is_known = self.ahead.get(namespace).is_some_and(|reached| {
+            let revision = meta.resource_version.as_deref().and_then(as_number);
+            revision.is_some_and(|revision| revision <= *reached)
+        });
+        self.namespaces.contains(namespace) && !is_known
+    }
+
     /// Revisions of one resource can be compared as numbers. Any that aren't numbers count as not reached.
     fn has_reached(&self, target: &str) -> bool {
         self.compare(target).is_some_and(Ordering::is_ge)
@@ -90,17 +112,33 @@ impl Reflector {
             backoff,
             catching_up_since: None,
             texts: self.source.delivery.has_deltas.then(Texts::default),
+            namespaces: Namespaces::All,
+            ahead: BTreeMap::new(),
         };
         loop {
             // The number is read first, so that a list or a refresh only satisfies requests made before it began.
             let number = *wanted.borrow_and_update();
             let is_refreshed = *self.progress.done.borrow() >= number;
+            let unsettled = self
+                .narrowing
+                .as_deref()
+                .filter(|narrowing| !narrowing.is_settled());
             let result = match position.revision.clone() {
                 None => self.list(&mut position, number).await,
-                Some(after) if !is_refreshed => self.refresh(&mut position, &after, number).await,
+                Some(after) if !is_refreshed => match unsettled {
+                    // Watches that keep failing would cancel the lists beside them, so a refresh lists without a watch.
+                    Some(narrowing) => {
+                        let lists = narrowing.list_missing(&self.source).await;
+                        self.adapt(&mut position, &after, narrowing, lists)
+                    }
+                    None => self.refresh(&mut position, &after, number).await,
+                },
                 Some(after) => tokio::select! {
                     biased;
                     Ok(()) = wanted.changed() => Ok(()),
+                    (narrowing, lists) = self.next_namespaces() => {
+                        self.adapt(&mut position, &after, narrowing, lists)
+                    }
                     ended = self.watch(&mut position, &after) => ended,
                 },
             };
@@ -113,7 +151,9 @@ impl Reflector {
     }
 
     async fn list(&self, position: &mut Position, number: u64) -> Result<(), Error> {
-        let reader = self.source.list().await?;
+        let narrowing = self.narrowing.as_deref();
+        let namespaces = narrowing.map_or(Namespaces::All, Narrowing::held_or_wanted);
+        let reader = self.source.list(&namespaces).await?;
         let mut listing = self.table.begin_list();
         if let Some(texts) = &mut position.texts {
             *texts = Texts::default();
@@ -123,18 +163,86 @@ impl Reflector {
             if let Some(texts) = &mut position.texts {
                 texts.put(key_of(object.meta()), json);
             }
-            listing.add(object);
+            if namespaces.contains(object.meta().namespace.as_deref().unwrap_or_default()) {
+                listing.add(object);
+            }
             Ok(())
         });
         let revision = revision.await?;
-        listing.finish();
+        match narrowing {
+            Some(narrowing) => narrowing.held.send_modify(|held| {
+                listing.finish();
+                held.clone_from(&namespaces);
+            }),
+            None => listing.finish(),
+        }
+        position.namespaces = namespaces;
+        position.ahead.clear();
         self.advance(position, revision);
         self.refreshed(position, number);
         Ok(())
     }
 
+    /// Waits until the namespaces have to change, and lists new ones.
+    async fn next_namespaces(&self) -> (&Narrowing, Vec<NamespaceList>) {
+        let Some(narrowing) = self.narrowing.as_deref() else {
+            return std::future::pending().await;
+        };
+        narrowing.unsettled().await;
+        (narrowing, narrowing.list_missing(&self.source).await)
+    }
+
+    /// Adds the namespaces of `lists`, which were requested after the revision `began`, and drops those that aren't
+    /// wanted. If that can't be done, a list of everything is next.
+    fn adapt(
+        &self,
+        position: &mut Position,
+        began: &str,
+        narrowing: &Narrowing,
+        lists: Vec<NamespaceList>,
+    ) -> Result<(), Error> {
+        let wanted = narrowing.wanted.borrow().clone();
+        let reached = position.revision.take().as_deref().and_then(as_number);
+        let Namespaces::Only(mut names) = wanted else {
+            return Ok(());
+        };
+        let reached = reached.ok_or(Error::NoResourceVersion)?;
+        let mut ahead = BTreeMap::new();
+        for name in names.iter().filter(|name| position.namespaces.contains(name)) {
+            let earlier = position.ahead.get(name).copied().unwrap_or_default();
+            ahead.insert(name.clone(), reached.max(earlier));
+        }
+        let mut objects = Vec::new();
+        for list in lists.into_iter().filter(|list| names.contains(&list.namespace)) {
+            let revision = as_number(&list.revision).ok_or(Error::NoResourceVersion)?;
+            if Some(revision) < as_number(began) {
+                // The store was restored to an earlier revision.
+                return Ok(());
+            }
+            for json in &list.items {
+                objects.push(self.kind.decode(json)?);
+            }
+            ahead.insert(list.namespace, revision);
+        }
+        names.retain(|name| ahead.contains_key(name));
+        narrowing.held.send_modify(|held| {
+            for object in objects {
+                self.table.put(object);
+            }
+            self.table.retain_namespaces(&names);
+            *held = Namespaces::Only(names.clone());
+        });
+        position.revision = Some(ahead.values().copied().fold(reached, u64::min).to_string());
+        position.namespaces = Namespaces::Only(names);
+        position.ahead = ahead;
+        Ok(())
+    }
+
     async fn watch(&self, position: &mut Position, after: &str) -> Result<(), Error> {
-        let mut reader = self.source.watch(after, position.texts.is_some()).await?;
+        let mut reader = self
+            .source
+            .watch(after, position.texts.is_some(), &position.namespaces)
+            .await?;
         let began = Instant::now();
         while let Some(line) = timeout(SILENCE, reader.line()).await.unwrap_or(Ok(None))? {
             self.apply(position, &line)?;
@@ -158,7 +266,8 @@ impl Reflector {
             && since.elapsed() < CATCH_UP_SILENCE
             && target.parse::<u64>().is_ok()
         {
-            let started = timeout(CATCH_UP_SILENCE, self.source.watch_with_bookmark(after)).await;
+            let watch = self.source.watch_with_bookmark(after, &position.namespaces);
+            let started = timeout(CATCH_UP_SILENCE, watch).await;
             if let Some(mut reader) = started.unwrap_or(Ok(None))? {
                 while !position.has_reached(&target) {
                     let Some(line) = timeout(CATCH_UP_SILENCE, reader.line())
@@ -209,7 +318,9 @@ impl Reflector {
                 if let Some(texts) = &mut position.texts {
                     texts.remove(&key);
                 }
-                self.table.remove(&key);
+                if position.needs(object.meta()) {
+                    self.table.remove(&key);
+                }
                 object.meta().resource_version.clone()
             }
         };
@@ -225,7 +336,9 @@ impl Reflector {
             texts.put(key_of(object.meta()), json);
         }
         let revision = object.meta().resource_version.clone();
-        self.table.put(object);
+        if position.needs(object.meta()) {
+            self.table.put(object);
+        }
         Ok(revision)
     }
 
@@ -239,4 +352,8 @@ impl Reflector {
         position.catching_up_since = None;
         self.progress.done.send_replace(number);
     }
+}
+
+fn as_number(revision: &str) -> Option<u64> {
+    revision.parse().ok()
 }

@@ -1,6 +1,7 @@
 //! The requests of an informer. They are the same for every type of object.
 
 use super::error::Error;
+use super::namespaces::Namespaces;
 use super::reader::Reader;
 use crate::adapter::{Decoder, Unadapted};
 use crate::transport::ShortWatch;
@@ -19,6 +20,9 @@ const BOOKMARK: &str = "trireme-bookmark";
 const VIEW: &str = "trireme-view";
 const PACE: &str = "trireme-pace";
 const DELTAS: &str = "trireme-deltas";
+const NAMESPACES: &str = "trireme-namespaces";
+/// A longer list of namespaces isn't sent, because servers limit the size of headers.
+const MAX_NAMESPACES_BYTES: usize = 8192;
 /// The timeout that lets the server choose how long a watch lasts: by default, a random time between 30 and 60 minutes.
 /// With a fixed time, the watches of nodes that have started together would also restart together.
 const SERVER_CHOOSES: u32 = 0;
@@ -34,6 +38,13 @@ pub struct Delivery {
     pub is_paced: bool,
     /// Whether a change may arrive as a difference. The informer then also keeps each object's JSON.
     pub has_deltas: bool,
+}
+
+/// The objects of one namespace at one revision, as JSON.
+pub(super) struct NamespaceList {
+    pub(super) namespace: String,
+    pub(super) revision: String,
+    pub(super) items: Vec<String>,
 }
 
 pub(super) struct Source {
@@ -65,8 +76,25 @@ impl Source {
     }
 
     /// Starts a consistent list of all selected objects.
-    pub(super) async fn list(&self) -> Result<Reader, Error> {
-        Ok(self.send(self.list_request(None)?).await?.1)
+    pub(super) async fn list(&self, namespaces: &Namespaces) -> Result<Reader, Error> {
+        Ok(self.send(narrowed(self.list_request(None)?, namespaces)).await?.1)
+    }
+
+    /// Lists all objects of a namespace consistently, with a selector that every server knows.
+    pub(super) async fn list_namespace(&self, namespace: String) -> Result<NamespaceList, Error> {
+        let params = ListParams::default().fields(&format!("metadata.namespace={namespace}"));
+        let (_, reader) = self.send(self.urls.list(&params)?).await?;
+        let mut items = Vec::new();
+        let revision = reader.list(|json| {
+            items.push(json.to_owned());
+            Ok(())
+        });
+        let revision = revision.await?;
+        Ok(NamespaceList {
+            namespace,
+            revision,
+            items,
+        })
     }
 
     pub(super) fn decoder(&self) -> Decoder {
@@ -81,8 +109,13 @@ impl Source {
         reader.list(|_| Ok(())).await
     }
 
-    pub(super) async fn watch(&self, after: &str, has_deltas: bool) -> Result<Reader, Error> {
-        let mut request = self.watch_request(after)?;
+    pub(super) async fn watch(
+        &self,
+        after: &str,
+        has_deltas: bool,
+        namespaces: &Namespaces,
+    ) -> Result<Reader, Error> {
+        let mut request = narrowed(self.watch_request(after)?, namespaces);
         for (header, is_wanted) in [(PACE, self.delivery.is_paced), (DELTAS, has_deltas)] {
             if is_wanted {
                 request
@@ -94,8 +127,12 @@ impl Source {
     }
 
     /// Starts a watch that sends a bookmark as soon as it has caught up. Returns `None` if the server can't do that.
-    pub(super) async fn watch_with_bookmark(&self, after: &str) -> Result<Option<Reader>, Error> {
-        let mut request = self.watch_request(after)?;
+    pub(super) async fn watch_with_bookmark(
+        &self,
+        after: &str,
+        namespaces: &Namespaces,
+    ) -> Result<Option<Reader>, Error> {
+        let mut request = narrowed(self.watch_request(after)?, namespaces);
         request
             .headers_mut()
             .insert(BOOKMARK, HeaderValue::from_static("now"));
@@ -149,4 +186,15 @@ impl Source {
         }
         Ok((head.headers, Reader::new(body.into_data_stream().boxed())))
     }
+}
+
+/// Tells the server that it may leave out the objects of other namespaces.
+fn narrowed(mut request: Request<Vec<u8>>, namespaces: &Namespaces) -> Request<Vec<u8>> {
+    if let Namespaces::Only(names) = namespaces
+        && let Ok(value) = HeaderValue::from_str(&Vec::from_iter(names.iter().map(String::as_str)).join(","))
+        && value.len() <= MAX_NAMESPACES_BYTES
+    {
+        request.headers_mut().insert(NAMESPACES, value);
+    }
+    request
 }

@@ -6,7 +6,7 @@ use super::kind::{Object, Received, typed};
 use crate::adapter::is_unreadable;
 use kube::core::ObjectMeta;
 use parking_lot::{Mutex, RwLock};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::num::NonZeroU64;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -151,6 +151,16 @@ impl Table {
 
     pub(super) fn remove(&self, key: &str) {
         self.change([(key.to_owned(), None)]);
+    }
+
+    /// Removes the objects of all other namespaces.
+    pub(super) fn retain_namespaces(&self, names: &BTreeSet<String>) {
+        let gone: Vec<(ObjectKey, Option<Entry>)> = self.read(|objects| {
+            let keys = objects.keys();
+            let others = keys.filter(|key| !names.contains(key.split('/').next().unwrap_or_default()));
+            others.map(|key| (key.clone(), None)).collect()
+        });
+        self.change(gone);
     }
 
     pub(super) fn begin_list(&self) -> Listing<'_> {
