@@ -6,6 +6,7 @@
 //! - The rules wait for the lists of peers for a bounded time. Then they are written without the missing peers, so they
 //!   allow too little until the lists arrive.
 //! - Rules that another program has changed are written again at once.
+//! - A sandbox in a namespace whose policies are unknown gets no traffic.
 //! - The pods of other nodes are watched only while a policy of a local pod names them.
 //! - While the part `network-policy` is off, the node has no rules, as in a cluster without policies.
 
@@ -142,7 +143,9 @@ impl Writer {
             let is_on = self.context.switches.runs(Part::NetworkPolicy);
             let listed = self.watches.begin_round();
             let has_policies = is_on.and_then(|is_on| if is_on { listed } else { Some(false) });
-            self.scopes.update(&self.context, &self.watches.policies).await;
+            self.scopes
+                .update(&self.context, self.watches.policies.store())
+                .await;
             let pause = if let Some(has_policies) = has_policies {
                 known_at = Instant::now();
                 match self.sync(has_policies, &mut waiting).await {
@@ -190,6 +193,9 @@ impl Writer {
             self.sandboxes = Sandboxes::default();
         }
         let local = self.sandboxes.pods();
+        if listed.is_ok() || self.sandboxes.were_listed() {
+            self.watches.choose_namespaces(&self.context, &local);
+        }
         let (input, is_complete) = self.watches.snapshot(&self.context, has_policies, local);
         if let Some(left) = self.wait_for_peers(is_complete) {
             return Round::AwaitsPeers(left);
@@ -255,7 +261,7 @@ impl Writer {
         };
         let (_, plan) = &*self.planned.insert(planned);
         self.rejections
-            .report(&self.context, &self.watches.policies, &plan.rejected);
+            .report(&self.context, self.watches.policies.store(), &plan.rejected);
         if has_policies && self.table_state != TableState::Lost {
             self.table_state
                 .check(self.sink.as_ref(), &policy_rules_probe())

@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use kube::api::{Api, ListParams};
 use kube::{Client, ResourceExt as _};
-use kubeclient::{Informer, Store};
+use kubeclient::NarrowInformer;
 use nodeagent_core::{ObservedSandbox, PodModel, PodObservation};
 use std::collections::BTreeMap;
 use std::io;
@@ -27,7 +27,7 @@ const WATCH_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub struct Gate {
     client: Client,
-    policies: Informer<NetworkPolicy>,
+    policies: NarrowInformer<NetworkPolicy>,
     requests: mpsc::Sender<Request>,
 }
 
@@ -72,7 +72,7 @@ impl Gate {
     /// answered.
     pub fn new(client: Client, env: &Env) -> (Self, mpsc::Receiver<Request>) {
         let (requests, receiver) = mpsc::channel(BACKLOG);
-        let policies = Informer::all(Api::all(client.clone()), env);
+        let policies = NarrowInformer::new(Api::all(client.clone()), env);
         (
             Self {
                 client,
@@ -83,8 +83,8 @@ impl Gate {
         )
     }
 
-    pub fn policies(&self) -> &Store<NetworkPolicy> {
-        self.policies.store()
+    pub fn policies(&self) -> &NarrowInformer<NetworkPolicy> {
+        &self.policies
     }
 
     /// Waits until the pod's rules are written, so that a container may start in the pod's current sandbox.
@@ -127,11 +127,15 @@ impl Gate {
         let api: Api<NetworkPolicy> = Api::namespaced(self.client.clone(), namespace);
         let store = self.policies.store();
         loop {
+            self.policies.want_also(namespace);
             let list = api.list_metadata(&ListParams::default()).await?;
             let listed = versions(list.items.iter());
             let listed_at = number(list.metadata.resource_version.as_deref());
             let is_current = || {
-                let cached = versions(store.list_namespace(namespace).iter().map(AsRef::as_ref));
+                let Some(cached) = self.policies.list_namespace(namespace) else {
+                    return false;
+                };
+                let cached = versions(cached.iter().map(AsRef::as_ref));
                 listed
                     .iter()
                     .all(|(name, version)| cached.get(name) >= Some(version))
@@ -141,9 +145,13 @@ impl Gate {
             };
             let caught_up = async {
                 store.synced().await;
-                let mut changes = store.subscribe();
+                let (mut changes, mut held) = (store.subscribe(), self.policies.held());
                 while !is_current() {
-                    changes.ready().await;
+                    tokio::select! {
+                        biased;
+                        () = changes.ready() => {}
+                        Ok(()) = held.changed() => {}
+                    }
                     while changes.try_recv().is_some() {}
                 }
             };

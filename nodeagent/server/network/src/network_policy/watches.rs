@@ -4,28 +4,35 @@ use super::OwnPods;
 use super::peers::Peers;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::networking::v1::{NetworkPolicy, NetworkPolicySpec};
-use kubeclient::{Changes, Store, is_unreadable};
+use kube::core::ObjectMeta;
+use kubeclient::{Changes, Namespaces, NarrowInformer, is_unreadable};
 use nodeagent_core::{LocalPod, PolicyInput, trim_peer};
 use nodeagent_server_runtime::context::Context;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::watch;
 
 /// Bounds the wait for static pods, so that an unreadable manifest directory doesn't block other pods.
 const MANIFEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) struct Watches {
-    pub policies: Store<NetworkPolicy>,
+    pub policies: NarrowInformer<NetworkPolicy>,
     pub own: OwnPods,
     policy_changes: Changes<NetworkPolicy>,
+    held: watch::Receiver<Namespaces>,
+    /// A watched namespace with a policy. It proves that the cluster has one, so that all pods' addresses are checked.
+    witness: Option<String>,
     own_changes: Changes<Pod>,
     peers: Peers,
 }
 
 impl Watches {
-    pub fn new(policies: Store<NetworkPolicy>, own: OwnPods) -> Self {
+    pub fn new(policies: NarrowInformer<NetworkPolicy>, own: OwnPods) -> Self {
         Self {
-            policy_changes: policies.subscribe(),
+            policy_changes: policies.store().subscribe(),
+            held: policies.held(),
+            witness: None,
             own_changes: own.bound.subscribe(),
             policies,
             own,
@@ -38,13 +45,40 @@ impl Watches {
         let _unreadable = tokio::time::timeout(MANIFEST_TIMEOUT, self.own.statics.synced()).await;
     }
 
-    /// Marks the changes of policies and own pods as seen. Returns whether the cluster has a policy, or `None` until
+    /// Marks the changes of policies and own pods as seen. Returns whether the cluster may have a policy, or `None` until
     /// it is known which pods are isolated.
     pub fn begin_round(&mut self) -> Option<bool> {
         while self.policy_changes.try_recv().is_some() {}
         while self.own_changes.try_recv().is_some() {}
-        let has_policies = self.policies.is_synced().then(|| !self.policies.is_empty())?;
+        self.held.mark_unchanged();
+        let is_synced = self.policies.store().is_synced();
+        let has_policies = is_synced.then(|| !self.policies.is_cluster_empty())?;
         (!has_policies || self.own.bound.is_synced()).then_some(has_policies)
+    }
+
+    /// Narrows the policies to the namespaces of the node's pods, of its sandboxes and of the witness. Without a witness,
+    /// only a watch of all namespaces can tell whether the cluster has a policy.
+    pub fn choose_namespaces(&mut self, context: &Context, local: &[LocalPod]) {
+        // A static pod of any namespace may have to start while no API server responds.
+        if context.config.static_pods.is_some() || !self.own.bound.is_synced() {
+            return;
+        }
+        let store = self.policies.store();
+        self.witness.take_if(|name| store.list_namespace(name).is_empty());
+        if self.witness.is_none() && !store.is_empty() {
+            // Choose at random, so that one deletion doesn't make all nodes list again.
+            let all = store.list();
+            let chosen = all.get(context.env.random.u64() as usize % all.len().max(1));
+            self.witness = chosen.and_then(|policy| policy.metadata.namespace.clone());
+        }
+        let Some(witness) = self.witness.clone() else {
+            return self.policies.want(Namespaces::All);
+        };
+        let mut names = BTreeSet::from([witness]);
+        names.extend(local.iter().map(|pod| pod.namespace.clone()));
+        let bound = self.own.bound.list();
+        names.extend(bound.iter().filter_map(|pod| pod.metadata.namespace.clone()));
+        self.policies.want(Namespaces::Only(names));
     }
 
     /// Returns the objects for the rules of the `local` pods, and whether their peers are complete. Adapts the watches
@@ -58,7 +92,7 @@ impl Watches {
         let namespaces: BTreeSet<&str> = local.iter().map(|pod| pod.namespace.as_str()).collect();
         let policies = namespaces
             .into_iter()
-            .flat_map(|name| self.policies.list_namespace(name));
+            .flat_map(|name| closed_if_unknown(name, self.policies.list_namespace(name)));
         let policies = policies.map(closed_if_unreadable).collect();
         let mut input = PolicyInput {
             policies,
@@ -76,15 +110,27 @@ impl Watches {
             let change = tokio::select! {
                 biased;
                 () = self.policy_changes.ready() => return,
+                Ok(()) = self.held.changed() => return,
                 () = self.peers.changed() => return,
                 change = self.own_changes.recv() => change,
             };
             let [old, new] = [change.old, change.new].map(|pod| pod.as_deref().map(trim_peer));
-            if old != new && !self.policies.is_empty() {
+            if old != new && !self.policies.store().is_empty() {
                 return;
             }
         }
     }
+}
+
+/// Returns the policies of a namespace, or one that denies all traffic while they are unknown.
+fn closed_if_unknown(namespace: &str, known: Option<Vec<Arc<NetworkPolicy>>>) -> Vec<Arc<NetworkPolicy>> {
+    known.unwrap_or_else(|| {
+        let metadata = ObjectMeta {
+            namespace: Some(namespace.to_owned()),
+            ..ObjectMeta::default()
+        };
+        vec![closed(&NetworkPolicy { metadata, spec: None })]
+    })
 }
 
 /// Replaces a policy that couldn't be fully decoded with one that denies all traffic. A rule with missing peers or
@@ -93,6 +139,11 @@ fn closed_if_unreadable(policy: Arc<NetworkPolicy>) -> Arc<NetworkPolicy> {
     if !is_unreadable(&policy.metadata) {
         return policy;
     }
+    closed(&policy)
+}
+
+/// Returns a policy that selects the same pods, and denies all their traffic.
+fn closed(policy: &NetworkPolicy) -> Arc<NetworkPolicy> {
     Arc::new(NetworkPolicy {
         metadata: policy.metadata.clone(),
         spec: Some(NetworkPolicySpec {

@@ -445,7 +445,8 @@ impl Worker {
                 .all(|c| c.state == ContainerState::Created || self.state.starting.contains(&c.name));
         // Other nodes need the address to let the pod through their NetworkPolicies.
         let gate = self.context.policy_gate.get();
-        let is_awaited = status.pod_ip.is_some() && gate.is_some_and(|gate| !gate.policies().is_empty());
+        let is_awaited =
+            status.pod_ip.is_some() && gate.is_some_and(|gate| !gate.policies().store().is_empty());
         (is_creating && !is_awaited && until > Instant::now()).then_some(until)
     }
 

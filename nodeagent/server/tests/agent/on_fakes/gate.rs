@@ -10,6 +10,7 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
+use test_api::Faults;
 
 const ISOLATES: &str = ": goto rules";
 
@@ -120,6 +121,83 @@ async fn a_pod_that_overtakes_its_policy_is_isolated_before_its_first_container(
     world.phase("Running").await;
     assert_eq!(kernel.containers_at_first(ISOLATES), Some(0));
     assert_eq!(kernel.containers_at_first("end flows"), Some(0));
+}
+
+/// Starts an agent, and returns when it watches the policies of only `namespace`.
+async fn narrowed_agent(world: &World, namespace: &str) -> Arc<Kernel> {
+    world
+        .api
+        .put("networkpolicies", namespace, "np", policy(json!({})));
+    // The agent narrows its watch before it writes its first rules.
+    Kernel::with_agent(world).await
+}
+
+#[tokio::test]
+async fn the_first_pod_of_a_namespace_starts_with_its_policies() {
+    let world = World::new().await;
+    let kernel = narrowed_agent(&world, "elsewhere").await;
+    let spec = json!({"ingress": [{"ports": [{"port": 4321}]}]});
+    world.api.put("networkpolicies", "default", "np", policy(spec));
+    world.pod(one_container());
+    world.phase("Running").await;
+    assert_eq!(kernel.containers_at_first("4321"), Some(0));
+}
+
+#[tokio::test]
+async fn a_sandbox_is_closed_until_its_namespace_is_known_to_have_no_policy() {
+    let world = World::new().await;
+    let kernel = narrowed_agent(&world, "elsewhere").await;
+    // The pod has to arrive through a watch that is already open.
+    eventually("a watch of pods", || {
+        world.server.requests().contains_key("WATCH pods")
+    })
+    .await;
+    world.server.set_faults(Faults {
+        without_store: true,
+        ..Faults::NONE
+    });
+    world.pod(one_container());
+    eventually("a closed sandbox", || {
+        // New labels make the agent look at its sandboxes.
+        let labels = json!({"metadata": {"labels": {"at": world.api.revision().to_string()}}});
+        world.api.change("pods", "default", "p", labels);
+        kernel.containers_at_first(ISOLATES).is_some()
+    })
+    .await;
+    assert!(world.runtime.running().is_empty());
+    world.server.set_faults(Faults::NONE);
+    world.phase("Running").await;
+    kernel
+        .table(POLICY_TABLE, "an open pod", |rules| {
+            rules.contains(": accept") && !rules.contains(ISOLATES)
+        })
+        .await;
+}
+
+#[tokio::test]
+async fn addresses_are_checked_while_any_namespace_has_a_policy() {
+    let world = World::new().await;
+    let kernel = narrowed_agent(&world, "first").await;
+    let removal = format!("delete table ip {POLICY_TABLE}");
+    let lists = || world.server.requests()["LIST networkpolicies"];
+    let before = lists();
+    world
+        .api
+        .put("networkpolicies", "second", "np", policy(json!({})));
+    world.api.delete("networkpolicies", "first", "np", None);
+    eventually("a search for other policies", || lists() > before).await;
+    world.pod(one_container());
+    world.phase("Running").await;
+    assert_eq!(kernel.containers_at_first(&removal), None);
+
+    world.api.delete("networkpolicies", "second", "np", None);
+    kernel
+        .table(POLICY_TABLE, "no rules", |rules| rules.contains(&removal))
+        .await;
+    world.api.put("networkpolicies", "third", "np", policy(json!({})));
+    kernel
+        .table(POLICY_TABLE, "rules", |rules| !rules.contains(&removal))
+        .await;
 }
 
 #[tokio::test]
