@@ -70,6 +70,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         "kubeclient",
         &["delta", "support", "proto", "kubekinds", "kubeschema"],
     ),
+    ("base2histogram", &[]),
     ("kvstore-core", &["proto"]),
     ("kvstore-storage", &["disk", "proto", "kvstore-core"]),
     ("kvstore-backup", &["proto", "kvstore-core"]),
