@@ -1,6 +1,7 @@
 //! Runs a component, such as a server, an agent or a scheduler, in the foreground until a signal stops it. For servers
 //! and agents, it also runs the machine's background tasks.
 
+mod huge_pages;
 mod readiness;
 
 pub use nodeagent_server::SmallPages;
@@ -69,7 +70,7 @@ pub fn run(command: Command) -> anyhow::Result<ExitCode> {
                 "trireme-server",
                 options.protection.tracing_config_file.as_deref(),
             );
-            until_stopped(traces, |cancel| server(*options, cancel))
+            until_stopped(traces, |cancel| huge_pages::once_large(server(*options, cancel)))
         }
         Command::Kvstore(options) => return Ok(member::run("trireme kvstore", &options.arguments)),
         Command::Apiserver(options) => {

@@ -35,7 +35,7 @@ pub use nodeagent_server_host::host::{
 pub use nodeagent_server_host::host::{RouteTable, RoutesSet, remove_network};
 pub use nodeagent_server_host::registries::{RegistrySettingsError, RegistrySources};
 pub use nodeagent_server_host::shutdown_notice::ShutdownNotice;
-pub use nodeagent_server_host::small_pages::SmallPages;
+pub use nodeagent_server_host::small_pages::{SmallPages, as_inherited};
 pub use nodeagent_server_host::{known_servers, programs};
 pub use nodeagent_server_network::dns_server::{DNS_PORT, DnsServer, DnsServerConfig};
 pub use nodeagent_server_network::nftables::{Interference, Nft, RulesetSink};

@@ -162,7 +162,8 @@ fn start(pki: &Path, order: &Order) -> anyhow::Result<()> {
             .args(arguments)
             .env_remove(foreground::PARENT)
             .stdin(Stdio::null());
-        return Ok(upgrade.process_group(0).spawn().map(drop)?);
+        // The upgrade restarts the agent, so it becomes an ancestor of pods.
+        return Ok(nodeagent_server::as_inherited(|| upgrade.process_group(0).spawn()).map(drop)?);
     }
     if command::run("systemctl", &["is-active", "--quiet", UNIT]).is_ok() {
         return Ok(());
