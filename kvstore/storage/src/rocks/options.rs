@@ -81,6 +81,13 @@ fn family_options(space: Space, cache: &Cache, sizes: Sizes) -> Options {
     let mut table = BlockBasedOptions::default();
     table.set_block_cache(cache);
     table.set_format_version(5);
+    // Neighbouring values are often alike, and a block with several compresses better and faster. A lookup has to
+    // decompress a whole block, so those of the live keys stay smaller.
+    match space {
+        Space::History => table.set_block_size(32 << 10),
+        Space::Live => table.set_block_size(16 << 10),
+        _ => {}
+    }
     if matches!(space, Space::Live | Space::History | Space::Leases) {
         // A Bloom filter saves point lookups from reading levels that don't contain the key.
         table.set_bloom_filter(10.0, false);
