@@ -56,7 +56,7 @@ fn told(store: &Store, stream: &mut Subscription, delivered: &mut u64) -> Vec<i6
     let mut told = Vec::new();
     while let Ok(message) = stream.queue.try_recv() {
         *delivered += 1;
-        if let Message::Events { events, .. } = message {
+        if let Message::Events(crate::watch::event::Delivery { events, .. }) = message {
             told.extend(revisions(&WatchResponse::decode(events.whole()).unwrap().events));
         }
     }

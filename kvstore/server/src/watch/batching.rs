@@ -1,27 +1,27 @@
 //! Puts many events into one response.
 //!
-//! A response names a single watcher, and costs the server and the client more than a small event does. So events that
-//! have queued up are merged, and a stream with many equal watchers lets them queue up for a moment.
+//! A response names a single watcher, and costs the server and the client more than a small event does. So a stream
+//! with many equal watchers lets events queue up for a moment, and merges them.
 
 use super::event::{EncodedEvents, Message};
 use std::time::Duration;
 
 /// Larger responses save nothing more.
 const MERGED_BYTES: usize = 64 << 10;
-/// Fewer equal watchers cause no pause.
+/// Fewer equal watchers get each message as it comes.
 const MANY_WATCHERS: usize = 32;
 const PAUSE_FOR_EACH_WATCHER: Duration = Duration::from_micros(40);
 const LONGEST_PAUSE: Duration = Duration::from_millis(5);
 /// A stream that finds this many messages doesn't pause, because its queue could overflow.
 const BACKLOG: usize = 32;
 
-/// Merges neighbouring messages that have events for the same watchers. Nothing overtakes a progress notification.
+/// Merges neighbouring messages that have events for the same many watchers. Nothing overtakes a progress notification.
 pub fn merge(messages: Vec<Message>) -> impl Iterator<Item = Message> {
     let mut messages = messages.into_iter().peekable();
     std::iter::from_fn(move || {
         let mut merged = match messages.next()? {
-            Message::Events(delivery) => delivery,
-            progress => return Some(progress),
+            Message::Events(delivery) if delivery.watch_ids.len() >= MANY_WATCHERS => delivery,
+            other => return Some(other),
         };
         let (mut bytes, mut parts) = (merged.events.size(), vec![merged.events]);
         while let Some(Message::Events(next)) = messages.peek()
@@ -93,10 +93,11 @@ mod tests {
             watch_id: -1,
             revision: Revision(2),
         };
-        let mut messages = vec![events(2, 1, 9), events(2, 2, 9), progress, events(2, 3, 9)];
-        messages.extend([4, 5, 6].map(|revision| events(3, revision, 30_000)));
+        let mut messages = vec![events(40, 1, 9), events(40, 2, 9), progress, events(40, 3, 9)];
+        messages.extend([4, 5, 6].map(|revision| events(41, revision, 30_000)));
+        messages.extend([7, 8].map(|revision| events(1, revision, 9)));
         let merged = Vec::from_iter(merge(messages).map(revisions));
-        assert_eq!(merged, [&[1, 2][..], &[], &[3], &[4, 5], &[6]]);
+        assert_eq!(merged, [&[1, 2][..], &[], &[3], &[4, 5], &[6], &[7], &[8]]);
     }
 
     #[test]
