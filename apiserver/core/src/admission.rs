@@ -39,6 +39,7 @@ pub use quota::QuotaCharge;
 pub use reinvocation::Reinvocation;
 pub use review::{Matched, Review, User};
 pub use selection::Equivalents;
+pub use service_account::TOKEN_VOLUME_PREFIX;
 pub use tolerations::DefaultTolerations;
 
 use crate::authorization::{Attributes, Subject};

@@ -11,7 +11,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 const MOUNT_PATH: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
-const VOLUME_PREFIX: &str = "kube-api-access-";
+pub const TOKEN_VOLUME_PREFIX: &str = "kube-api-access-";
 /// One hour and seven seconds: the odd number marks tokens that were requested automatically.
 const TOKEN_SECONDS: i64 = 3607;
 
@@ -100,10 +100,10 @@ fn mount_token(mut spec: Edit<'_, PodSpec<'static>>, context: &mut Context<'_>) 
         .volumes()
         .iter()
         .map(|volume| volume.name())
-        .find(|name| name.starts_with(VOLUME_PREFIX))
+        .find(|name| name.starts_with(TOKEN_VOLUME_PREFIX))
         .map(str::to_owned);
     let adds_volume = existing.is_none();
-    let volume = existing.unwrap_or_else(|| format!("{VOLUME_PREFIX}{}", (context.suffix)()));
+    let volume = existing.unwrap_or_else(|| format!("{TOKEN_VOLUME_PREFIX}{}", (context.suffix)()));
     let mut mounted = false;
     let mut add_mount = |mut container: Edit<'_, Container<'static>>| {
         let mounts = container.view().volume_mounts();

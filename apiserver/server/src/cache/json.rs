@@ -1,6 +1,7 @@
 //! The JSON of a cached object. Its forms for clients are cut from these bytes, without parsing them again.
 
 use super::pool::Pool;
+use apiserver_core::admission::TOKEN_VOLUME_PREFIX;
 use bytes::Bytes;
 use jsontree::{Map, Value};
 use kubeview::{Object, View};
@@ -8,7 +9,7 @@ use std::ops::Range;
 
 /// Objects of this size are kept in one piece, so that they are sent without a copy.
 pub(super) const LARGE_BYTES: usize = 32 << 10;
-/// Smaller field sets aren't worth an entry in the pool.
+/// Smaller pieces aren't worth an entry in the pool.
 const MIN_SHARED_BYTES: usize = 256;
 
 /// Which parts of an object a client gets.
@@ -30,7 +31,7 @@ pub(crate) const WITHOUT_MANAGED_FIELDS: Form = Form {
 /// An object's text with its resourceVersion. All ranges are positions in the concatenation of `parts`.
 #[derive(Debug)]
 pub(super) struct Json {
-    /// Slices of the object's own buffer, and between them the field sets that it shares with other objects.
+    /// Slices of the object's own buffer, and between them the pieces that it shares with other objects.
     parts: Box<[Bytes]>,
     revision: i64,
     metadata: Range<usize>,
@@ -52,24 +53,25 @@ impl Json {
             .span()
             .filter(|_| !fields.contains_key("resourceVersion"))?;
         let (inside, member) = (metadata.start + 1, format!("{NAME}{revision}\","));
-        let managers = Object::new(object).metadata().managed_fields().iter();
-        let sets = managers.take_while(|_| text.len() < LARGE_BYTES);
-        let sets = sets.filter_map(|manager| manager.fields_v1()?.as_object()?.span());
-        let shared: Vec<_> = sets.filter(|set| set.len() >= MIN_SHARED_BYTES).collect();
+        let shared = if text.len() < LARGE_BYTES {
+            common_pieces(object, metadata.end)
+        } else {
+            Vec::new()
+        };
         let shared_bytes: usize = shared.iter().map(ExactSizeIterator::len).sum();
         let mut own = Vec::with_capacity(text.len() + member.len() - shared_bytes);
         own.extend_from_slice(&text[..inside]);
         own.extend_from_slice(member.as_bytes());
         let (mut copied, mut cuts) = (inside, Vec::new());
-        for set in &shared {
-            own.extend_from_slice(&text[copied..set.start]);
+        for piece in &shared {
+            own.extend_from_slice(&text[copied..piece.start]);
             cuts.push(own.len());
-            copied = set.end;
+            copied = piece.end;
         }
         own.extend_from_slice(&text[copied..]);
         let (own, mut parts, mut start) = (Bytes::from(own), Vec::with_capacity(2 * shared.len() + 1), 0);
-        for (set, cut) in shared.iter().zip(cuts) {
-            parts.extend([own.slice(start..cut), pool.field_set(&text[set.clone()])]);
+        for (piece, cut) in shared.iter().zip(cuts) {
+            parts.extend([own.slice(start..cut), pool.piece(&text[piece.clone()])]);
             start = cut;
         }
         parts.push(own.slice(start..));
@@ -149,4 +151,31 @@ impl Json {
             all => all.concat().into(),
         }
     }
+}
+
+/// Returns the parts of an object's text that the others of its template have too, in their order.
+fn common_pieces(object: &Value, metadata_end: usize) -> Vec<Range<usize>> {
+    let view = Object::new(object);
+    let managers = view.metadata().managed_fields().iter();
+    let mut pieces = Vec::from_iter(managers.filter_map(|manager| manager.fields_v1()?.as_object()?.span()));
+    if view.kind() == "Pod"
+        && !view.metadata().owner_references().is_empty()
+        && let Some(spec) = object["spec"].as_object()
+        && let Some((text, span)) = spec.text().zip(spec.span())
+        && span.start > metadata_end
+    {
+        // Replicas differ in the strings that follow these marks. A false match only makes another cut.
+        let marks = [TOKEN_VOLUME_PREFIX, r#""nodeName":""#].map(|mark| text.match_indices(mark));
+        let mut cuts = Vec::from_iter(marks.into_iter().flatten().map(|(at, mark)| at + mark.len()));
+        cuts.sort_unstable();
+        let mut start = 0;
+        for cut in cuts.into_iter().chain([text.len()]) {
+            if cut > start {
+                pieces.push(span.start + start..span.start + cut);
+                start = cut + text[cut..].find('"').unwrap_or(0);
+            }
+        }
+    }
+    pieces.retain(|piece| piece.len() >= MIN_SHARED_BYTES);
+    pieces
 }

@@ -1,5 +1,5 @@
-//! Keeps one copy of what the objects of one template have in common: their labels, and the field sets in their
-//! `managedFields`.
+//! Keeps one copy of what the objects of one template have in common: their labels, the field sets in their
+//! `managedFields`, and most of a pod's spec.
 
 use bytes::Bytes;
 use kubeview::Map;
@@ -15,7 +15,7 @@ pub(super) type Labels = Arc<BTreeMap<String, String>>;
 
 #[derive(Default)]
 pub(super) struct Pool {
-    field_sets: BTreeSet<Bytes>,
+    pieces: BTreeSet<Bytes>,
     /// The maps of labels, by their JSON.
     labels: BTreeMap<Box<[u8]>, Labels>,
     kept_bytes: usize,
@@ -23,14 +23,14 @@ pub(super) struct Pool {
 }
 
 impl Pool {
-    pub(super) fn field_set(&mut self, text: &[u8]) -> Bytes {
-        if let Some(known) = self.field_sets.get(text) {
+    pub(super) fn piece(&mut self, text: &[u8]) -> Bytes {
+        if let Some(known) = self.pieces.get(text) {
             return known.clone();
         }
         self.grow(text.len());
-        let set = Bytes::copy_from_slice(text);
-        self.field_sets.insert(set.clone());
-        set
+        let piece = Bytes::copy_from_slice(text);
+        self.pieces.insert(piece.clone());
+        piece
     }
 
     /// `labels` is a part of an unedited text.
@@ -51,10 +51,10 @@ impl Pool {
 
     fn grow(&mut self, bytes: usize) {
         if self.added_bytes > self.kept_bytes / 4 + SLACK_BYTES {
-            self.field_sets.retain(|set| !set.is_unique());
+            self.pieces.retain(|piece| !piece.is_unique());
             self.labels.retain(|_, labels| Arc::strong_count(labels) > 1);
             let labels = self.labels.keys().map(|text| MAP_BYTES + text.len());
-            self.kept_bytes = self.field_sets.iter().map(Bytes::len).chain(labels).sum();
+            self.kept_bytes = self.pieces.iter().map(Bytes::len).chain(labels).sum();
             self.added_bytes = 0;
         }
         self.added_bytes += bytes;
@@ -68,16 +68,16 @@ mod tests {
     #[test]
     fn values_stay_only_while_an_object_uses_them() {
         let mut pool = Pool::default();
-        let used = pool.field_set(b"used");
+        let used = pool.piece(b"used");
         for number in 0..10_000 {
-            pool.field_set(format!("{number:01000}").as_bytes());
+            pool.piece(format!("{number:01000}").as_bytes());
             let labels = jsontree::parse_lazily(format!(r#"{{"a":"{number}"}}"#).as_bytes()).unwrap();
             assert_eq!(
                 pool.labels(kubeview::Read::read(Some(&labels)))["a"],
                 number.to_string()
             );
         }
-        assert!(pool.field_sets.len() + pool.labels.len() < 1000);
-        assert_eq!(pool.field_set(b"used").as_ptr(), used.as_ptr());
+        assert!(pool.pieces.len() + pool.labels.len() < 1000);
+        assert_eq!(pool.piece(b"used").as_ptr(), used.as_ptr());
     }
 }

@@ -15,7 +15,7 @@ fn pod(name: &str) -> Value {
         .map(|number| (format!("f:{number}"), json!({})))
         .collect();
     let mut pod = json!({"kind": "Pod", "apiVersion": "v1",
-        "metadata": {"name": name, "namespace": "ns", "labels": {"app": "web"}, "managedFields": [
+        "metadata": {"name": name, "namespace": "ns", "ownerReferences": [{"uid": "u"}], "labels": {"app": "web"}, "managedFields": [
             {"manager": "a", "time": name, "fieldsV1": set}, {"manager": "b", "fieldsV1": {"f:status": set}}]},
         "spec": {"nodeName": "n1", "hostNetwork": true, "containers": [{"name": "c", "image": "i"}]},
         "status": {"phase": "Running"}});
@@ -60,9 +60,17 @@ fn each_form_equals_the_edited_tree() {
 }
 
 #[test]
-fn pods_of_one_template_share_labels_and_field_sets() {
+fn pods_of_one_template_share_labels_field_sets_and_most_of_their_specs() {
     let decoding = pods();
-    let [a, b] = ["a", "b"].map(|name| decode(&pod(name), &decoding));
+    let [a, b] = ["a", "b"].map(|name| {
+        let (mut pod, token) = (pod(name), format!("kube-api-access-{name}"));
+        pod["spec"]["nodeName"] = name.into();
+        pod["spec"]["containers"][0]["args"] = json!(["é".repeat(999), token.repeat(2), "y".repeat(999)]);
+        pod["spec"]["volumes"] = json!([{"name": token}, {"name": "z".repeat(999)}]);
+        let entry = decode(&pod, &decoding);
+        assert_eq!(entry.value()["spec"], pod["spec"]);
+        entry
+    });
     assert!(Arc::ptr_eq(&a.labels, &b.labels));
     let (mut of_a, mut own) = (Vec::new(), 0);
     a.write(Form::default(), 7, |piece| of_a.push(piece.as_ptr()));
@@ -72,7 +80,7 @@ fn pods_of_one_template_share_labels_and_field_sets() {
         }
     });
     assert!(
-        own < b.json_as(WITHOUT_MANAGED_FIELDS, 7).len() + 200,
+        own + 3800 < b.json_as(WITHOUT_MANAGED_FIELDS, 7).len(),
         "{own} of {}",
         b.size()
     );
