@@ -192,3 +192,14 @@ fn no_key_has_a_special_meaning() {
         assert_eq!(read(value.to_string().as_bytes()).unwrap(), value);
     }
 }
+
+#[test]
+fn a_size_follows_edits_at_any_depth_and_leaves_copies_alone() {
+    let mut value = crate::json!({"a": [{"b": {"c": 1, "d": 2}}]});
+    let (before, copy) = (value.size(), value.clone());
+    for text in ["longer", "much longer"] {
+        value["a"][0]["b"]["c"] = text.into();
+        assert_eq!(value.size().bytes, value.to_string().len());
+    }
+    assert_eq!(copy.size(), before);
+}

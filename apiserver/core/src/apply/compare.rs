@@ -103,9 +103,10 @@ fn visit_map(old: Option<&Value>, new: Option<&Value>, node: Node<'_>, out: &mut
     let kept_or_removed = old.into_iter().flatten();
     let kept_or_removed =
         kept_or_removed.map(|(key, old)| (key, Some(old), new.and_then(|new| new.get(key))));
+    let changed_or_removed = kept_or_removed.filter(|(_, old, new)| old != new);
     let added = new.into_iter().flatten();
     let added = added.filter(|(key, _)| old.is_none_or(|old| !old.contains_key(key)));
-    for (key, old, new) in kept_or_removed.chain(added.map(|(key, new)| (key, None, Some(new)))) {
+    for (key, old, new) in changed_or_removed.chain(added.map(|(key, new)| (key, None, Some(new)))) {
         out.attach(|| PathElement::field(key), visit(old, new, node.field(key)));
     }
 }

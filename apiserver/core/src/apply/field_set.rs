@@ -208,6 +208,7 @@ impl FieldSet {
     }
 
     /// Adds the paths of `below` under `element`, and with `is_member` the element itself.
+    #[inline]
     pub(super) fn attach(&mut self, element: impl FnOnce() -> PathElement, is_member: bool, below: Self) {
         if is_member || !below.is_empty() {
             self.add(element().0, Child { is_member, below });

@@ -5,8 +5,8 @@ mod members;
 pub(crate) use members::Members;
 pub use members::{IntoIter, Iter, IterMut};
 
-use crate::Value;
 use crate::value::document::Source;
+use crate::{Size, Value};
 use std::ops::{self, Range};
 use std::sync::OnceLock;
 use triomphe::Arc;
@@ -17,7 +17,8 @@ pub struct Map(Option<Arc<Node>>);
 
 #[derive(Clone)]
 enum Node {
-    Built(Members),
+    /// The size is kept until the next edit. An edit further down passes through this node too.
+    Built(Members, OnceLock<Size>),
     /// An object of a text, which hasn't been edited. It has at least one member.
     Lazy(Source, OnceLock<Members>),
 }
@@ -26,7 +27,7 @@ impl Node {
     #[inline]
     fn members(&self) -> &Members {
         match self {
-            Self::Built(members) => members,
+            Self::Built(members, _) => members,
             Self::Lazy(source, members) => members.get_or_init(|| source.members()),
         }
     }
@@ -48,7 +49,7 @@ impl Map {
     pub(crate) fn source(&self) -> Option<&Source> {
         match self.0.as_deref()? {
             Node::Lazy(source, _) => Some(source),
-            Node::Built(_) => None,
+            Node::Built(..) => None,
         }
     }
 
@@ -57,21 +58,32 @@ impl Map {
         self.0.as_deref().map_or(&NO_MEMBERS, Node::members)
     }
 
+    pub(crate) fn size(&self) -> Size {
+        match self.0.as_deref() {
+            Some(Node::Lazy(source, _)) => source.size(),
+            Some(Node::Built(_, size)) => *size.get_or_init(|| Size::of_members(self)),
+            None => Size::of_members(self),
+        }
+    }
+
     /// Makes this level the map's own. The objects below it stay shared.
     fn members_mut(&mut self) -> &mut Members {
         let node = self
             .0
-            .get_or_insert_with(|| Arc::new(Node::Built(Members::new())));
+            .get_or_insert_with(|| Arc::new(Node::Built(Members::new(), OnceLock::new())));
         if matches!(**node, Node::Lazy(..)) {
             let members = match Arc::get_mut(node) {
                 Some(Node::Lazy(source, members)) => members.take().unwrap_or_else(|| source.members()),
                 // The other owners get the parsed members too, or they would have other nodes for the same objects.
                 _ => node.members().clone(),
             };
-            *node = Arc::new(Node::Built(members));
+            *node = Arc::new(Node::Built(members, OnceLock::new()));
         }
         match Arc::make_mut(node) {
-            Node::Built(members) => members,
+            Node::Built(members, size) => {
+                size.take();
+                members
+            }
             Node::Lazy(..) => unreachable!("a lazy node was replaced above"),
         }
     }
@@ -79,7 +91,7 @@ impl Map {
     /// Like [`Self::members_mut`], but leaves a map alone that lacks the member.
     fn members_with(&mut self, name: &str) -> Option<&mut Members> {
         let node = self.0.as_ref()?;
-        let is_own = node.is_unique() && matches!(**node, Node::Built(_));
+        let is_own = node.is_unique() && matches!(**node, Node::Built(..));
         (is_own || self.contains_key(name)).then(|| self.members_mut())
     }
 

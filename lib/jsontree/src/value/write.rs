@@ -32,7 +32,7 @@ impl Value {
         write(self, Texts::Copied, out);
     }
 
-    /// This visits only the objects that have been edited or built.
+    /// This visits only the objects that have been edited or built since they were last measured.
     pub fn size(&self) -> Size {
         let mut size = Size::default();
         size.depth = size.add(self);
@@ -41,32 +41,43 @@ impl Value {
 }
 
 impl Size {
+    #[inline]
+    pub(super) fn of_members(map: &Map) -> Self {
+        let mut size = Self {
+            objects: 1,
+            ..Self::default()
+        };
+        let below = map.iter().fold(0, |below, (name, value)| {
+            size.bytes += quoted_length(name) + ":".len();
+            below.max(size.add(value))
+        });
+        size.depth = size.enclose(map.len(), below);
+        size
+    }
+
     /// Adds all but the depth, which it returns.
     fn add(&mut self, value: &Value) -> usize {
-        let (count, below) = match value {
+        match value {
             Value::Object(map) => {
-                if let Some(size) = map.source().map(|source| source.size()) {
-                    self.bytes += size.bytes;
-                    self.objects += size.objects;
-                    self.values += size.values;
-                    return size.depth;
-                }
-                self.objects += 1;
-                let below = map.iter().fold(0, |below, (name, value)| {
-                    self.bytes += quoted_length(name) + ":".len();
-                    below.max(self.add(value))
-                });
-                (map.len(), below)
+                let size = map.size();
+                self.bytes += size.bytes;
+                self.objects += size.objects;
+                self.values += size.values;
+                size.depth
             }
             Value::Array(items) => {
                 let below = items.iter().fold(0, |below, item| below.max(self.add(item)));
-                (items.len(), below)
+                self.enclose(items.len(), below)
             }
             scalar => {
                 self.bytes += scalar_length(scalar);
-                return 0;
+                0
             }
-        };
+        }
+    }
+
+    /// Adds what holds `count` values of the depth `below`, and returns its depth.
+    fn enclose(&mut self, count: usize, below: usize) -> usize {
         self.values += count;
         // Two brackets, and the commas between the values.
         self.bytes += 1 + count.max(1);

@@ -53,6 +53,13 @@ impl Members {
     }
 
     pub(super) fn insert(&mut self, name: String, value: Value) -> Option<Value> {
+        if let Self::Few(list) = self
+            && list.len() < FEW
+            && list.last().is_none_or(|(last, _)| is_before(last, &name))
+        {
+            list.push((name, value));
+            return None;
+        }
         if let Some(own) = self.get_mut(&name) {
             return Some(std::mem::replace(own, value));
         }
