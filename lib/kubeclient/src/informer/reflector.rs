@@ -19,6 +19,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use support::Backoff;
@@ -126,9 +127,13 @@ impl Reflector {
             let result = match position.revision.clone() {
                 None => self.list(&mut position, number).await,
                 Some(after) if !is_refreshed => match unsettled {
-                    // Watches that keep failing would cancel the lists beside them, so a refresh lists without a watch.
+                    // A failing watch must not cancel these lists, and slow lists must not stop the watch.
                     Some(narrowing) => {
-                        let lists = narrowing.list_missing(&self.source).await;
+                        let lists = tokio::select! {
+                            biased;
+                            lists = narrowing.list_missing(&self.source) => lists,
+                            never = self.keep_watching(&mut position) => match never {},
+                        };
                         self.adapt(&mut position, &after, narrowing, lists)
                     }
                     None => self.refresh(&mut position, &after, number).await,
@@ -181,6 +186,18 @@ impl Reflector {
         self.advance(position, revision);
         self.refreshed(position, number);
         Ok(())
+    }
+
+    /// Watches again after each end. An expired revision is left to the next ordinary watch.
+    async fn keep_watching(&self, position: &mut Position) -> Infallible {
+        loop {
+            if let Some(after) = position.revision.clone()
+                && let Err(error) = self.watch(position, &after).await
+            {
+                tracing::debug!(%error, "failed to watch while namespaces are listed");
+            }
+            tokio::time::sleep(super::RETRY_MAX).await;
+        }
     }
 
     /// Waits until the namespaces have to change, and lists new ones.

@@ -57,6 +57,8 @@ fn a_namespace_is_unknown_until_it_is_listed_and_holds_up_no_other() {
         assert!(informer.store().is_empty() && !informer.is_cluster_empty());
 
         informer.want_also("b");
+        // The policy gate asks for a refresh when a namespace is late.
+        let _pending = tokio::time::timeout(SETTLE / 100, informer.refreshed()).await;
         for name in NAMES {
             world.api.put("configmaps", name, "n", json!({}));
         }

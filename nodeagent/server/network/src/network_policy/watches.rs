@@ -66,7 +66,7 @@ impl Watches {
         let store = self.policies.store();
         self.witness.take_if(|name| store.list_namespace(name).is_empty());
         if self.witness.is_none() && !store.is_empty() {
-            // Choose at random, so that one deletion doesn't make all nodes list again.
+            // Choose at random, so that fewer nodes depend on the same namespace.
             let all = store.list();
             let chosen = all.get(context.env.random.u64() as usize % all.len().max(1));
             self.witness = chosen.and_then(|policy| policy.metadata.namespace.clone());
