@@ -11,7 +11,7 @@ use apiserver_objects_core::strategy::{DefaultPropagation, DeleteStyle};
 use apiserver_objects_core::tree;
 use jsontree::Value;
 use kuberules::status::is_terminal_phase;
-use kubeview::core_v1::{Namespace, NamespaceStatus, Pod};
+use kubeview::core_v1::{Namespace, Pod};
 use kubeview::meta_v1::ObjectMeta;
 use kubeview::{Object, View};
 
@@ -198,7 +198,7 @@ fn set_propagation_finalizers(object: &mut Value, resource: &Resource, options: 
     if before.len() == after.len() && before.iter().all(|name| after.contains(&name)) {
         return false;
     }
-    let after = (!after.is_empty()).then(|| Value::from(after));
+    let after = (!after.is_empty()).then(|| Vec::from_iter(after.into_iter().map(str::to_owned)));
     match after {
         Some(after) => Object::edit(object).metadata().finalizers().set(after),
         None => drop(Object::edit(object).metadata().remove(ObjectMeta::FINALIZERS)),

@@ -19,7 +19,6 @@ use crate::writer::Writer;
 use apiserver_core::{ApiError, GroupVersionKind, RequestInfo, Resource, tree};
 use hooks::ReinvocationOrder;
 use jsontree::{Value, json};
-use kubeview::meta_v1::ObjectMeta;
 use kubeview::{Object, View};
 use objects::prepare;
 use subject::Subject;

@@ -18,7 +18,6 @@ use kubeview::authorization_v1::{
     SelfSubjectRulesReview, SubjectAccessReview, SubjectAccessReviewSpec, SubjectAccessReviewStatus,
     SubjectRulesReviewStatus,
 };
-use kubeview::meta_v1::ObjectMeta;
 
 pub(crate) async fn handle(
     state: &State,

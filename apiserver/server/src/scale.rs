@@ -3,8 +3,8 @@
 use apiserver_core::label_selector::LabelSelector;
 use apiserver_core::{ApiError, FieldError, FieldPath, Resource, tree};
 use jsontree::{Value, json};
-use kubeview::apps_v1::{ReplicaSet, ReplicaSetSpec};
-use kubeview::autoscaling_v1::{Scale, ScaleSpec, ScaleStatus};
+use kubeview::apps_v1::ReplicaSet;
+use kubeview::autoscaling_v1::Scale;
 use kubeview::meta_v1::ObjectMeta;
 use kubeview::{Object, View};
 

@@ -1,4 +1,4 @@
-use crate::core_v1::{Container, Node, Pod, PodSecurityContext, PodSpec, Probe, Volume};
+use crate::core_v1::{Container, Node, Pod, PodSpec, Probe, Volume};
 use crate::{Field, Object, View};
 use jsontree::json;
 

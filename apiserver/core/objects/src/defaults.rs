@@ -16,11 +16,11 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use jsontree::Value;
 use kubeview::core_v1::{
-    LimitRange, LimitRangeItem, Namespace, NamespaceStatus, Node, NodeSpec, NodeStatus, ResourceQuota,
-    ResourceQuotaSpec, ResourceQuotaStatus, Secret,
+    LimitRange, LimitRangeItem, Namespace, Node, NodeSpec, NodeStatus, ResourceQuota, ResourceQuotaSpec,
+    ResourceQuotaStatus, Secret,
 };
 use kubeview::meta_v1::ObjectMeta;
-use kubeview::rbac_v1::{RoleBinding, RoleRef, Subject};
+use kubeview::rbac_v1::RoleBinding;
 use kubeview::resource_v1::ResourceClaimTemplate;
 use kubeview::scheduling_v1::PriorityClass;
 use kubeview::{Edit, Field, Map, Object, View};

@@ -5,7 +5,6 @@
 //! the strategies in `pkg/registry/*/*/strategy.go` (1.36).
 
 use jsontree::Value;
-use kubeview::meta_v1::ObjectMeta;
 use kubeview::{Object, View};
 
 use crate::field_error::ErrorList;

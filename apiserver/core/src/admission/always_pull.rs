@@ -5,7 +5,7 @@ use super::{Context, Request};
 use apiserver_objects_core::field_error::{FieldError, FieldPath};
 use apiserver_objects_core::status::ApiError;
 use jsontree::Value;
-use kubeview::core_v1::{Container, EphemeralContainer, ImageVolumeSource, Pod, PodSpec};
+use kubeview::core_v1::{Container, Pod, PodSpec};
 use kubeview::{List, View};
 use std::borrow::Cow;
 use std::collections::BTreeSet;

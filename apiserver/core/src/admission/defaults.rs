@@ -4,7 +4,7 @@ use super::{Context, Request};
 use apiserver_objects_core::status::ApiError;
 use jsontree::Value;
 use kubeview::View;
-use kubeview::networking_v1::{Ingress, IngressClass, IngressSpec};
+use kubeview::networking_v1::{Ingress, IngressClass};
 use std::borrow::Cow;
 use std::cmp::Reverse;
 

@@ -4,7 +4,7 @@
 use super::{Context, Operation, Request};
 use apiserver_objects_core::status::ApiError;
 use jsontree::Value;
-use kubeview::core_v1::{PersistentVolumeClaim, PersistentVolumeClaimSpec};
+use kubeview::core_v1::PersistentVolumeClaim;
 use kubeview::meta_v1::ObjectMeta;
 use kubeview::storage_v1::StorageClass;
 use kubeview::{Object, View};

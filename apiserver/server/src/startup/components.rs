@@ -9,8 +9,7 @@
 use apiserver_core::tree;
 use jsontree::{Value, json};
 use kubeview::View;
-use kubeview::meta_v1::ObjectMeta;
-use kubeview::rbac_v1::{ClusterRole, RoleBinding, RoleRef};
+use kubeview::rbac_v1::{ClusterRole, RoleBinding};
 
 /// Prefix of the default roles that upstream makes for each controller.
 const CONTROLLER_ROLES: &str = "system:controller:";

@@ -6,7 +6,7 @@ use crate::writer::Writer;
 use apiserver_core::ApiError;
 use jsontree::{Value, json};
 use kubeview::View;
-use kubeview::coordination_v1::{Lease, LeaseSpec};
+use kubeview::coordination_v1::Lease;
 use sha2::{Digest as _, Sha256};
 
 const LIVES_SECONDS: i64 = 3600;

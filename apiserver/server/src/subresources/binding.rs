@@ -14,7 +14,7 @@ use apiserver_core::{
 };
 use jsontree::{Value, json};
 use kubeview::View;
-use kubeview::core_v1::{Binding, Pod, PodCondition, PodSpec, PodStatus};
+use kubeview::core_v1::{Binding, Pod, PodCondition, PodStatus};
 use kubeview::meta_v1::ObjectMeta;
 
 fn kind() -> GroupVersionKind {

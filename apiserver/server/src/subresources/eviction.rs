@@ -22,7 +22,7 @@ use jsontree::{Value, json};
 use kubeschema::protobuf;
 use kubeview::View;
 use kubeview::core_v1::{Pod, PodCondition, PodStatus};
-use kubeview::meta_v1::{Condition, ObjectMeta, TypeMeta};
+use kubeview::meta_v1::{ObjectMeta, TypeMeta};
 use kubeview::policy_v1::{Eviction, PodDisruptionBudget, PodDisruptionBudgetStatus};
 
 /// The maximum size of `disruptedPods`. More entries mean that the controller is behind (upstream:
@@ -210,10 +210,14 @@ fn disrupted(pod: &Value, now: &str) -> Value {
     let mut new = pod.clone();
     let mut condition = json!({"type": "DisruptionTarget", "status": "True", "reason": "EvictionByEvictionAPI",
         "message": "Eviction API: evicting", "lastProbeTime": null, "lastTransitionTime": now});
-    if let Some(generation) = Pod::new(pod).metadata().get(ObjectMeta::GENERATION) {
+    if let Some(generation) = Pod::new(pod)
+        .metadata()
+        .get(ObjectMeta::GENERATION)
+        .and_then(Value::as_i64)
+    {
         PodCondition::edit(&mut condition)
             .observed_generation()
-            .set(generation.clone());
+            .set(generation);
     }
     let mut edit = Pod::edit(&mut new);
     let mut status = edit.status();

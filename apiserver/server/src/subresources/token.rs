@@ -15,9 +15,8 @@ use apiserver_core::{
 };
 use jsontree::{Value, json};
 use kubeview::View;
-use kubeview::authentication_v1::{TokenRequest, TokenRequestSpec};
+use kubeview::authentication_v1::TokenRequest;
 use kubeview::core_v1::Pod;
-use kubeview::meta_v1::ObjectMeta;
 
 const DEFAULT_SECONDS: i64 = 3600;
 const MIN_SECONDS: i64 = 600;

@@ -10,7 +10,6 @@ use apiserver_core::options::{WriteKind, WriteOptions};
 use apiserver_core::patch::PatchType;
 use apiserver_core::{ApiError, Resource};
 use jsontree::Value;
-use kubeview::meta_v1::ObjectMeta;
 use kubeview::{Object, View};
 
 pub(crate) async fn patch(state: &State, resource: &Resource, call: &mut Call) -> Result<Response, ApiError> {

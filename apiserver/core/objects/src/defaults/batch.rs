@@ -1,7 +1,7 @@
 //! Defaults of jobs (`pkg/apis/batch/v1/defaults.go`, 1.36).
 
 use jsontree::Value;
-use kubeview::batch_v1::{CronJob, CronJobSpec, Job, JobSpec, PodFailurePolicyOnPodConditionsPattern};
+use kubeview::batch_v1::{CronJob, Job, JobSpec};
 use kubeview::{Edit, View};
 
 use super::pod;

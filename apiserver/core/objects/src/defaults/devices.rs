@@ -2,7 +2,7 @@
 
 use jsontree::Value;
 use kubeview::resource_v1::{
-    Counter, CounterSet, Device, DeviceCounterConsumption, DeviceTaint, DeviceToleration, ExactDeviceRequest,
+    Counter, CounterSet, Device, DeviceCounterConsumption, DeviceToleration, ExactDeviceRequest,
     ResourceClaim, ResourceClaimSpec, ResourceSlice,
 };
 use kubeview::{Edit, Items, View};

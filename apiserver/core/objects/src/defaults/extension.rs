@@ -3,13 +3,11 @@
 
 use jsontree::{Value, json};
 use kubeview::admissionregistration_v1::{
-    MatchResources, MutatingWebhook, MutatingWebhookConfiguration, NamedRuleWithOperations,
-    RuleWithOperations, ServiceReference, ValidatingAdmissionPolicy, ValidatingAdmissionPolicyBinding,
-    ValidatingAdmissionPolicySpec,
+    MatchResources, MutatingWebhookConfiguration, ServiceReference, ValidatingAdmissionPolicy,
+    ValidatingAdmissionPolicyBinding,
 };
 use kubeview::apiextensions_v1::{
-    CustomResourceDefinition, CustomResourceDefinitionNames, CustomResourceDefinitionSpec,
-    CustomResourceValidation,
+    CustomResourceDefinition, CustomResourceDefinitionSpec, CustomResourceValidation,
 };
 use kubeview::apiregistration_v1::APIService;
 use kubeview::{Edit, View};

@@ -2,10 +2,7 @@
 
 use jsontree::Value;
 use kubeview::View;
-use kubeview::flowcontrol_v1::{
-    ExemptPriorityLevelConfiguration, FlowSchema, FlowSchemaSpec, LimitedPriorityLevelConfiguration,
-    PriorityLevelConfiguration, QueuingConfiguration,
-};
+use kubeview::flowcontrol_v1::{FlowSchema, PriorityLevelConfiguration};
 
 pub(super) fn flow_schema(object: &mut Value) {
     let mut schema = FlowSchema::edit(object);

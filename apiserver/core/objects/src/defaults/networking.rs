@@ -2,9 +2,7 @@
 
 use jsontree::Value;
 use kubeview::View;
-use kubeview::networking_v1::{
-    IngressClass, IngressClassParametersReference, NetworkPolicy, NetworkPolicyPort, NetworkPolicySpec,
-};
+use kubeview::networking_v1::{IngressClass, NetworkPolicy};
 
 pub(super) fn network_policy(object: &mut Value) {
     let mut policy = NetworkPolicy::edit(object);
@@ -21,7 +19,7 @@ pub(super) fn network_policy(object: &mut Value) {
     }
     if spec.view().policy_types().is_empty() {
         let egress = (!spec.view().egress().is_empty()).then_some("Egress");
-        let types: Value = ["Ingress"].into_iter().chain(egress).collect();
+        let types: Vec<_> = ["Ingress"].into_iter().chain(egress).collect();
         spec.policy_types().set(types);
     }
 }

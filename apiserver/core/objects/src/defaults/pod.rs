@@ -5,9 +5,9 @@ use std::sync::LazyLock;
 use jsontree::{Value, json};
 use kuberules::resources::{Side, is_huge_page, is_pod_level};
 use kubeview::core_v1::{
-    Container, ContainerPort, DownwardAPIVolumeFile, EmptyDirVolumeSource, GRPCAction, HTTPGetAction,
-    ImageVolumeSource, ObjectFieldSelector, Pod, PodSpec, PodStatus, PodTemplateSpec, Probe,
-    ResourceFieldSelector, ResourceRequirements, SecretVolumeSource, ServiceAccountTokenProjection, Volume,
+    Container, ContainerPort, DownwardAPIVolumeFile, EmptyDirVolumeSource, HTTPGetAction, Pod, PodSpec,
+    PodStatus, PodTemplateSpec, Probe, ResourceFieldSelector, ResourceRequirements, SecretVolumeSource,
+    Volume,
 };
 use kubeview::{Edit, View};
 use regex::Regex;

@@ -2,10 +2,8 @@
 
 use jsontree::Value;
 use kubeview::View;
-use kubeview::core_v1::{
-    ClientIPConfig, EndpointPort, Endpoints, LoadBalancerIngress, Service, ServicePort, ServiceSpec,
-};
-use kubeview::discovery_v1::{self, EndpointSlice};
+use kubeview::core_v1::{Endpoints, Service, ServiceSpec};
+use kubeview::discovery_v1::EndpointSlice;
 
 pub(super) fn service(object: &mut Value) {
     let mut service = Service::edit(object);

@@ -2,11 +2,10 @@
 
 use jsontree::Value;
 use kubeview::core_v1::{
-    AzureDiskVolumeSource, HostPathVolumeSource, ISCSIVolumeSource, PersistentVolume, PersistentVolumeClaim,
-    PersistentVolumeClaimSpec, PersistentVolumeClaimStatus, PersistentVolumeSpec, PersistentVolumeStatus,
-    RBDVolumeSource, ScaleIOVolumeSource, TypedObjectReference, VolumeResourceRequirements, VolumeSource,
+    PersistentVolume, PersistentVolumeClaim, PersistentVolumeClaimSpec, PersistentVolumeClaimStatus,
+    PersistentVolumeSpec, TypedObjectReference, VolumeResourceRequirements, VolumeSource,
 };
-use kubeview::storage_v1::{CSIDriver, CSIDriverSpec, StorageClass, VolumeAttachment};
+use kubeview::storage_v1::{CSIDriver, StorageClass, VolumeAttachment};
 use kubeview::{Edit, View};
 
 use super::canonicalize;

@@ -1,18 +1,9 @@
 //! Defaults of workloads (`pkg/apis/apps/v1/defaults.go`, `pkg/apis/autoscaling/v2/defaults.go`, 1.36).
 
 use jsontree::{Value, json};
-use kubeview::apps_v1::{
-    DaemonSet, DaemonSetSpec, DaemonSetUpdateStrategy, Deployment, DeploymentSpec, DeploymentStrategy,
-    ReplicaSet, ReplicaSetSpec, RollingUpdateDaemonSet, RollingUpdateDeployment,
-    RollingUpdateStatefulSetStrategy, StatefulSet,
-    StatefulSetPersistentVolumeClaimRetentionPolicy as RetentionPolicy, StatefulSetSpec,
-    StatefulSetUpdateStrategy,
-};
+use kubeview::apps_v1::{DaemonSet, Deployment, ReplicaSet, StatefulSet};
 use kubeview::autoscaling_v2::{HPAScalingRules, HorizontalPodAutoscaler, HorizontalPodAutoscalerSpec};
-use kubeview::core_v1::{
-    PersistentVolumeClaim, PersistentVolumeClaimStatus, PodTemplate, ReplicationController,
-    ReplicationControllerSpec,
-};
+use kubeview::core_v1::{PodTemplate, ReplicationController, ReplicationControllerSpec};
 use kubeview::meta_v1::ObjectMeta;
 use kubeview::{Edit, View};
 

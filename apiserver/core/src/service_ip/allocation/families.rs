@@ -86,7 +86,7 @@ pub(super) fn complete(edit: &mut Edit<'_, Spec<'static>>, old: Spec<'_>, networ
             families.push(family);
         }
     }
-    let families = Value::from(families);
+    let families = Vec::from_iter(families.into_iter().map(str::to_owned));
     edit.ip_families().set(families);
     errors
 }

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use jsontree::Value;
 use kubeview::certificates_v1::{
-    CertificateSigningRequest as Csr, CertificateSigningRequestCondition as Condition,
-    CertificateSigningRequestSpec as CsrSpec, CertificateSigningRequestStatus as CsrStatus,
+    CertificateSigningRequest as Csr, CertificateSigningRequestSpec as CsrSpec,
+    CertificateSigningRequestStatus as CsrStatus,
 };
 use kubeview::{Edit, View};
 

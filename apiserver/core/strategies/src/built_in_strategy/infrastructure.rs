@@ -10,7 +10,6 @@ use kubeview::core_v1::{
     Namespace, NamespaceSpec, Node, NodeStatus, PersistentVolume, PersistentVolumeClaim,
     PersistentVolumeClaimSpec, PersistentVolumeStatus, Service, ServiceAccount,
 };
-use kubeview::meta_v1::ObjectMeta;
 use kubeview::resource_v1::{AllocatedDeviceStatus, ResourceClaim, ResourceClaimStatus};
 use kubeview::{Object, View};
 
