@@ -15,6 +15,8 @@ TODAY = "|".join(str(datetime.date.today() + datetime.timedelta(days)) for days 
 MASKS = [
     (re.compile(pattern), mask)
     for pattern, mask in [
+        # Each side has its own client certificate.
+        (r"X509SHA256=[0-9a-f]{64}", "X509SHA256=DIGEST"),
         (r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}", "UID"),
         (rf"({TODAY})T[\d:.]+Z", "NOW"),
         (r'"(resourceVersion|continue|token)": "[^"]+"', r'"\1": "SET"'),
