@@ -8,7 +8,7 @@ use crate::load::{EventLog, Events, Rows, until};
 use crate::objects::{self, NODES};
 use crate::plane::{PORT, Parts, Plane};
 use crate::servers::Setup;
-use crate::usage::{Meter, cpu_seconds, figures, percentile_ms};
+use crate::usage::{Memory, Meter, cpu_seconds, figures, memory_mib, percentile_ms};
 use anyhow::ensure;
 use clap::Args;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
@@ -41,7 +41,8 @@ pub struct Options {
     /// Rising numbers of pods at which to measure. Each is rounded up to whole Deployments of 30.
     #[arg(long, value_delimiter = ',', default_value = "15000")]
     pods: Vec<NonZeroUsize>,
-    /// After each of them, wait this long, and then measure the idle CPU time for as long.
+    /// After each of them, wait this long, and then measure the idle CPU time for as long. The memory of the empty
+    /// cluster is measured this long after its start.
     #[arg(long, default_value = "15")]
     idle_seconds: NonZeroU64,
 }
@@ -58,6 +59,9 @@ pub async fn round(setup: &Setup<'_>, options: &Options) -> anyhow::Result<Rows>
         "the nodes have room for {room} pods"
     );
     let plane = Plane::start(setup, Parts::All, PORT, &[]).await?;
+    let idle = Duration::from_secs(options.idle_seconds.get());
+    sleep(idle).await;
+    let empty_mib = memory_mib(&plane.servers.pids(), Memory::Resident)?;
     let client = plane.account().await?;
     let connection = client.connect().await?;
     let mut running = Events::default();
@@ -82,10 +86,8 @@ pub async fn round(setup: &Setup<'_>, options: &Options) -> anyhow::Result<Rows>
         }
         let mut measured = meter.stop(running.take((step - deployments) * REPLICAS).await?)?;
         measured.extend(figures([
-            (
-                "idle_cores",
-                idle_cores(&plane, Duration::from_secs(options.idle_seconds.get())).await?,
-            ),
+            ("empty_mib", empty_mib),
+            ("idle_cores", idle_cores(&plane, idle).await?),
             (
                 "slowest_renewal_ms",
                 percentile_ms(&mut renewals.take(), 100).max(0.0),
