@@ -56,7 +56,7 @@ enum Request {
 /// Each pod gets the requests in this order. Each has its row, and its budget in millions of instructions for the package
 /// on x86-64. A budget is about a tenth above the last measurement: lower it after a gain.
 const REQUESTS: [(Request, &str, f64); 6] = [
-    (Request::Create, "create", 2.05),
+    (Request::Create, "create", 2.0),
     (Request::Bind, "bind", 1.05),
     (Request::PatchStatus, "patch-status", 1.35),
     (Request::AddLabel, "add-label", 1.2),
