@@ -46,7 +46,8 @@ tasks:
   prove            inject every known bug into the simulations, which must find it
   sweep [--seed N] send boundary values for every field and parameter to the release binary; needs root
   scale --binary FILE  measure a cluster with simulated nodes under churn and faults; needs root;
-                   [--nodes 1000] [--pods 30000] [--rate 20] [--seconds 300] [--patience 1800]
+                   [--servers 1|3] [--nodes 1000[,N...]] [--pods N, or 30 for each node] [--services 50] [--rate 20]
+                   [--seconds 300] [--losses true|false] [--eviction-rate 1] [--patience 1800] [--profile scale] [--results FILE]
   floods --binary FILE [--seconds 600] [--jobs N] [KIND...]  flood a small server from one namespace; needs root
   fuzz [--seconds N] [TARGET...]  fuzz the parsers, for 600 seconds each by default
   vm [SCENARIO...] test the package on Debian machines under QEMU; [--binary FILE] [--previous FILE] [--containers] [--debian-13]; needs root

@@ -1,275 +1,185 @@
-//! Measures three servers with simulated nodes: latencies under churn, traffic to one agent, memory and disk, and the
-//! loss of a server and of a zone.
+//! Measures a cluster that grows by simulated nodes: latencies under churn, traffic to one agent, cores, memory and
+//! disk at each size, and finally the loss of a server and of a zone.
 
 mod api;
 mod churn;
+mod cluster;
+mod costs;
+mod latencies;
+mod metrics;
+mod options;
+mod process;
+mod report;
+mod starts;
 mod workload;
 
-use crate::shell;
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, ensure};
 use api::Api;
+use churn::Churn;
+use cluster::Cluster;
+use costs::Meter;
+use options::{Options, Servers, Size};
+use report::Report;
 use serde_json::Value;
-use std::path::PathBuf;
-use std::process::Command;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 const UNRELATED_CHANGES: u32 = 1000;
-const IDLE: Duration = Duration::from_secs(30);
+/// How long the cluster gets to finish its work before it counts as idle.
+const SETTLING: Duration = Duration::from_secs(30);
+/// It covers a period of the watches' bookmarks.
+const IDLE: Duration = Duration::from_secs(60);
 /// How long a server stays dead. It is longer than the time after which a silent node loses its pods.
 const OUTAGE: Duration = Duration::from_secs(120);
-const SAMPLES: u32 = 10;
-const POLL: Duration = Duration::from_secs(3);
+const SHORTEST_POLL: Duration = Duration::from_secs(3);
+/// The pause between two polls grows with the cluster, as their cost does.
+const POLL_FOR_EACH_POD: Duration = Duration::from_micros(200);
+const PROGRESS: Duration = Duration::from_secs(30);
 
-struct Scale {
-    binary: PathBuf,
-    profile: String,
-    kubeconfig: PathBuf,
-    nodes: u32,
-    pods: u32,
-    /// The percentage of Deployments that have a Service.
-    services: u32,
-    /// Creations and deletions of pods in a second.
-    rate: u32,
-    /// The servers' `node-eviction-rate`.
-    eviction_rate: u32,
-    churn: Duration,
-    patience: Duration,
-}
-
-/// Creates a cluster, prints each figure as soon as it is measured, and deletes the cluster.
+/// Creates a cluster, reports each figure as soon as it is measured, and deletes the cluster.
 ///
 /// # Errors
 /// When a flag is invalid or a step fails.
 pub fn run(arguments: &[&str]) -> anyhow::Result<()> {
-    let scale = Scale::parse(arguments)?;
+    let options = Options::parse(arguments)?;
+    ensure!(options.binary.is_file(), "--binary must name a build of trireme");
+    let cluster = Cluster::new(&options);
     ensure!(
-        scale.status()?["state"] == "absent",
+        cluster.status()?["state"] == "absent",
         "the cluster `{0}` exists; `trireme delete -p {0}` removes it",
-        scale.profile
+        options.profile
     );
-    let measured = scale.measure();
-    let removed = shell::output(&mut scale.trireme(&["delete"]));
-    measured.and(removed.map(drop))
+    let measured = measure(&options, &cluster, &mut Report::new(&options)?);
+    measured.and(cluster.delete())
 }
 
-fn note(name: &str, value: impl std::fmt::Display) {
-    println!("| {name} | {value} |");
-}
-
-impl Scale {
-    fn parse(arguments: &[&str]) -> anyhow::Result<Self> {
-        let mut scale = Self {
-            binary: PathBuf::new(),
-            profile: "scale".to_owned(),
-            kubeconfig: std::env::temp_dir().join(format!("trireme-scale-{}", std::process::id())),
-            nodes: 1000,
-            pods: 30_000,
-            services: 50,
-            rate: 20,
-            eviction_rate: 1,
-            churn: Duration::from_secs(300),
-            patience: Duration::from_secs(1800),
+fn measure(options: &Options, cluster: &Cluster<'_>, report: &mut Report) -> anyhow::Result<()> {
+    cluster.create()?;
+    let api = &Api::open(&cluster.kubeconfig)?;
+    let mut existing_pods = 0;
+    for &size in &options.sizes {
+        let stage = Stage {
+            options,
+            cluster,
+            api,
+            size,
         };
-        for pair in arguments.chunks(2) {
-            let [flag, value] = *pair else {
-                bail!("{} needs a value", pair[0]);
-            };
-            let number = || {
-                let number = value.parse::<u32>().ok().filter(|number| *number > 0);
-                number.with_context(|| format!("{flag} needs a positive number"))
-            };
-            match flag {
-                "--binary" => scale.binary = std::path::absolute(value)?,
-                "--profile" => value.clone_into(&mut scale.profile),
-                "--nodes" => scale.nodes = number()?,
-                "--pods" => scale.pods = number()?,
-                "--services" => {
-                    let percent = value.parse().ok().filter(|percent| *percent <= 100);
-                    scale.services = percent.context("--services needs a percentage from 0 to 100")?;
-                }
-                "--rate" => scale.rate = number()?,
-                "--eviction-rate" => scale.eviction_rate = number()?,
-                "--seconds" => scale.churn = Duration::from_secs(number()?.into()),
-                "--patience" => scale.patience = Duration::from_secs(number()?.into()),
-                _ => bail!("unknown flag {flag}"),
+        report.begin_row(size)?;
+        stage.grow(existing_pods, report)?;
+        stage.measure(report)?;
+        existing_pods = size.pods;
+        if options.losses && options.sizes.last() == Some(&size) {
+            if options.servers == Servers::Three {
+                stage.lose_server(report)?;
             }
+            stage.lose_zone(report)?;
         }
-        ensure!(scale.binary.is_file(), "--binary must name a build of trireme");
-        ensure!(scale.nodes >= 3, "--nodes must be at least 3, one for each zone");
-        Ok(scale)
     }
+    Ok(())
+}
 
-    fn measure(&self) -> anyhow::Result<()> {
-        shell::run(&mut self.trireme(&["up", "--topology", "ha-stacked"]))?;
-        self.set_eviction_rate()?;
-        let api = Api::open(&self.kubeconfig)?;
-        workload::create_policies_and_services(&api, self.pods, self.services)?;
-        let (start, nodes) = (Instant::now(), self.nodes.to_string());
-        shell::run(&mut self.trireme(&["up", "--simulated-nodes", &nodes]))?;
-        note(
-            &format!("`up` with {nodes} simulated nodes"),
-            shell::seconds(start.elapsed()),
-        );
+/// The cluster at one of its sizes.
+struct Stage<'a> {
+    options: &'a Options,
+    cluster: &'a Cluster<'a>,
+    api: &'a Api,
+    size: Size,
+}
+
+impl Stage<'_> {
+    /// `up` restarts the simulators, so both times include the return of the existing nodes and pods.
+    fn grow(&self, existing_pods: u32, report: &mut Report) -> anyhow::Result<()> {
+        let added = existing_pods..self.size.pods;
+        workload::create_policies_and_services(self.api, &added, self.options.services)?;
+        let (start, nodes) = (Instant::now(), self.size.nodes.to_string());
+        self.cluster.run(&["up", "--simulated-nodes", &nodes])?;
+        report.record("nodes_ready_s", start.elapsed().as_secs_f64())?;
         let start = Instant::now();
-        workload::create_deployments(&api, self.pods)?;
-        self.wait_for_pods(&api)?;
-        note(
-            &format!("{} pods created and ready", self.pods),
-            shell::seconds(start.elapsed()),
-        );
-        let idle_rate = self.unrelated_change(&api)?;
-        self.churn(&api, idle_rate)?;
-        self.lose_server(&api)?;
-        self.lose_zone(&api)
+        workload::create_deployments(self.api, &added)?;
+        self.wait_for_pods()?;
+        report.record("pods_ready_s", start.elapsed().as_secs_f64())
     }
 
-    /// At upstream's rate of 0.1 nodes a second, the pods of a zone of 333 nodes are replaced within an hour.
-    fn set_eviction_rate(&self) -> anyhow::Result<()> {
-        let edit = format!("s/^\\(node-eviction-rate:\\).*/\\1 {}/", self.eviction_rate);
-        for server in ["server-1", "server-2", "server-3"] {
-            shell::run(&mut self.trireme(&[
-                "ssh",
-                server,
-                "--",
-                "sed",
-                "-i",
-                &edit,
-                "/etc/trireme/server.yaml",
-            ]))?;
-        }
-        shell::run(&mut self.trireme(&["stop"]))?;
-        shell::run(&mut self.trireme(&["up"]))
+    fn measure(&self, report: &mut Report) -> anyhow::Result<()> {
+        let meter = Meter::new(&self.options.profile, &self.cluster.status()?)?;
+        let node = format!("{}1", self.cluster.zone(1));
+        let unrelated =
+            workload::create_unrelated(self.api, &format!("unrelated-{}", self.size.nodes), &node)?;
+        sleep(SETTLING);
+        // The status of a Deployment may have been older than the restart of its pods.
+        self.wait_for_pods()?;
+        let traffic = self.received_during(|| meter.idle(IDLE, report))?;
+        let idle_rate = traffic.bytes / traffic.seconds;
+        report.record("agent_idle_bytes_per_second", idle_rate)?;
+        self.change_unrelated(&unrelated, idle_rate, report)?;
+        self.churn(&meter, idle_rate, report)?;
+        self.wait_for_pods()
     }
 
-    /// Changes a label of a pod that is behind no Service and no policy. Returns the bytes that an idle agent receives
-    /// in a second.
-    fn unrelated_change(&self, api: &Api) -> anyhow::Result<f64> {
-        let pod = workload::create_unrelated(api, &format!("{}1", self.zone(1)))?;
-        sleep(IDLE);
-        let idle_rate = self.received_during(api, 0.0, || {
-            sleep(IDLE);
-            Ok(())
-        })? / IDLE.as_secs_f64();
-        note("bytes to an idle agent in a second", format!("{idle_rate:.0}"));
-        let bytes = self.received_during(api, idle_rate, || {
+    /// Changes a label of a pod that is behind no Service and no policy.
+    fn change_unrelated(&self, pod: &str, idle_rate: f64, report: &mut Report) -> anyhow::Result<()> {
+        let traffic = self.received_during(|| {
             for number in 0..UNRELATED_CHANGES {
                 let labels = serde_json::json!({"metadata": {"labels": {"change": number.to_string()}}});
-                api.send("PATCH", &pod, &labels)?;
+                self.api.send("PATCH", pod, &labels)?;
             }
-            sleep(POLL);
+            sleep(SHORTEST_POLL);
             Ok(())
         })?;
-        let each = bytes / f64::from(UNRELATED_CHANGES);
-        note(
-            "bytes to one agent for an unrelated pod change, beyond idle",
-            format!("{each:.1}"),
-        );
-        Ok(idle_rate)
+        let each = traffic.beyond(idle_rate) / f64::from(UNRELATED_CHANGES);
+        report.record("agent_unrelated_change_bytes", each)
     }
 
-    fn churn(&self, api: &Api, idle_rate: f64) -> anyhow::Result<()> {
-        let mut latencies = churn::Latencies::default();
-        let bytes = self.received_during(api, idle_rate, || {
+    fn churn(&self, meter: &Meter, idle_rate: f64, report: &mut Report) -> anyhow::Result<()> {
+        let churn = Churn::prepare(self.api)?;
+        let mut changes = 0.0;
+        let traffic = self.received_during(|| {
             std::thread::scope(|scope| {
-                let sampling = scope.spawn(|| self.sample());
-                latencies = churn::run(api, self.rate, self.churn)?;
-                sampling.join().ok().context("failed to sample memory and disk")?
+                let churning = scope.spawn(|| churn.run(self.api, self.options.rate, self.options.churn));
+                let sampled = meter.churn(self.options.churn, report);
+                if let Err(error) = &sampled {
+                    eprintln!("{error:#}; the run ends after this churn");
+                }
+                let outcome = churning.join().ok().context("failed to delete pods")??;
+                changes = outcome.changes()?;
+                outcome.record(report).and(sampled)
             })
         })?;
-        let changes = 2.0 * latencies.writes.len() as f64;
-        note(
-            "pod changes in a second",
-            format!("{:.1}", changes / self.churn.as_secs_f64()),
-        );
-        note("writes (deletions of pods)", churn::summary(latencies.writes));
-        note("failed writes", latencies.failed_writes);
-        note(
-            "pod starts, from creation to Ready as a watch sees them",
-            churn::summary(latencies.starts),
-        );
-        note(
-            "replacements that weren't seen to start",
-            latencies.missing_starts,
-        );
-        note(
-            "bytes to one agent for a change of the churn, beyond idle",
-            format!("{:.0}", bytes / changes),
-        );
-        self.wait_for_pods(api)
+        report.record("agent_churn_change_bytes", traffic.beyond(idle_rate) / changes)
     }
 
-    /// Prints the memory of servers and simulators, and the size of the store, at even intervals of the churn.
-    fn sample(&self) -> anyhow::Result<()> {
-        let start = Instant::now();
-        for number in 0..=SAMPLES {
-            sleep((self.churn * number / SAMPLES).saturating_sub(start.elapsed()));
-            let status = self.status()?;
-            let memory = |kind: &str| {
-                let components = items(&status["components"]);
-                let of_kind =
-                    components.filter(|part| part["name"].as_str().is_some_and(|name| name.contains(kind)));
-                Vec::from_iter(of_kind.map(|part| part["pid"].as_u64().map_or(0, resident_kib) >> 10))
-            };
-            let store =
-                items(&status["cluster"]["store"]).map(|member| member["bytes"].as_u64().unwrap_or(0) >> 20);
-            note(
-                &format!("MiB after {} s of churn", start.elapsed().as_secs()),
-                format!(
-                    "servers {:?}, simulators {:?}, store {:?}",
-                    memory("-server-"),
-                    memory("-sim-"),
-                    Vec::from_iter(store)
-                ),
-            );
-        }
-        Ok(())
-    }
-
-    fn lose_server(&self, api: &Api) -> anyhow::Result<()> {
-        let before = workload::pods(api)?.0;
-        shell::run(&mut self.trireme(&["fault", "kill", "server-1"]))?;
+    fn lose_server(&self, report: &mut Report) -> anyhow::Result<()> {
+        let before = workload::running_pods(self.api)?;
+        self.cluster.run(&["fault", "kill", "server-1"])?;
         sleep(OUTAGE);
-        let after = workload::pods(api)?.0;
-        note(
-            "pods evicted after a server is killed",
-            before.difference(&after).count(),
-        );
-        shell::run(&mut self.trireme(&["fault", "heal"]))?;
-        self.wait_for_pods(api)
+        let after = workload::running_pods(self.api)?;
+        report.count("server_loss_evicted_pods", before.difference(&after).count())?;
+        self.cluster.run(&["fault", "heal"])?;
+        self.wait_for_pods()
     }
 
-    fn lose_zone(&self, api: &Api) -> anyhow::Result<()> {
-        shell::run(&mut self.trireme(&["fault", "kill", "sim-1"]))?;
-        let start = Instant::now();
+    fn lose_zone(&self, report: &mut Report) -> anyhow::Result<()> {
+        self.cluster.run(&["fault", "kill", "sim-1"])?;
+        let (start, zone) = (Instant::now(), self.cluster.zone(1));
         self.wait("the zone's nodes to be lost", || {
-            Ok(self.status()?["cluster"]["simulated_nodes"]["zone-1"]["ready"] == 0)
+            let ready = workload::ready_nodes(self.api, &zone)?;
+            Ok((ready > 0).then(|| format!("{ready} nodes are ready")))
         })?;
-        note(
-            "all nodes of a killed zone are not ready after",
-            shell::seconds(start.elapsed()),
-        );
+        report.record("zone_lost_s", start.elapsed().as_secs_f64())?;
         self.wait("the zone's pods to be replaced", || {
-            Ok(workload::ready(api)? >= u64::from(self.pods) && !workload::has_pods_on(api, &self.zone(1))?)
+            match self.missing_pods()? {
+                None => Ok(workload::has_pods_on(self.api, &zone)?.then(|| "it still has pods".to_owned())),
+                missing => Ok(missing),
+            }
         })?;
-        note("its pods are replaced after", shell::seconds(start.elapsed()));
-        Ok(())
+        report.record("zone_replaced_s", start.elapsed().as_secs_f64())
     }
 
-    /// Returns how the names of a zone's nodes begin.
-    fn zone(&self, number: u32) -> String {
-        format!("{}-sim-{number}-", self.profile)
-    }
-
-    /// Returns the bytes that a node of the second zone receives during `work`, less `idle_rate` for each second.
-    fn received_during(
-        &self,
-        api: &Api,
-        idle_rate: f64,
-        work: impl FnOnce() -> anyhow::Result<()>,
-    ) -> anyhow::Result<f64> {
+    /// Returns what a node of the second zone receives during `work`.
+    fn received_during(&self, work: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<Traffic> {
+        let path = format!("/api/v1/nodes/{}1/proxy/metrics", self.cluster.zone(2));
         let received = || {
-            let metrics = api.text(&format!("/api/v1/nodes/{}1/proxy/metrics", self.zone(2)))?;
+            let metrics = self.api.text(&path)?;
             let counter = metrics
                 .split_whitespace()
                 .last()
@@ -278,66 +188,55 @@ impl Scale {
         };
         let (before, start) = (received()?, Instant::now());
         work()?;
-        Ok(received()? - before - idle_rate * start.elapsed().as_secs_f64())
-    }
-
-    fn wait_for_pods(&self, api: &Api) -> anyhow::Result<()> {
-        self.wait("all pods to be ready", || {
-            Ok(workload::ready(api)? >= u64::from(self.pods))
+        Ok(Traffic {
+            bytes: received()? - before,
+            seconds: start.elapsed().as_secs_f64(),
         })
     }
 
-    fn wait(&self, what: &str, is_done: impl Fn() -> anyhow::Result<bool>) -> anyhow::Result<()> {
-        let start = Instant::now();
+    fn wait_for_pods(&self) -> anyhow::Result<()> {
+        self.wait("all pods", || self.missing_pods())
+    }
+
+    fn missing_pods(&self) -> anyhow::Result<Option<String>> {
+        let (ready, wanted) = (workload::ready(self.api)?, self.size.pods);
+        Ok((ready < wanted).then(|| format!("{ready} of {wanted} pods are ready")))
+    }
+
+    /// Polls `obstacle` until it returns `None`, and prints it as the progress.
+    fn wait(&self, what: &str, obstacle: impl Fn() -> anyhow::Result<Option<String>>) -> anyhow::Result<()> {
+        let (start, mut printed) = (Instant::now(), Instant::now());
         loop {
-            match is_done() {
-                Ok(true) => return Ok(()),
-                Ok(false) => {}
+            match obstacle() {
+                Ok(None) => return Ok(()),
+                Ok(Some(progress)) if printed.elapsed() >= PROGRESS => {
+                    println!("waiting for {what}, {} s: {progress}", start.elapsed().as_secs());
+                    printed = Instant::now();
+                }
+                Ok(Some(_)) => {}
                 Err(error) => eprintln!("while waiting for {what}: {error:#}"),
             }
-            ensure!(start.elapsed() < self.patience, "timed out waiting for {what}");
-            sleep(POLL);
+            ensure!(
+                start.elapsed() < self.options.patience,
+                "timed out waiting for {what}"
+            );
+            sleep((POLL_FOR_EACH_POD * self.size.pods).clamp(SHORTEST_POLL, PROGRESS));
         }
     }
+}
 
-    fn status(&self) -> anyhow::Result<Value> {
-        // The exit code only says whether the cluster is healthy.
-        let output = self.trireme(&["status", "-o", "json"]).output()?;
-        serde_json::from_slice(&output.stdout)
-            .with_context(|| String::from_utf8_lossy(&output.stderr).into_owned())
-    }
+struct Traffic {
+    bytes: f64,
+    seconds: f64,
+}
 
-    fn trireme(&self, arguments: &[&str]) -> Command {
-        let mut command = Command::new(&self.binary);
-        command
-            .args(arguments)
-            .env("TRIREME_PROFILE", &self.profile)
-            .env("KUBECONFIG", &self.kubeconfig);
-        command
+impl Traffic {
+    /// Returns the bytes beyond those that an idle agent would have received.
+    fn beyond(&self, idle_rate: f64) -> f64 {
+        self.bytes - idle_rate * self.seconds
     }
 }
 
 fn items(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
-}
-
-/// Returns the resident memory of a process and its descendants.
-fn resident_kib(pid: u64) -> u64 {
-    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
-    let own = status.lines().find_map(|line| {
-        line.strip_prefix("VmRSS:")?
-            .split_whitespace()
-            .next()?
-            .parse()
-            .ok()
-    });
-    let threads = std::fs::read_dir(format!("/proc/{pid}/task"))
-        .into_iter()
-        .flatten()
-        .flatten();
-    let children: String = threads
-        .filter_map(|thread| std::fs::read_to_string(thread.path().join("children")).ok())
-        .collect();
-    let children = children.split_whitespace().filter_map(|child| child.parse().ok());
-    own.unwrap_or(0) + children.map(resident_kib).sum::<u64>()
 }

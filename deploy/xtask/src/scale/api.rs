@@ -1,5 +1,6 @@
 //! Requests to the API through `kubectl proxy`, so that no process is started for each of them.
 
+use super::items;
 use anyhow::{Context as _, bail};
 use serde_json::Value;
 use std::io::{self, BufRead as _, BufReader, Write as _};
@@ -9,6 +10,9 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 pub const JSON: &str = "application/json";
+const TABLE: &str = "application/json;as=Table;g=meta.k8s.io;v=v1";
+/// The rows of one response. A whole list of pods would add to the server's peak of memory.
+const PAGE: u32 = 2000;
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 pub struct Api {
@@ -45,6 +49,20 @@ impl Api {
         Ok(serde_json::from_str(&io::read_to_string(
             self.request("GET", path, accept, "")?,
         )?)?)
+    }
+
+    /// Lists a table without its objects, and returns what `read` finds in the cells of each row.
+    pub fn rows<T>(&self, path: &str, read: impl Fn(&Value) -> Option<T>) -> anyhow::Result<Vec<T>> {
+        let separator = if path.contains('?') { '&' } else { '?' };
+        let first = format!("{path}{separator}includeObject=None&limit={PAGE}");
+        let (mut page, mut rows) = (self.get(&first, TABLE)?, Vec::new());
+        loop {
+            rows.extend(items(&page["rows"]).filter_map(|row| read(&row["cells"])));
+            match page["metadata"]["continue"].as_str() {
+                None | Some("") => return Ok(rows),
+                Some(token) => page = self.get(&format!("{first}&continue={token}"), TABLE)?,
+            }
+        }
     }
 
     pub fn send(&self, method: &str, path: &str, body: &Value) -> anyhow::Result<()> {

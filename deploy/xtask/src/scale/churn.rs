@@ -1,114 +1,109 @@
 //! Deletes pods at a steady rate, and times the deletions and the starts of their replacements.
 
-use super::api::{Api, JSON};
-use super::{items, workload};
-use anyhow::{Context as _, ensure};
-use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use super::api::Api;
+use super::latencies::{self, Timing};
+use super::report::Report;
+use super::starts::Starts;
+use super::workload;
+use anyhow::Context as _;
+use serde_json::json;
 use std::hash::{BuildHasher as _, RandomState};
-use std::io::BufRead;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 /// How long the last replacements get to start.
 const TAIL: Duration = Duration::from_secs(20);
 
-#[derive(Default)]
-pub struct Latencies {
-    pub writes: Vec<Duration>,
-    pub failed_writes: usize,
-    pub starts: Vec<Duration>,
-    pub missing_starts: usize,
+pub struct Churn {
+    /// The paths of the pods, in the order of their deletion. Their replacements follow.
+    pods: Vec<String>,
+    version: String,
 }
 
-/// Causes `rate` changes in a second. A deletion and the creation that follows it are two changes.
-pub fn run(api: &Api, rate: u32, duration: Duration) -> anyhow::Result<Latencies> {
-    let (pods, version) = workload::pods(api)?;
-    let (mut pods, order) = (Vec::from_iter(pods), RandomState::new());
-    pods.sort_by_cached_key(|pod| order.hash_one(pod));
-    let seconds = (duration + TAIL).as_secs();
-    let path = format!(
-        "{}&watch=true&resourceVersion={version}&timeoutSeconds={seconds}",
-        workload::PODS
-    );
-    let events = api.request("GET", &path, JSON, "")?;
-    let ((started, replacements), (written, writes)) = (mpsc::channel(), mpsc::channel());
-    let starts = std::thread::scope(|scope| {
-        let watching = scope.spawn(move || time_starts(events, &started));
-        let start = Instant::now();
-        let times = (0..).map(|number| Duration::from_secs(2) * number / rate);
-        for (time, pod) in times
-            .take_while(|time| *time < duration)
-            .zip(pods.into_iter().chain(&replacements))
-        {
-            std::thread::sleep(time.saturating_sub(start.elapsed()));
-            // Each write has its own thread, so that a slow one doesn't lower the rate.
-            let written = written.clone();
-            scope.spawn(move || {
-                let start = Instant::now();
-                let result = api.send(
-                    "DELETE",
-                    &pod,
-                    &json!({"apiVersion": "v1", "kind": "DeleteOptions"}),
-                );
-                let _received = written.send((start.elapsed(), result.is_ok()));
-            });
-        }
-        watching.join().ok().context("failed to watch the pods")?
-    })?;
-    let writes = Vec::from_iter(writes.try_iter());
-    let succeeded = writes.iter().filter(|(_, is_ok)| *is_ok).count();
-    Ok(Latencies {
-        failed_writes: writes.len() - succeeded,
-        writes: writes.into_iter().map(|(time, _)| time).collect(),
-        missing_starts: succeeded.saturating_sub(starts.len()),
-        starts,
-    })
+pub struct Outcome {
+    duration: Duration,
+    writes: Vec<Timing>,
+    succeeded: usize,
+    starts: Starts,
 }
 
-/// Reads a watch to its end. Returns how long each new pod took to become ready, and sends its path to `started`.
-fn time_starts(events: impl BufRead, started: &mpsc::Sender<String>) -> anyhow::Result<Vec<Duration>> {
-    let (mut pending, mut times) = (BTreeMap::new(), Vec::new());
-    for line in events.lines() {
-        let event: Value = serde_json::from_str(&line?)?;
-        let (pod, path) = (&event["object"], workload::path_of(&event["object"]));
-        ensure!(event["type"] != "ERROR", "the watch of pods failed: {pod}");
-        if event["type"] == "ADDED" {
-            pending.insert(path.clone(), Instant::now());
-        }
-        let is_ready = |condition: &Value| condition["type"] == "Ready" && condition["status"] == "True";
-        if items(&pod["status"]["conditions"]).any(is_ready)
-            && let Some(created) = pending.remove(&path)
-        {
-            times.push(created.elapsed());
-            let _received = started.send(path);
-        }
+impl Churn {
+    /// Lists the pods, which shouldn't count as a cost of the churn.
+    pub fn prepare(api: &Api) -> anyhow::Result<Self> {
+        let (mut pods, order) = (Vec::from_iter(workload::running_pods(api)?), RandomState::new());
+        pods.sort_by_cached_key(|pod| order.hash_one(pod));
+        let version = workload::version(api)?;
+        Ok(Self { pods, version })
     }
-    Ok(times)
+
+    /// Causes `rate` changes in a second. A deletion and the creation that follows it are two changes.
+    pub fn run(self, api: &Api, rate: u32, duration: Duration) -> anyhow::Result<Outcome> {
+        let Self { pods, version } = self;
+        let ((ready, replacements), (written, writes)) = (mpsc::channel(), mpsc::channel());
+        let origin = Instant::now();
+        let starts = std::thread::scope(|scope| {
+            let watching = scope.spawn(move || Starts::watch(api, version, origin, duration + TAIL, &ready));
+            let times = (0..).map(|number| Duration::from_secs(2) * number / rate);
+            for (time, pod) in times
+                .take_while(|time| origin.elapsed().max(*time) < duration)
+                .zip(pods.into_iter().chain(&replacements))
+            {
+                std::thread::sleep(time.saturating_sub(origin.elapsed()));
+                // Each write has its own thread, so that a slow one doesn't lower the rate. Without a handle, a thread
+                // is freed when it ends, so the timeout of a request bounds their number.
+                let written = written.clone();
+                scope.spawn(move || {
+                    let _received = written.send(delete(api, &pod, origin));
+                });
+            }
+            watching.join().ok().context("failed to watch the pods")
+        })?;
+        let writes: Vec<_> = writes.try_iter().collect();
+        Ok(Outcome {
+            duration,
+            succeeded: writes.iter().filter(|(_, is_ok)| *is_ok).count(),
+            writes: writes.into_iter().map(|(timing, _)| timing).collect(),
+            starts,
+        })
+    }
 }
 
-pub fn summary(mut times: Vec<Duration>) -> String {
-    times.sort_unstable();
-    let percentile = |percent: usize| {
-        let rank = (times.len() * percent).div_ceil(100).saturating_sub(1);
-        times.get(rank).map_or(0, Duration::as_millis)
-    };
-    format!(
-        "p50 {} ms, p99 {} ms, longest {} ms of {}",
-        percentile(50),
-        percentile(99),
-        percentile(100),
-        times.len()
-    )
+/// Returns the timing of the deletion, and whether it succeeded.
+fn delete(api: &Api, pod: &str, origin: Instant) -> (Timing, bool) {
+    let began = origin.elapsed();
+    let result = api.send(
+        "DELETE",
+        pod,
+        &json!({"apiVersion": "v1", "kind": "DeleteOptions"}),
+    );
+    let took = origin.elapsed().saturating_sub(began);
+    if let Err(error) = &result {
+        eprintln!("failed to delete a pod: {error:#}");
+    }
+    (Timing { began, took }, result.is_ok())
 }
 
-#[cfg(test)]
-mod tests {
-    use super::{Duration, summary};
+impl Outcome {
+    pub fn changes(&self) -> anyhow::Result<f64> {
+        Ok(u32::try_from(2 * self.succeeded)?.into())
+    }
 
-    #[test]
-    fn a_percentile_is_the_nearest_rank() {
-        let times = (1..=200).rev().map(Duration::from_millis).collect();
-        assert_eq!(summary(times), "p50 100 ms, p99 198 ms, longest 200 ms of 200");
+    pub fn record(&self, report: &mut Report) -> anyhow::Result<()> {
+        report.record(
+            "changes_per_second",
+            self.changes()? / self.duration.as_secs_f64(),
+        )?;
+        for (kind, timings) in [("write", &self.writes), ("start", &self.starts.timings)] {
+            report.count(&format!("{kind}s"), timings.len())?;
+            for (figure, time) in latencies::summary(timings, self.duration).into_iter().flatten() {
+                report.record(&format!("{kind}_{figure}_ms"), time.as_secs_f64() * 1e3)?;
+            }
+        }
+        report.count("failed_writes", self.writes.len() - self.succeeded)?;
+        report.count(
+            "missing_starts",
+            self.succeeded.saturating_sub(self.starts.timings.len()),
+        )?;
+        report.count("watch_resumptions", self.starts.resumptions)
     }
 }

@@ -1,11 +1,13 @@
 //! The objects of the measurement: Deployments, each with a NetworkPolicy and some with a Service.
 
-use super::api::{Api, JSON};
+use super::api::Api;
 use super::items;
+use anyhow::Context as _;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
+use std::ops::Range;
 
-const REPLICAS: u32 = 30;
+pub const REPLICAS: u32 = 30;
 const DEPLOYMENTS_IN_NAMESPACE: u32 = 10;
 const SIMULATED: &str = "trireme.io/simulated";
 /// All pods of the Deployments.
@@ -32,9 +34,19 @@ fn place(number: u32) -> (String, String) {
     (namespace, format!("web-{number}"))
 }
 
+/// Returns the numbers of the Deployments that add these pods.
+fn deployments(pods: &Range<u32>) -> Range<u32> {
+    pods.start.div_ceil(REPLICAS)..pods.end.div_ceil(REPLICAS)
+}
+
+/// Returns the number in the name of a Deployment or of one of its pods.
+fn number_in(name: &str) -> Option<u32> {
+    name.strip_prefix("web-")?.split('-').next()?.parse().ok()
+}
+
 /// Creates the namespaces, a NetworkPolicy for each Deployment, and a Service for `percent` of them.
-pub fn create_policies_and_services(api: &Api, pods: u32, percent: u32) -> anyhow::Result<()> {
-    for number in 0..pods.div_ceil(REPLICAS) {
+pub fn create_policies_and_services(api: &Api, pods: &Range<u32>, percent: u32) -> anyhow::Result<()> {
+    for number in deployments(pods) {
         let (namespace, name) = place(number);
         if number.is_multiple_of(DEPLOYMENTS_IN_NAMESPACE) {
             post(
@@ -65,11 +77,11 @@ pub fn create_policies_and_services(api: &Api, pods: u32, percent: u32) -> anyho
     Ok(())
 }
 
-pub fn create_deployments(api: &Api, pods: u32) -> anyhow::Result<()> {
-    for number in 0..pods.div_ceil(REPLICAS) {
+pub fn create_deployments(api: &Api, pods: &Range<u32>) -> anyhow::Result<()> {
+    for number in deployments(pods) {
         let (namespace, name) = place(number);
         let labels = json!({"scale": name});
-        let deployment = json!({"replicas": REPLICAS.min(pods - number * REPLICAS), "selector": {"matchLabels": labels},
+        let deployment = json!({"replicas": REPLICAS.min(pods.end - number * REPLICAS), "selector": {"matchLabels": labels},
             "template": {"metadata": {"labels": labels}, "spec": pod_spec()}});
         let path = format!("/apis/apps/v1/namespaces/{namespace}/deployments");
         post(api, &path, ("apps/v1", "Deployment"), &name, deployment)?;
@@ -78,30 +90,51 @@ pub fn create_deployments(api: &Api, pods: u32) -> anyhow::Result<()> {
 }
 
 /// Creates a pod on `node` that nothing selects, and returns its path.
-pub fn create_unrelated(api: &Api, node: &str) -> anyhow::Result<String> {
+pub fn create_unrelated(api: &Api, name: &str, node: &str) -> anyhow::Result<String> {
     const PATH: &str = "/api/v1/namespaces/default/pods";
     let mut spec = pod_spec();
     spec["nodeName"] = node.into();
-    post(api, PATH, ("v1", "Pod"), "unrelated", spec)?;
-    Ok(format!("{PATH}/unrelated"))
+    post(api, PATH, ("v1", "Pod"), name, spec)?;
+    Ok(format!("{PATH}/{name}"))
 }
 
 /// Counts the ready pods of the Deployments.
-pub fn ready(api: &Api) -> anyhow::Result<u64> {
-    let list = api.get("/apis/apps/v1/deployments", JSON)?;
-    let is_own = |item: &&Value| item["spec"]["selector"]["matchLabels"]["scale"].is_string();
-    let own = items(&list["items"]).filter(is_own);
-    Ok(own
-        .filter_map(|item| item["status"]["readyReplicas"].as_u64())
+pub fn ready(api: &Api) -> anyhow::Result<u32> {
+    Ok(api
+        .rows("/apis/apps/v1/deployments", ready_replicas)?
+        .iter()
         .sum())
 }
 
-/// Returns the paths of the pods that aren't being deleted, and the list's resource version.
-pub fn pods(api: &Api) -> anyhow::Result<(BTreeSet<String>, String)> {
-    let list = api.get(PODS, METADATA)?;
-    let version = list["metadata"]["resourceVersion"].as_str().unwrap_or_default();
-    let paths = items(&list["items"]).filter(|pod| is_alive(pod)).map(path_of);
-    Ok((paths.collect(), version.to_owned()))
+/// Reads the columns Name and Ready of a Deployment.
+fn ready_replicas(cells: &Value) -> Option<u32> {
+    number_in(cells[0].as_str()?)?;
+    cells[1].as_str()?.split_once('/')?.0.parse().ok()
+}
+
+/// Returns the paths of the pods that run and aren't being deleted.
+pub fn running_pods(api: &Api) -> anyhow::Result<BTreeSet<String>> {
+    Ok(api.rows(PODS, path_if_running)?.into_iter().collect())
+}
+
+/// Reads the columns Name and Status of a pod.
+fn path_if_running(cells: &Value) -> Option<String> {
+    let name = cells[0].as_str()?;
+    let (namespace, _) = place(number_in(name)?);
+    (cells[2] == "Running").then(|| format!("/api/v1/namespaces/{namespace}/pods/{name}"))
+}
+
+/// Returns the current resource version of the pods.
+pub fn version(api: &Api) -> anyhow::Result<String> {
+    let list = api.get("/api/v1/namespaces/default/pods", METADATA)?;
+    let version = list["metadata"]["resourceVersion"].as_str();
+    Ok(version.context("the list of pods has no version")?.to_owned())
+}
+
+/// Counts the ready nodes whose names begin with `prefix`.
+pub fn ready_nodes(api: &Api, prefix: &str) -> anyhow::Result<usize> {
+    let ready = |cells: &Value| (cells[0].as_str()?.starts_with(prefix) && cells[1] == "Ready").then_some(());
+    Ok(api.rows("/api/v1/nodes", ready)?.len())
 }
 
 /// Whether a node whose name begins with `prefix` has a pod of the Deployments that isn't being deleted.
@@ -124,4 +157,31 @@ fn is_alive(pod: &Value) -> bool {
 pub fn path_of(pod: &Value) -> String {
     let field = |name: &str| pod["metadata"][name].as_str().unwrap_or_default();
     format!("/api/v1/namespaces/{}/pods/{}", field("namespace"), field("name"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{deployments, json, path_if_running, ready_replicas};
+
+    #[test]
+    fn a_larger_size_adds_only_the_missing_deployments() {
+        assert_eq!(deployments(&(0..31)), 0..2);
+        assert_eq!(deployments(&(90..150)), 3..5);
+    }
+
+    #[test]
+    fn only_our_deployments_count() {
+        assert_eq!(ready_replicas(&json!(["web-12", "7/30"])), Some(7));
+        assert_eq!(ready_replicas(&json!(["coredns", "2/2"])), None);
+    }
+
+    #[test]
+    fn the_name_of_a_pod_tells_its_namespace() {
+        let path = |status: &str| path_if_running(&json!(["web-12-5f-x", "1/1", status]));
+        assert_eq!(
+            path("Running").unwrap(),
+            "/api/v1/namespaces/scale-1/pods/web-12-5f-x"
+        );
+        assert_eq!(path("Terminating"), None);
+    }
 }

@@ -1,0 +1,182 @@
+//! Measures what servers and simulators use: cores, memory, connections and the store.
+//!
+//! A figure named `server_*` is that of the server that uses most. `servers_*` and `simulators_*` are sums.
+
+use super::items;
+use super::metrics::{API_SERVER, Endpoint, Metrics, STORE};
+use super::process::{Process, Usage};
+use super::report::Report;
+use anyhow::{Context as _, ensure};
+use serde_json::Value;
+use std::path::PathBuf;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+/// Into how many intervals the samples divide the churn.
+const INTERVALS: u32 = 12;
+/// The samples that are recorded. The others are only printed.
+const MOMENTS: [(u32, &str); 3] = [
+    (0, "start"),
+    (INTERVALS * 2 / 3, "two_thirds"),
+    (INTERVALS, "end"),
+];
+const MIB: f64 = 1024.0 * 1024.0;
+const STORE_BYTES: &str = "etcd_mvcc_db_total_size_in_bytes";
+const COMPACTIONS: &str = "etcd_debugging_mvcc_db_compaction_total_duration_milliseconds_count";
+const LONG_RUNNING: &str = "apiserver_longrunning_requests";
+
+struct Server {
+    /// `trireme server`, without the machine's supervisor, agent and runtime.
+    process: Process,
+    address: String,
+    pki: PathBuf,
+}
+
+pub struct Meter {
+    servers: Vec<Server>,
+    simulators: Vec<Process>,
+}
+
+struct Sample {
+    time: Instant,
+    servers: Vec<Usage>,
+    simulators: Vec<Usage>,
+}
+
+impl Meter {
+    /// Finds the processes in the output of `trireme status`.
+    pub fn new(profile: &str, status: &Value) -> anyhow::Result<Self> {
+        let (mut servers, mut simulators) = (Vec::new(), Vec::new());
+        for component in items(&status["components"]) {
+            let text = |field: &str| component[field].as_str().unwrap_or_default();
+            let (name, process) = (text("name"), component["pid"].as_u64().map(Process));
+            let stopped = || format!("{name} isn't running");
+            if name.starts_with(&format!("{profile}-sim-")) {
+                simulators.push(process.with_context(stopped)?);
+            } else if name.starts_with(&format!("{profile}-server-")) {
+                let process = process.and_then(|supervisor| supervisor.child("server"));
+                servers.push(Server {
+                    process: process.with_context(stopped)?,
+                    address: text("address").to_owned(),
+                    pki: format!("/var/lib/trireme/{profile}/nodes/{name}/root/etc/trireme").into(),
+                });
+            }
+        }
+        ensure!(!servers.is_empty(), "the cluster's status names no server");
+        Ok(Self { servers, simulators })
+    }
+
+    /// Records the costs of a cluster in which nothing changes for `duration`.
+    pub fn idle(&self, duration: Duration, report: &mut Report) -> anyhow::Result<()> {
+        let first = self.sample()?;
+        sleep(duration);
+        let last = self.sample()?;
+        last.record_cores(&first, "idle", report)?;
+        last.record_memory("idle", report)?;
+        last.record_peaks(report)?;
+        let connections = self
+            .servers
+            .iter()
+            .map(|server| server.process.connections(API_SERVER.port));
+        report.count("connections", connections.sum::<anyhow::Result<_>>()?)?;
+        if let Some(requests) = self.metric(&API_SERVER, LONG_RUNNING) {
+            report.record("long_running_requests", requests.iter().sum::<f64>())?;
+        }
+        Ok(())
+    }
+
+    /// Records the costs of a churn that begins now.
+    pub fn churn(&self, duration: Duration, report: &mut Report) -> anyhow::Result<()> {
+        let first = self.sample()?;
+        let compactions = self.metric(&STORE, COMPACTIONS);
+        for number in 0..=INTERVALS {
+            sleep((duration * number / INTERVALS).saturating_sub(first.time.elapsed()));
+            let sample = self.sample()?;
+            let bytes = self.metric(&STORE, STORE_BYTES).unwrap_or_default();
+            let store: Vec<_> = bytes.iter().map(|bytes| bytes / MIB).collect();
+            println!(
+                "MiB after {} s of churn: servers {:.0?}, simulators {:.0?}, store {store:.0?}",
+                first.time.elapsed().as_secs(),
+                resident(&sample.servers),
+                resident(&sample.simulators),
+            );
+            if let Some((_, moment)) = MOMENTS.iter().find(|(at, _)| *at == number) {
+                sample.record_memory(moment, report)?;
+                report.record(&format!("store_{moment}_mib"), largest(store))?;
+            }
+        }
+        let last = self.sample()?;
+        last.record_cores(&first, "churn", report)?;
+        last.record_peaks(report)?;
+        if let Some((before, after)) = compactions.zip(self.metric(&STORE, COMPACTIONS)) {
+            let counts = after.iter().zip(before).map(|(after, before)| after - before);
+            report.record("compactions", largest(counts))?;
+        }
+        Ok(())
+    }
+
+    fn sample(&self) -> anyhow::Result<Sample> {
+        let servers = self.servers.iter().map(|server| server.process.usage());
+        let simulators = self.simulators.iter().copied().map(Process::usage);
+        Ok(Sample {
+            time: Instant::now(),
+            servers: servers
+                .collect::<Result<_, _>>()
+                .context("failed to measure a server")?,
+            simulators: simulators
+                .collect::<Result<_, _>>()
+                .context("failed to measure a simulator")?,
+        })
+    }
+
+    /// Returns a metric of each server. A failure costs a figure, but not a run of hours.
+    fn metric(&self, endpoint: &Endpoint, name: &str) -> Option<Vec<f64>> {
+        let read = |server: &Server| Metrics::scrape(&server.address, endpoint, &server.pki)?.sum(name);
+        let values: anyhow::Result<_> = self.servers.iter().map(read).collect();
+        values.inspect_err(|error| eprintln!("{error:#}")).ok()
+    }
+}
+
+impl Sample {
+    fn record_cores(&self, earlier: &Self, phase: &str, report: &mut Report) -> anyhow::Result<()> {
+        let elapsed = self.time.duration_since(earlier.time);
+        let servers = cores(&earlier.servers, &self.servers, elapsed);
+        let simulators = cores(&earlier.simulators, &self.simulators, elapsed);
+        println!("cores of each server, {phase}: {servers:.2?}");
+        report.record(&format!("servers_{phase}_cores"), servers.iter().sum::<f64>())?;
+        record(&format!("{phase}_cores"), servers, &simulators, report)
+    }
+
+    fn record_memory(&self, moment: &str, report: &mut Report) -> anyhow::Result<()> {
+        let (servers, simulators) = (resident(&self.servers), resident(&self.simulators));
+        record(&format!("{moment}_mib"), servers, &simulators, report)
+    }
+
+    /// Records the peaks since the processes started.
+    fn record_peaks(&self, report: &mut Report) -> anyhow::Result<()> {
+        let peaks = |all: &[Usage]| all.iter().map(|usage| usage.peak_mib).collect::<Vec<_>>();
+        record("peak_mib", peaks(&self.servers), &peaks(&self.simulators), report)
+    }
+}
+
+fn record(figure: &str, servers: Vec<f64>, simulators: &[f64], report: &mut Report) -> anyhow::Result<()> {
+    report.record(&format!("server_{figure}"), largest(servers))?;
+    report.record(&format!("simulators_{figure}"), simulators.iter().sum::<f64>())
+}
+
+fn cores(before: &[Usage], after: &[Usage], elapsed: Duration) -> Vec<f64> {
+    let used = before
+        .iter()
+        .zip(after)
+        .map(|(before, after)| after.cpu_seconds - before.cpu_seconds);
+    used.map(|seconds| seconds / elapsed.as_secs_f64()).collect()
+}
+
+fn resident(all: &[Usage]) -> Vec<f64> {
+    all.iter().map(|usage| usage.resident_mib).collect()
+}
+
+/// Returns NaN if there are no values.
+fn largest(values: impl IntoIterator<Item = f64>) -> f64 {
+    values.into_iter().fold(f64::NAN, f64::max)
+}

@@ -1,0 +1,69 @@
+//! Percentiles of the whole churn, and of its worst minute.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+#[derive(Debug, PartialEq, Eq)]
+pub struct Timing {
+    /// Since the start of the churn.
+    pub began: Duration,
+    pub took: Duration,
+}
+
+/// Returns the figures of a churn of `duration` by their names, or `None` without timings.
+pub fn summary(timings: &[Timing], duration: Duration) -> Option<[(&'static str, Duration); 4]> {
+    // What follows the last whole minute belongs to it. The p99 of a few values would only be their maximum.
+    let last = (duration.as_secs() / 60).saturating_sub(1);
+    let mut minutes = BTreeMap::<u64, Vec<Duration>>::new();
+    for timing in timings {
+        let minute = (timing.began.as_secs() / 60).min(last);
+        minutes.entry(minute).or_default().push(timing.took);
+    }
+    let worst = minutes
+        .values_mut()
+        .filter_map(|times| percentile(times, 99))
+        .max()?;
+    let mut all: Vec<_> = minutes.into_values().flatten().collect();
+    Some([
+        ("p50", percentile(&mut all, 50)?),
+        ("p99", percentile(&mut all, 99)?),
+        ("longest", percentile(&mut all, 100)?),
+        ("worst_minute_p99", worst),
+    ])
+}
+
+fn percentile(times: &mut [Duration], percent: usize) -> Option<Duration> {
+    times.sort_unstable();
+    let rank = (times.len() * percent).div_ceil(100);
+    times.get(rank.checked_sub(1)?).copied()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Duration, Timing, summary};
+
+    /// Summarises a churn of two minutes, from the second at which each operation began and its milliseconds.
+    fn figures(timings: impl IntoIterator<Item = (u64, u64)>) -> Option<[u128; 4]> {
+        let timing = |(began, took)| Timing {
+            began: Duration::from_secs(began),
+            took: Duration::from_millis(took),
+        };
+        let timings: Vec<_> = timings.into_iter().map(timing).collect();
+        Some(summary(&timings, Duration::from_secs(120))?.map(|(_, time)| time.as_millis()))
+    }
+
+    #[test]
+    fn a_percentile_is_the_nearest_rank() {
+        assert_eq!(
+            figures((1..=200).rev().map(|took| (0, took))),
+            Some([100, 198, 200, 198])
+        );
+        assert_eq!(figures([]), None);
+    }
+
+    #[test]
+    fn a_bad_minute_shows_although_the_whole_hides_it() {
+        let timings = [vec![(0, 1); 100], vec![(60, 1); 98], vec![(61, 50), (121, 70)]];
+        assert_eq!(figures(timings.concat()), Some([1, 1, 70, 50]));
+    }
+}
