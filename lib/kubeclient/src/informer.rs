@@ -9,6 +9,7 @@ mod narrow;
 mod progress;
 mod reader;
 mod reflector;
+mod slots;
 mod source;
 mod store;
 mod table;

@@ -8,7 +8,7 @@
 
 use super::kind::{Object, typed};
 use super::store::Store;
-use super::table::{Entry, ObjectKey, Table};
+use super::table::{ObjectKey, Table};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -110,7 +110,9 @@ impl Pending {
             let mut dirty = self.dirty.lock();
             while let Some(key) = dirty.order.pop_front() {
                 let old = dirty.seen.remove(&key).flatten();
-                let new = objects.get(&key).map(Entry::object);
+                let new = objects
+                    .get(key.as_str())
+                    .map(|entry| table.compactor.read(&entry.slot));
                 // An object that was created and deleted between two calls isn't reported by default.
                 if old.is_some() || new.is_some() {
                     return Some((key, old, new));

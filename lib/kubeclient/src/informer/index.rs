@@ -1,10 +1,10 @@
 //! Secondary indexes of a [`Store`], so that a lookup costs as much as its result.
 
-use super::kind::Object;
+use super::kind::{Object, typed};
+use super::slots::Slot;
 use super::store::Store;
-use super::table::{Entry, ObjectKey};
 use parking_lot::RwLock;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Finds the objects of a [`Store`] by a value that is derived from each, such as its owner or its node. It changes
@@ -30,17 +30,19 @@ impl<K> Index<K> {
     where
         K: Send + Sync + 'static,
     {
-        self.store.table.read(|objects| {
+        let table = &self.store.table;
+        // The table's lock keeps the index and the slots at one revision.
+        let found = table.read(|_| {
             let keys = self.entries.keys.read();
-            let keys = keys.get(value).into_iter().flatten();
-            keys.filter_map(|key| objects.get(key).map(Entry::typed))
-                .collect()
-        })
+            let mut slots = keys.get(value).into_iter().flat_map(BTreeMap::values);
+            table.compactor.read_all(&mut slots)
+        });
+        found.into_iter().map(typed).collect()
     }
 
     /// How many objects have this value.
     pub fn count(&self, value: &str) -> usize {
-        self.entries.keys.read().get(value).map_or(0, BTreeSet::len)
+        self.entries.keys.read().get(value).map_or(0, BTreeMap::len)
     }
 
     /// All values that some object has, in order.
@@ -51,10 +53,12 @@ impl<K> Index<K> {
 
 pub(super) type Values = Box<dyn Fn(&Object) -> Vec<String> + Send + Sync>;
 
+type Slots = BTreeMap<Arc<str>, Arc<Slot>>;
+
 /// The contents of an index. They are only changed under the store's write lock.
 pub(super) struct Entries {
     values: Values,
-    keys: RwLock<BTreeMap<String, BTreeSet<ObjectKey>>>,
+    keys: RwLock<BTreeMap<String, Slots>>,
 }
 
 impl Entries {
@@ -65,7 +69,13 @@ impl Entries {
         }
     }
 
-    pub(super) fn update(&self, key: &str, old: Option<&Object>, new: Option<&Object>) {
+    pub(super) fn update(
+        &self,
+        key: &Arc<str>,
+        slot: &Arc<Slot>,
+        old: Option<&Object>,
+        new: Option<&Object>,
+    ) {
         let [before, after] = [old, new].map(|object| object.map(&self.values).unwrap_or_default());
         if before == after {
             return;
@@ -80,7 +90,9 @@ impl Entries {
             }
         }
         for value in after {
-            keys.entry(value).or_default().insert(key.to_owned());
+            keys.entry(value)
+                .or_default()
+                .insert(Arc::clone(key), Arc::clone(slot));
         }
     }
 }

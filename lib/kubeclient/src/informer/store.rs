@@ -2,10 +2,12 @@
 
 use super::changes::Changes;
 use super::index::Index;
-use super::kind::{typed_ref, unconverted};
-use super::table::{Entry, ObjectKey, Table, key_of};
+use super::kind::{Object, typed, typed_ref, unconverted};
+use super::slots::Expand;
+use super::table::{ObjectKey, Table, key_of};
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
+use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::sync::Arc;
 
 /// The key of an object in a [`Store`].
@@ -32,20 +34,34 @@ impl<K> Clone for Store<K> {
 
 impl<K: Send + Sync + 'static> Store<K> {
     pub fn get(&self, key: &str) -> Option<Arc<K>> {
-        self.table.read(|objects| objects.get(key).map(Entry::typed))
+        self.table.get(key).map(typed)
     }
 
     /// All objects, in the order of their keys.
     pub fn list(&self) -> Vec<Arc<K>> {
-        self.table
-            .read(|objects| objects.values().map(Entry::typed).collect())
+        let found = self.table.range(Unbounded, Unbounded);
+        found.into_iter().map(typed).collect()
     }
 
     pub fn list_namespace(&self, namespace: &str) -> Vec<Arc<K>> {
         // '0' follows '/' in ASCII, so this range holds exactly the keys that start with `namespace/`.
         let (from, to) = (format!("{namespace}/"), format!("{namespace}0"));
-        self.table
-            .read(|objects| objects.range(from..to).map(|(_, entry)| entry.typed()).collect())
+        let found = self.table.range(Included(from.as_str()), Excluded(to.as_str()));
+        found.into_iter().map(typed).collect()
+    }
+
+    /// Keeps only about `limit` recent objects whole. For each of the others, the store keeps what `compact` returns: a
+    /// function that restores an equal object when it is read. An object stays whole if `compact` returns `None`.
+    /// Neither function may use the store. Only the first call has an effect.
+    pub fn compact_beyond<E>(&self, limit: usize, compact: impl Fn(&K) -> Option<E> + Send + Sync + 'static)
+    where
+        E: Fn() -> K + Send + 'static,
+    {
+        let erased = move |object: &Object| -> Option<Expand> {
+            let expand = compact(typed_ref::<K>(object))?;
+            Some(Box::new(move || -> Object { Arc::new(expand()) }))
+        };
+        self.table.compact_beyond(limit, Box::new(erased));
     }
 
     /// The index with this name. The first call for a name creates it, and later calls ignore `values`.
@@ -67,6 +83,12 @@ impl<K> Store<K> {
             table,
             kind: PhantomData,
         }
+    }
+
+    /// All keys, in order.
+    pub fn keys(&self) -> Vec<ObjectKey> {
+        self.table
+            .read(|objects| objects.keys().map(|key| String::from(&**key)).collect())
     }
 
     pub fn len(&self) -> usize {

@@ -2,13 +2,15 @@
 
 use super::changes::Pending;
 use super::index::{Entries, Values};
-use super::kind::{Object, Received, typed};
+use super::kind::{Object, Received};
+use super::slots::{Compact, Compactor, Slot};
 use crate::adapter::is_unreadable;
 use kube::core::ObjectMeta;
 use parking_lot::{Mutex, RwLock};
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::num::NonZeroU64;
+use std::ops::Bound;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Weak};
 use tokio::sync::watch;
@@ -28,7 +30,9 @@ pub(super) fn key_of(meta: &ObjectMeta) -> ObjectKey {
 }
 
 pub(super) struct Table {
-    objects: RwLock<BTreeMap<ObjectKey, Entry>>,
+    /// The indexes share the keys and the slots.
+    objects: RwLock<BTreeMap<Arc<str>, Entry>>,
+    pub(super) compactor: Compactor,
     indexes: Mutex<BTreeMap<&'static str, Arc<Entries>>>,
     subscribers: Mutex<Vec<Weak<Pending>>>,
     synced: watch::Sender<bool>,
@@ -37,24 +41,23 @@ pub(super) struct Table {
 }
 
 pub(super) struct Entry {
-    object: Object,
+    pub(super) slot: Arc<Slot>,
     stamp: Stamp,
     /// The number of the last list that had begun when the object was received.
     list: u32,
 }
 
-impl Entry {
+/// A version of an object that is about to be stored.
+struct Update {
+    object: Object,
+    stamp: Stamp,
+    list: u32,
+}
+
+impl Update {
     fn new(received: Box<dyn Received + '_>, stamp: Stamp, list: u32) -> Self {
         let object = received.convert();
         Self { object, stamp, list }
-    }
-
-    pub(super) fn object(&self) -> Object {
-        Arc::clone(&self.object)
-    }
-
-    pub(super) fn typed<K: Send + Sync + 'static>(&self) -> Arc<K> {
-        typed(self.object())
     }
 }
 
@@ -94,6 +97,7 @@ impl Table {
     pub(super) fn new() -> Arc<Self> {
         Arc::new(Self {
             objects: RwLock::default(),
+            compactor: Compactor::default(),
             indexes: Mutex::default(),
             subscribers: Mutex::default(),
             synced: watch::Sender::new(false),
@@ -101,8 +105,27 @@ impl Table {
         })
     }
 
-    pub(super) fn read<T>(&self, look: impl FnOnce(&BTreeMap<ObjectKey, Entry>) -> T) -> T {
+    pub(super) fn read<T>(&self, look: impl FnOnce(&BTreeMap<Arc<str>, Entry>) -> T) -> T {
         look(&self.objects.read())
+    }
+
+    pub(super) fn get(&self, key: &str) -> Option<Object> {
+        let objects = self.objects.read();
+        objects.get(key).map(|entry| self.compactor.read(&entry.slot))
+    }
+
+    pub(super) fn range(&self, from: Bound<&str>, to: Bound<&str>) -> Vec<Object> {
+        let objects = self.objects.read();
+        let mut slots = objects.range::<str, _>((from, to)).map(|(_, entry)| &entry.slot);
+        self.compactor.read_all(&mut slots)
+    }
+
+    pub(super) fn compact_beyond(&self, limit: usize, compact: Compact) {
+        let objects = self.objects.read();
+        self.compactor.enable(limit, compact);
+        for entry in objects.values() {
+            self.compactor.written(&entry.slot);
+        }
     }
 
     pub(super) fn index(&self, name: &'static str, values: Values) -> Arc<Entries> {
@@ -111,7 +134,7 @@ impl Table {
         let entries = indexes.entry(name).or_insert_with(|| {
             let entries = Entries::new(values);
             for (key, entry) in objects.iter() {
-                entries.update(key, None, Some(&entry.object));
+                entries.update(key, &entry.slot, None, Some(&entry.slot.peek()));
             }
             Arc::new(entries)
         });
@@ -131,7 +154,7 @@ impl Table {
     pub(super) fn subscribe(&self) -> Arc<Pending> {
         // Writers notify while they hold the write lock, so no change falls between this snapshot and the registration.
         let objects = self.objects.read();
-        let pending = Arc::new(Pending::new(objects.keys().cloned()));
+        let pending = Arc::new(Pending::new(objects.keys().map(|key| String::from(&**key))));
         let mut subscribers = self.subscribers.lock();
         subscribers.retain(|subscriber| subscriber.strong_count() > 0);
         subscribers.push(Arc::downgrade(&pending));
@@ -142,10 +165,10 @@ impl Table {
     pub(super) fn put(&self, received: Box<dyn Received + '_>) {
         let key = key_of(received.meta());
         let stamp = Stamp::new(received.meta());
-        let old = self.read(|objects| objects.get(&key).map(|old| old.stamp));
+        let old = self.read(|objects| objects.get(key.as_str()).map(|old| old.stamp));
         if !old.is_some_and(|old| old.is_last_readable(stamp)) {
-            let entry = Entry::new(received, stamp, self.lists.load(Ordering::Relaxed));
-            self.change([(key, Some(entry))]);
+            let update = Update::new(received, stamp, self.lists.load(Ordering::Relaxed));
+            self.change([(key, Some(update))]);
         }
     }
 
@@ -155,10 +178,10 @@ impl Table {
 
     /// Removes the objects of all other namespaces.
     pub(super) fn retain_namespaces(&self, names: &BTreeSet<String>) {
-        let gone: Vec<(ObjectKey, Option<Entry>)> = self.read(|objects| {
+        let gone: Vec<(ObjectKey, Option<Update>)> = self.read(|objects| {
             let keys = objects.keys();
             let others = keys.filter(|key| !names.contains(key.split('/').next().unwrap_or_default()));
-            others.map(|key| (key.clone(), None)).collect()
+            others.map(|key| (String::from(&**key), None)).collect()
         });
         self.change(gone);
     }
@@ -171,25 +194,40 @@ impl Table {
         }
     }
 
-    /// Stores entries, and removes the keys that have none, in one step.
-    fn change(&self, changes: impl IntoIterator<Item = (ObjectKey, Option<Entry>)>) {
+    /// Stores updates, and removes the keys that have none, in one step.
+    fn change(&self, changes: impl IntoIterator<Item = (ObjectKey, Option<Update>)>) {
         let mut objects = self.objects.write();
-        for (key, entry) in changes {
-            let new = entry.as_ref().map(Entry::object);
-            let old = match entry {
-                Some(entry) => objects.insert(key.clone(), entry),
-                None => objects.remove(&key),
+        for (key, update) in changes {
+            let Some(Update { object, stamp, list }) = update else {
+                if let Some((key, Entry { slot, .. })) = objects.remove_entry(key.as_str()) {
+                    self.notify(&key, &slot, Some(&slot.peek()), None);
+                }
+                continue;
             };
-            if old.is_some() || new.is_some() {
-                self.notify(&key, old.as_ref().map(|old| &old.object), new.as_ref());
-            }
+            let place = objects.entry(Arc::from(key));
+            // If the table has this key already, that is the copy to share.
+            let key = Arc::clone(place.key());
+            let mut old = None;
+            let entry = place
+                .and_modify(|entry| {
+                    old = Some(entry.slot.replace(Arc::clone(&object)));
+                    entry.stamp = stamp;
+                    entry.list = list;
+                })
+                .or_insert_with(|| Entry {
+                    slot: Slot::new(Arc::clone(&object)),
+                    stamp,
+                    list,
+                });
+            self.notify(&key, &entry.slot, old.as_ref(), Some(&object));
+            self.compactor.written(&entry.slot);
         }
     }
 
     /// Passes a change to the indexes and the subscribers. The caller holds the write lock.
-    fn notify(&self, key: &str, old: Option<&Object>, new: Option<&Object>) {
+    fn notify(&self, key: &Arc<str>, slot: &Arc<Slot>, old: Option<&Object>, new: Option<&Object>) {
         for index in self.indexes.lock().values() {
-            index.update(key, old, new);
+            index.update(key, slot, old, new);
         }
         let subscribers = self.subscribers.lock();
         for subscriber in subscribers.iter().filter_map(Weak::upgrade) {
@@ -203,21 +241,21 @@ impl Table {
 pub(super) struct Listing<'a> {
     table: &'a Table,
     number: u32,
-    changes: Vec<(ObjectKey, Option<Entry>)>,
+    changes: Vec<(ObjectKey, Option<Update>)>,
 }
 
 impl Listing<'_> {
     pub(super) fn add(&mut self, received: Box<dyn Received + '_>) {
         let key = key_of(received.meta());
         let stamp = Stamp::new(received.meta());
-        if let Some(old) = self.table.objects.write().get_mut(&key) {
+        if let Some(old) = self.table.objects.write().get_mut(key.as_str()) {
             old.list = self.number;
             if old.stamp.is_same_version(stamp) || old.stamp.is_last_readable(stamp) {
                 return;
             }
         }
         self.changes
-            .push((key, Some(Entry::new(received, stamp, self.number))));
+            .push((key, Some(Update::new(received, stamp, self.number))));
         if self.changes.len() >= BATCH && !self.table.is_synced() {
             self.table.change(self.changes.drain(..));
         }
@@ -227,7 +265,8 @@ impl Listing<'_> {
     pub(super) fn finish(mut self) {
         self.table.read(|objects| {
             let gone = objects.iter().filter(|(_, entry)| entry.list != self.number);
-            self.changes.extend(gone.map(|(key, _)| (key.clone(), None)));
+            self.changes
+                .extend(gone.map(|(key, _)| (String::from(&**key), None)));
         });
         self.table.change(self.changes);
         self.table.synced.send_replace(true);

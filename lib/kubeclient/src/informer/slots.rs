@@ -1,0 +1,229 @@
+//! Holds the objects of a store: the recent ones whole, and the others in a compact form if the store has one.
+//!
+//! Invariants:
+//! - Readers get equal objects from both forms.
+//! - The compact form of a version is made at most once.
+//! - No slot is locked together with another one, or with the queue.
+
+use super::kind::Object;
+use parking_lot::Mutex;
+use std::collections::VecDeque;
+use std::sync::{Arc, OnceLock, Weak};
+
+/// More than one, so that writes undo what a large read has expanded.
+const COMPACTIONS_PER_WRITE: usize = 2;
+
+/// The compact form of an object, as a function that restores it.
+pub(super) type Expand = Box<dyn Fn() -> Object + Send>;
+pub(super) type Compact = Box<dyn Fn(&Object) -> Option<Expand> + Send + Sync>;
+
+/// The current version of the object with one key. The table and its indexes share it.
+pub(super) struct Slot(Mutex<Forms>);
+
+struct Forms {
+    whole: Option<Object>,
+    compact: Option<Expand>,
+    is_queued: bool,
+}
+
+impl Slot {
+    pub(super) fn new(object: Object) -> Arc<Self> {
+        Arc::new(Self(Mutex::new(Forms {
+            whole: Some(object),
+            compact: None,
+            is_queued: false,
+        })))
+    }
+
+    /// Returns the object, and leaves the slot in its form.
+    pub(super) fn peek(&self) -> Object {
+        self.0.lock().object()
+    }
+
+    /// Stores a new version, and returns the previous one.
+    pub(super) fn replace(&self, object: Object) -> Object {
+        let mut forms = self.0.lock();
+        let old = forms.object();
+        forms.whole = Some(object);
+        forms.compact = None;
+        old
+    }
+
+    fn compact(&self, compact: &Compact) {
+        let mut forms = self.0.lock();
+        forms.is_queued = false;
+        if forms.compact.is_none() {
+            forms.compact = compact(&forms.object());
+        }
+        if forms.compact.is_some() {
+            forms.whole = None;
+        }
+    }
+}
+
+impl Forms {
+    fn object(&self) -> Object {
+        match (&self.whole, &self.compact) {
+            (Some(object), _) => Arc::clone(object),
+            (None, Some(expand)) => expand(),
+            (None, None) => unreachable!("an object is only dropped once it has a compact form"),
+        }
+    }
+}
+
+/// Decides which objects of a store are whole. Until it is enabled, all are.
+#[derive(Default)]
+pub(super) struct Compactor(OnceLock<Recent>);
+
+struct Recent {
+    limit: usize,
+    compact: Compact,
+    /// The slots in the order in which they became whole.
+    queue: Mutex<VecDeque<Weak<Slot>>>,
+}
+
+impl Compactor {
+    pub(super) fn enable(&self, limit: usize, compact: Compact) {
+        self.0.get_or_init(|| Recent {
+            limit,
+            compact,
+            queue: Mutex::default(),
+        });
+    }
+
+    pub(super) fn written(&self, slot: &Arc<Slot>) {
+        self.enqueue(slot);
+        self.compact_oldest(COMPACTIONS_PER_WRITE);
+    }
+
+    pub(super) fn read(&self, slot: &Arc<Slot>) -> Object {
+        let mut expanded = 0;
+        let object = self.whole(slot, &mut expanded);
+        self.compact_oldest(expanded);
+        object
+    }
+
+    /// A large read compacts nothing. Otherwise it would displace its own objects, and expand them again each time.
+    pub(super) fn read_all(&self, slots: &mut dyn Iterator<Item = &Arc<Slot>>) -> Vec<Object> {
+        let mut expanded = 0;
+        let objects: Vec<Object> = slots.map(|slot| self.whole(slot, &mut expanded)).collect();
+        if self
+            .0
+            .get()
+            .is_some_and(|recent| objects.len() <= recent.limit / 4)
+        {
+            self.compact_oldest(expanded);
+        }
+        objects
+    }
+
+    fn whole(&self, slot: &Arc<Slot>, expanded: &mut usize) -> Object {
+        let mut forms = slot.0.lock();
+        let object = forms.object();
+        if forms.whole.is_none() {
+            forms.whole = Some(Arc::clone(&object));
+            drop(forms);
+            self.enqueue(slot);
+            *expanded += 1;
+        }
+        object
+    }
+
+    fn enqueue(&self, slot: &Arc<Slot>) {
+        let Some(recent) = self.0.get() else { return };
+        let was_queued = std::mem::replace(&mut slot.0.lock().is_queued, true);
+        if !was_queued {
+            recent.queue.lock().push_back(Arc::downgrade(slot));
+        }
+    }
+
+    fn compact_oldest(&self, at_most: usize) {
+        let Some(recent) = self.0.get() else { return };
+        for _ in 0..at_most {
+            let mut queue = recent.queue.lock();
+            if queue.len() <= recent.limit {
+                return;
+            }
+            let oldest = queue.pop_front();
+            drop(queue);
+            if let Some(slot) = oldest.as_ref().and_then(Weak::upgrade) {
+                slot.compact(&recent.compact);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::Writer;
+    use k8s_openapi::api::core::v1::ConfigMap;
+    use std::sync::{Arc, Weak};
+
+    const LIMIT: usize = 8;
+
+    fn map(number: usize, uid: &str) -> ConfigMap {
+        let mut map = ConfigMap::default();
+        map.metadata.name = Some(format!("{number:02}"));
+        map.metadata.uid = Some(uid.to_owned());
+        map
+    }
+
+    fn filled(uid: &str) -> Writer<ConfigMap> {
+        let writer = Writer::<ConfigMap>::default();
+        writer.replace((0..50).map(|number| map(number, uid)).collect());
+        writer.store().compact_beyond(LIMIT, |map: &ConfigMap| {
+            let copy = map.clone();
+            (map.metadata.uid.as_deref() != Some("whole")).then_some(move || copy.clone())
+        });
+        writer
+    }
+
+    fn alive(objects: &[Weak<ConfigMap>]) -> usize {
+        objects.iter().filter_map(Weak::upgrade).count()
+    }
+
+    #[test]
+    fn only_recent_objects_and_those_without_a_compact_form_stay_whole() {
+        for (uid, expected) in [("a", LIMIT), ("whole", 50)] {
+            let writer = filled(uid);
+            let keys = writer.store().keys();
+            let read = keys
+                .iter()
+                .map(|key| Arc::downgrade(&writer.store().get(key).unwrap()));
+            assert_eq!(alive(&read.collect::<Vec<_>>()), expected);
+        }
+    }
+
+    #[test]
+    fn the_objects_of_a_large_read_stay_whole_until_writes_displace_them() {
+        let writer = filled("a");
+        let read: Vec<_> = writer.store().list().iter().map(Arc::downgrade).collect();
+        assert_eq!(alive(&read), 50);
+        for number in 50..100 {
+            writer.apply(map(number, "a"));
+        }
+        assert_eq!(alive(&read), 0);
+    }
+
+    #[test]
+    fn indexes_and_subscribers_follow_the_changes_of_compact_objects() {
+        let writer = filled("a");
+        let index = writer
+            .store()
+            .index("uid", |map| Vec::from_iter(map.metadata.uid.clone()));
+        let mut changes = writer.store().subscribe();
+        assert_eq!(std::iter::from_fn(|| changes.try_recv()).count(), 50);
+        writer.apply(map(0, "b"));
+        writer.delete(&map(1, "a"));
+        for number in 50..100 {
+            writer.apply(map(number, "c"));
+        }
+        for (number, new) in [(0, Some(map(0, "b"))), (1, None)] {
+            let change = changes.try_recv().unwrap();
+            assert_eq!(change.old.as_deref(), Some(&map(number, "a")));
+            assert_eq!(change.new.as_deref(), new.as_ref());
+        }
+        assert_eq!(index.get("b"), [Arc::new(map(0, "b"))]);
+        assert_eq!(index.get("a").len(), 48);
+    }
+}
