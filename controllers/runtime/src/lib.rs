@@ -1,6 +1,7 @@
 //! What all controllers build on: plans, caches, and the runner that executes the plans.
 
 pub mod action;
+pub mod compacting;
 pub mod count;
 #[cfg(not(test))]
 pub mod instances;

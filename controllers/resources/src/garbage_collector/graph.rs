@@ -1,6 +1,6 @@
 //! The graph of owners and dependents, by uid.
 //!
-//! For each object, it holds the uid once, and pointers to the resource and to the cached object.
+//! For each object, it holds the uid once, and pointers to the resource and to the metadata.
 
 use super::plan::{Item, OwnerState, SharedMeta};
 use controllers_runtime::object::{Key, MetaView, ResourceType};

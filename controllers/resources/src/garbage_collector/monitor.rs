@@ -4,10 +4,10 @@
 
 use super::counts::{Counts, name_of};
 use super::graph::Graph;
+use super::plan::relevant;
 use crate::discovery::{Discovered, Resources, discover};
 use controllers_runtime::object::{Key, MetaView, Object, ResourceType};
 use futures::future::BoxFuture;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::core::{ApiResource, DynamicObject, PartialObjectMeta};
 use kube::{Api, Client};
 use kubeclient::{Change, Informer, Queue, Store};
@@ -266,7 +266,7 @@ impl Monitor {
         let api = Api::<PartialObjectMeta<DynamicObject>>::all_with(self.client.clone(), &api_resource);
         Informer::all_with(api, &self.env, |object: &mut PartialObjectMeta<DynamicObject>| {
             object.types = None;
-            object.metadata = relevant(std::mem::take(&mut object.metadata));
+            object.metadata = relevant(&object.metadata);
         })
     }
 }
@@ -278,18 +278,4 @@ fn is_collected(found: &Discovered) -> bool {
     let ResourceType { group, plural, .. } = &found.resource;
     let is_event = plural == "events" && matches!(group.as_str(), "" | "events.k8s.io");
     deletable && !is_event
-}
-
-/// Keeps only the metadata that the graph needs, to avoid storing every label and annotation in the cluster.
-fn relevant(meta: ObjectMeta) -> ObjectMeta {
-    ObjectMeta {
-        name: meta.name,
-        namespace: meta.namespace,
-        uid: meta.uid,
-        resource_version: meta.resource_version,
-        deletion_timestamp: meta.deletion_timestamp,
-        finalizers: meta.finalizers,
-        owner_references: meta.owner_references,
-        ..ObjectMeta::default()
-    }
 }

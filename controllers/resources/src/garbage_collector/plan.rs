@@ -8,6 +8,7 @@
 
 use super::graph::{FOREGROUND, ORPHAN};
 use controllers_runtime::action::{Action, Deletion, Plan, Propagation, Target};
+use controllers_runtime::compacting::is_replica;
 use controllers_runtime::object::{Key, MetaView, ResourceType};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use serde_json::{Value, json};
@@ -21,7 +22,8 @@ pub struct Item {
     pub meta: SharedMeta,
 }
 
-/// The metadata of an object of any kind. It points to the object in its informer's cache, so it copies nothing.
+/// The metadata of an object of any kind. It points to the object in its informer's cache, unless the cache may
+/// [compact](controllers_runtime::compacting) that object. A pointer would keep it whole.
 #[derive(Clone)]
 pub struct SharedMeta(Arc<dyn HasMeta>);
 
@@ -35,8 +37,33 @@ impl<K: kube::Resource + Send + Sync> HasMeta for K {
     }
 }
 
+struct Copied(ObjectMeta);
+
+impl HasMeta for Copied {
+    fn object_meta(&self) -> &ObjectMeta {
+        &self.0
+    }
+}
+
+/// Keeps only the metadata that the graph needs, to avoid storing every label and annotation in the cluster.
+pub fn relevant(meta: &ObjectMeta) -> ObjectMeta {
+    ObjectMeta {
+        name: meta.name.clone(),
+        namespace: meta.namespace.clone(),
+        uid: meta.uid.clone(),
+        resource_version: meta.resource_version.clone(),
+        deletion_timestamp: meta.deletion_timestamp.clone(),
+        finalizers: meta.finalizers.clone(),
+        owner_references: meta.owner_references.clone(),
+        ..ObjectMeta::default()
+    }
+}
+
 impl<K: kube::Resource + Send + Sync + 'static> From<Arc<K>> for SharedMeta {
     fn from(object: Arc<K>) -> Self {
+        if is_replica(K::meta(&object)) {
+            return Self(Arc::new(Copied(relevant(K::meta(&object)))));
+        }
         Self(object)
     }
 }

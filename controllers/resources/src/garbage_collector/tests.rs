@@ -113,3 +113,12 @@ fn the_graph_shares_the_cached_object_and_lets_go_of_its_earlier_versions() {
     graph.remove("p");
     assert_eq!(Arc::strong_count(&second), 1);
 }
+
+#[test]
+fn the_graph_does_not_keep_a_replica_whole() {
+    let owner = controllers_runtime::testing::owned_by("apps/v1", "ReplicaSet", "web");
+    let replica = object::<Pod>(json!({"metadata": {"name": "p", "uid": "p", "ownerReferences": [owner]}}));
+    let shared = SharedMeta::from(Arc::clone(&replica));
+    assert_eq!(Arc::strong_count(&replica), 1);
+    assert_eq!(*shared, replica.metadata);
+}

@@ -239,9 +239,8 @@ impl<K: Object> AnyCache for Cache<K> {
     fn replay(&self) -> BoxFuture<'static, ()> {
         let cache = self.clone();
         Box::pin(async move {
-            for (handled, object) in cache.list().into_iter().enumerate() {
+            for (handled, key) in cache.0.store.keys().into_iter().enumerate() {
                 // The object may have changed while other tasks had the thread.
-                let key = Key::of(object.meta()).to_string();
                 if let new @ Some(_) = cache.0.store.get(&key) {
                     cache.call_handlers(&Change { key, old: None, new }, true);
                 }

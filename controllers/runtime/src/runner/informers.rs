@@ -4,9 +4,10 @@ use super::cache::{AnyCache, Cache, Expectation};
 use crate::object::{Key, Object, ResourceType};
 use crate::trimming::trim;
 use futures::future::join_all;
+use k8s_openapi::api::core::v1::Pod;
 use kube::Api;
 use kube::runtime::watcher;
-use kubeclient::{Degraded, Informer};
+use kubeclient::{Degraded, Informer, Store};
 use parking_lot::Mutex;
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -60,6 +61,10 @@ impl Informers {
                 } else {
                     Informer::new(api, watcher::Config::default().fields(fields), &self.env)
                 };
+                let store: &dyn Any = informer.store();
+                if let Some(pods) = store.downcast_ref::<Store<Pod>>() {
+                    crate::compacting::enable(pods);
+                }
                 let cache = Cache::new(informer.store().clone(), Some(informer));
                 Entry {
                     typed: Arc::new(cache.clone()),
