@@ -61,9 +61,9 @@ impl RequestState {
         }
     }
 
-    fn record_denial(&mut self, error: &ApiError) {
+    fn record_decision(&mut self, denial: Option<&ApiError>) {
         if let Some(record) = &mut self.record {
-            record.decided(Some(&error.message));
+            record.decided(denial.map(|error| error.message.as_str()));
         }
     }
 }
@@ -237,15 +237,11 @@ impl HandlerChain {
             && let Some(token) = crate::authn::bearer_token(&parts)
             && let Some(session) = crate::console::Session::of_token(state, &token)
         {
-            if let Some(record) = &mut request_state.record {
-                record.decided(None);
-            }
+            request_state.record_decision(None);
             return within(state.config.limits.request_timeout, Box::pin(session.end(state))).await;
         }
         if info.path == crate::console::TOKEN_PATH && parts.method == Method::POST {
-            if let Some(record) = &mut request_state.record {
-                record.decided(None);
-            }
+            request_state.record_decision(None);
             return crate::console::sign_in(state, &peer, &user);
         }
         if let Some(connection) = &peer.connection
@@ -263,9 +259,7 @@ impl HandlerChain {
             && parts.method == Method::GET
             && let Some(node) = node_of(&user)
         {
-            if let Some(record) = &mut request_state.record {
-                record.decided(None);
-            }
+            request_state.record_decision(None);
             let calling = Box::pin(call_back(state, node, peer.remote.ip()));
             return within(state.config.limits.request_timeout, calling).await;
         }
@@ -289,22 +283,16 @@ impl HandlerChain {
         request_state.transfer = Some(transfer);
         within(timeout, Box::pin(require_store(state, &info, query))).await?;
         if diagnosis::is_asked(&info, &user) {
-            if let Some(record) = &mut request_state.record {
-                record.decided(None);
-            }
+            request_state.record_decision(None);
             return within(timeout, Box::pin(self.diagnosis.respond(state, &user, query))).await;
         }
         if history::is_asked(&info, &user) {
-            if let Some(record) = &mut request_state.record {
-                record.decided(None);
-            }
+            request_state.record_decision(None);
             let listing = history::list_changes(state, self.history.as_ref(), &user, query);
             return within(timeout, Box::pin(listing)).await;
         }
         let authorized = authorize(state, &user, &info, selectors(&info, query)).await;
-        if let Some(record) = &mut request_state.record {
-            record.decided(authorized.as_ref().err().map(|error| error.message.as_str()));
-        }
+        request_state.record_decision(authorized.as_ref().err());
         authorized.inspect_err(|error| diagnosis::note_denial(state, &user, &info, error))?;
         if let Some(response) = self.health_or_metrics(&info, query).await {
             return Ok(response);
@@ -378,7 +366,7 @@ impl HandlerChain {
                 if error.code == 401 {
                     request_state.record =
                         self.record(request_state, parts, peer, info, &UserInfo::default());
-                    request_state.record_denial(error);
+                    request_state.record_decision(Some(error));
                 }
             })?;
         request_state.record = self.record(request_state, parts, peer, info, &user);
@@ -388,7 +376,7 @@ impl HandlerChain {
         }
         let query = selectors(info, parts.uri.query().unwrap_or_default());
         let other = impersonated(&self.state, &user, &parts.headers, info, query).await;
-        let Some(other) = other.inspect_err(|error| request_state.record_denial(error))? else {
+        let Some(other) = other.inspect_err(|error| request_state.record_decision(Some(error)))? else {
             return Ok(user);
         };
         if let Some(record) = &mut request_state.record {
