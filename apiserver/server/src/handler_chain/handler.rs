@@ -140,8 +140,7 @@ impl HandlerChain {
             ..RequestState::default()
         };
         let span = Span::for_request(&request_headers, method.as_str());
-        // The future is boxed, because it is large and would otherwise be copied on the stack several times.
-        let processed = Box::pin(self.process(peer, parts, body, &mut request_state));
+        let processed = boxed(|| self.process(peer, parts, body, &mut request_state));
         let guarded = panics::contained("request", processed);
         let (outcome, delays) = delays::track(span.run(guarded)).await;
         let mut response = match outcome.map(|response| request_state.admit(response?)) {
@@ -281,7 +280,7 @@ impl HandlerChain {
             .inspect_err(|_| delays::terminated())?;
         parts.extensions.insert(Arc::clone(&transfer));
         request_state.transfer = Some(transfer);
-        within(timeout, Box::pin(require_store(state, &info, query))).await?;
+        within(timeout, boxed(|| require_store(state, &info, query))).await?;
         if diagnosis::is_asked(&info, &user) {
             request_state.record_decision(None);
             return within(timeout, Box::pin(self.diagnosis.respond(state, &user, query))).await;
@@ -300,10 +299,10 @@ impl HandlerChain {
         if state.aggregation.remote_of(&info.path).is_some() {
             return crate::aggregation::proxy(state, parts, body, &user).await;
         }
-        if let Some(term) = Box::pin(term_of(state, &user, &parts)).await? {
+        if let Some(term) = boxed(|| term_of(state, &user, &parts)).await? {
             parts.extensions.insert(term);
         }
-        let routed = within(timeout, find_route(state, &parts.method, &info)).await?;
+        let routed = within(timeout, boxed(|| find_route(state, &parts.method, &info))).await?;
         let target = match routed {
             Some((_, Route::Connect(connect))) => {
                 return crate::streaming::proxy(state, info, parts, body, user, connect).await;
@@ -337,7 +336,8 @@ impl HandlerChain {
         let faults = self.faults.as_ref();
         match target {
             Some((resource, verb)) => {
-                let handle = |call| -> BoxFuture<'_, _> { Box::pin(dispatch(self, resource, verb, call)) };
+                let handle =
+                    |call| -> BoxFuture<'_, _> { boxed(move || dispatch(self, resource, verb, call)) };
                 let handling = match faults.and_then(|faults| faults.intercept(&call)) {
                     Some(intercepted) => Box::pin(intercepted.serve(call, handle)),
                     None => handle(call),
@@ -504,6 +504,11 @@ fn request_timeout(query: &str, most: Duration) -> Result<Duration, ApiError> {
     let given = duration::parse_setting(&given).map_err(bad)?;
     let given = Duration::try_from(given).unwrap_or(most);
     Ok(if given.is_zero() { most } else { given.min(most) })
+}
+
+/// Allocates first, so that the compiler can build a large future in its place. `Box::pin` copies it from the stack.
+fn boxed<F>(make: impl FnOnce() -> F) -> std::pin::Pin<Box<F>> {
+    Box::into_pin(Box::write(Box::new_uninit(), make()))
 }
 
 async fn within<T>(
