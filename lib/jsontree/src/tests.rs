@@ -2,7 +2,7 @@
 
 use crate::value::document;
 use crate::value::scan::{self, MAX_DEPTH};
-use crate::{RESERVED_KEY, Value, json, parse, parse_lazily};
+use crate::{Outline, RESERVED_KEY, Value, json, parse, parse_lazily};
 use proptest::prelude::*;
 use serde_json::Value as Plain;
 
@@ -58,8 +58,36 @@ fn pointer(mut value: &Plain, steps: &[usize]) -> String {
     pointer
 }
 
+/// Compares the trees, and the size and the position of every part.
+fn assert_alike(a: &Value, b: &Value) {
+    assert_eq!((a, a.size()), (b, b.size()));
+    match (a, b) {
+        (Value::Object(a), Value::Object(b)) => {
+            assert_eq!(a.span(), b.span());
+            a.values().zip(b.values()).for_each(|(a, b)| assert_alike(a, b));
+        }
+        (Value::Array(a), Value::Array(b)) => a.iter().zip(b).for_each(|(a, b)| assert_alike(a, b)),
+        _ => {}
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 200, failure_persistence: None, ..ProptestConfig::default() })]
+
+    #[test]
+    fn an_outline_gives_the_tree_that_a_scan_gives(
+        (before, within, after) in (plain(), plain(), plain()),
+        padding in prop::sample::select(vec![0_usize, 300, 70_000]),
+        depth in 0..30_usize,
+    ) {
+        let deep = (0..depth).fold(json!("x".repeat(padding)), |inner, _| json!({"a": inner}));
+        let mut text = json!({"a": before, "b": {"c": within, "d": deep}, "e": after}).to_string();
+        let root = parse_lazily(text.as_bytes()).unwrap();
+        let (at, member) = (root["b"].as_object().unwrap().span().unwrap().start + 1, r#""z":"1","#);
+        let outline = Outline::with_member(&root, at..at + member.len()).unwrap();
+        text.insert_str(at, member);
+        assert_alike(&outline.parse(&text), &parse_lazily(text.as_bytes()).unwrap());
+    }
 
     #[test]
     fn edits_give_what_they_give_in_a_plain_tree_and_leave_other_copies_alone(

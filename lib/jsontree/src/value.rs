@@ -7,6 +7,7 @@ pub mod map;
 pub(crate) mod scan;
 mod write;
 
+pub use document::Outline;
 pub use index::Index;
 pub use map::Map;
 pub use write::Size;

@@ -187,7 +187,7 @@ impl Entry {
 
     /// Returns the object, whose parts are parsed when they are read.
     pub(crate) fn value(&self) -> Value {
-        jsontree::parse_lazily(&self.json()).unwrap_or(Value::Null)
+        str::from_utf8(&self.json()).map_or(Value::Null, |text| self.json.outline.parse(text))
     }
 
     /// The length of [`Self::json`].

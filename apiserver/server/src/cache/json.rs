@@ -3,7 +3,7 @@
 use super::pool::Pool;
 use apiserver_core::admission::TOKEN_VOLUME_PREFIX;
 use bytes::Bytes;
-use jsontree::{Map, Value};
+use jsontree::{Map, Outline, Value};
 use kubeview::{Object, View};
 use std::ops::Range;
 
@@ -41,6 +41,7 @@ pub(super) struct Json {
     managed_fields: Range<usize>,
     /// Empty if there is none.
     spec: Range<usize>,
+    pub outline: Outline,
 }
 
 impl Json {
@@ -89,6 +90,7 @@ impl Json {
                     moved(member.start) - 1..moved(member.end)
                 }),
             spec: moved(spec.start)..moved(spec.end),
+            outline: Outline::with_member(object, inside..inside + added)?,
         })
     }
 

@@ -7,9 +7,13 @@ use std::ops::Range;
 use triomphe::Arc;
 
 const CHECKED: &str = "the text has been checked";
+/// An outline has no shorter object.
+const MIN_OUTLINED_BYTES: usize = 256;
+const MAX_OUTLINED_OBJECTS: usize = 24;
 
 struct Document {
-    text: Box<str>,
+    text: Arc<str>,
+    /// If an object is missing, so are those in it. It is scanned when the object around it is parsed.
     spans: Vec<Span>,
 }
 
@@ -22,16 +26,67 @@ pub(crate) struct Source {
 
 /// Returns the root of `text`, or `None` unless that is compact JSON.
 pub(crate) fn root(text: &str) -> Option<Value> {
-    let document = Arc::new(Document {
-        spans: scan::spans(text)?,
-        text: text.into(),
-    });
+    let (spans, end) = scan::spans(text, 0, text.len())?;
+    (end == text.len()).then(|| checked_root(text, spans))
+}
+
+fn checked_root(text: &str, spans: Vec<Span>) -> Value {
+    let text = Arc::<str>::from(text);
+    let document = Arc::new(Document { text, spans });
     let mut reader = Reader {
         document: &document,
         at: 0,
         next_span: 0,
     };
-    Some(reader.value())
+    reader.value()
+}
+
+/// The positions and sizes of the largest objects in a checked text, in at most 240 bytes. With it, the text is read
+/// again without a pass over the whole. It is empty for a text of 64 KiB or more.
+#[derive(Debug)]
+pub struct Outline(Box<[[u16; 5]]>);
+
+impl Outline {
+    /// Outlines the text of `root`, as it is once a scalar member and its comma have been inserted at `member`. Returns
+    /// `None` unless `root` is an unedited object that [`parse_lazily`](crate::parse_lazily) has returned.
+    pub fn with_member(root: &Value, member: Range<usize>) -> Option<Self> {
+        let source = root.as_object()?.source()?;
+        if source.span().start > 0 {
+            return None;
+        }
+        let least = MIN_OUTLINED_BYTES.max(source.span().len() / 16);
+        let is_large = |span: &&Span| (span.end - span.start) as usize >= least;
+        let moved = |at: usize| if at < member.start { at } else { at + member.len() };
+        let short = |number: usize| u16::try_from(number).ok();
+        let large = source.document.spans.iter().filter(is_large);
+        let packed = large.take(MAX_OUTLINED_OBJECTS).map(|span| {
+            let (start, end) = (span.start as usize, span.end as usize);
+            let has_member = start < member.start && member.start < end;
+            Some([
+                short(moved(start))?,
+                short(moved(end))?,
+                short(span.objects as usize)?,
+                short(span.values as usize + usize::from(has_member))?,
+                short(span.depth as usize)?,
+            ])
+        });
+        let packed: Vec<[u16; 5]> = packed.collect::<Option<_>>().unwrap_or_default();
+        // Shrinking the vector might keep its larger allocation.
+        Some(Self(packed.as_slice().into()))
+    }
+
+    /// Returns what [`parse_lazily`](crate::parse_lazily) does. `text` must be the outlined one, or reading it may panic.
+    pub fn parse(&self, text: &str) -> Value {
+        let spans = self.0.iter().map(|&[start, end, objects, values, depth]| Span {
+            start: start.into(),
+            end: end.into(),
+            next: self.0.partition_point(|other| other[0] < end) as u32,
+            objects: objects.into(),
+            values: values.into(),
+            depth: depth.into(),
+        });
+        checked_root(text, spans.collect())
+    }
 }
 
 impl Source {
@@ -92,7 +147,7 @@ impl Source {
 struct Reader<'a> {
     document: &'a Arc<Document>,
     at: usize,
-    /// The span of the next object that has members.
+    /// The first span from `at` on.
     next_span: usize,
 }
 
@@ -105,12 +160,7 @@ impl Reader<'_> {
                 self.at += 2;
                 Value::Object(Map::new())
             }
-            [b'{', ..] => {
-                let (document, index) = (Arc::clone(self.document), self.next_span);
-                let span = &document.spans[index];
-                (self.at, self.next_span) = (span.end as usize, span.next as usize);
-                Value::Object(Map::lazy(Source { document, index }))
-            }
+            [b'{', ..] => Value::Object(Map::lazy(self.object())),
             [b'[', b']', ..] => {
                 self.at += 2;
                 Value::Array(Vec::new())
@@ -130,6 +180,23 @@ impl Reader<'_> {
                 value
             }
         }
+    }
+
+    /// Passes over an object that has members.
+    fn object(&mut self) -> Source {
+        let (document, index) = (self.document, self.next_span);
+        if let Some(span) = document.spans.get(index)
+            && span.start as usize == self.at
+        {
+            (self.at, self.next_span) = (span.end as usize, span.next as usize);
+            let document = Arc::clone(document);
+            return Source { document, index };
+        }
+        let text = Arc::clone(&document.text);
+        let (spans, end) = scan::spans(&text, self.at, MIN_OUTLINED_BYTES).expect(CHECKED);
+        self.at = end;
+        let document = Arc::new(Document { text, spans });
+        Source { document, index: 0 }
     }
 
     fn string(&mut self) -> String {

@@ -20,18 +20,19 @@ pub(crate) struct Span {
     pub depth: u32,
 }
 
-/// Returns the spans in the order in which their objects begin, or `None` unless `text` is compact JSON.
-pub(crate) fn spans(text: &str) -> Option<Vec<Span>> {
+/// Checks the value at `at`, which has about `length` bytes. Returns its spans in the order in which their objects
+/// begin, and its end, or `None` unless it is compact JSON.
+pub(crate) fn spans(text: &str, at: usize, length: usize) -> Option<(Vec<Span>, usize)> {
     // No count exceeds the length, so all fit too.
     u32::try_from(text.len()).ok()?;
     let mut scanner = Scanner {
         text,
-        spans: Vec::with_capacity((text.len() / 48).min(1024)),
+        spans: Vec::with_capacity((length / 48).min(1024)),
         objects: 0,
         values: 0,
     };
-    let (end, _) = scanner.value(0, 0)?;
-    (end == text.len()).then_some(scanner.spans)
+    let (end, _) = scanner.value(at, 0)?;
+    Some((scanner.spans, end))
 }
 
 struct Scanner<'a> {
