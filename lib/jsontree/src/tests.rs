@@ -231,3 +231,13 @@ fn a_size_follows_edits_at_any_depth_and_leaves_copies_alone() {
     }
     assert_eq!(copy.size(), before);
 }
+
+#[test]
+fn every_character_is_escaped_as_serde_json_does() {
+    for character in (0..=u8::MAX).map(char::from) {
+        let text = format!("{character}é and some more{character}{character}");
+        let (expected, value) = (serde_json::to_string(&text).unwrap(), Value::from(text));
+        assert_eq!(value.size().bytes, expected.len());
+        assert_eq!(written(&value), expected);
+    }
+}

@@ -1,6 +1,6 @@
 //! Serializes and measures values.
 
-use crate::value::scan::is_plain;
+use crate::value::scan::{first_special, is_plain};
 use crate::{Map, Value};
 use serde::{Serialize, Serializer};
 use std::fmt::{self, Write as _};
@@ -100,21 +100,57 @@ fn quoted_length(text: &str) -> usize {
     if is_plain(text.as_bytes()) {
         text.len() + 2
     } else {
-        escaped(text).len()
+        escaped_length(text) + 2
     }
 }
 
-#[cold]
-fn escaped(text: &str) -> String {
-    serde_json::to_string(text).expect("a string can be serialized")
+/// The letter after the backslash for each byte, or zero. These are the escapes of `serde_json`.
+static ESCAPES: [u8; 256] = {
+    let mut letters = [0_u8; 256];
+    let (controls, _) = letters.split_at_mut(32);
+    controls.copy_from_slice(b"uuuuuuuubtnufruuuuuuuuuuuuuuuuuu");
+    letters[b'"' as usize] = b'"';
+    letters[b'\\' as usize] = b'\\';
+    letters
+};
+
+#[inline(never)]
+fn escaped_length(text: &str) -> usize {
+    let (bytes, mut length) = (text.as_bytes(), text.len());
+    let mut at = first_special(bytes, 0);
+    while let Some(&byte) = bytes.get(at) {
+        length += if ESCAPES[usize::from(byte)] == b'u' { 5 } else { 1 };
+        at = first_special(bytes, at + 1);
+    }
+    length
 }
 
+#[inline(never)]
+fn write_escaped(mut text: &str, out: &mut String) {
+    loop {
+        let at = first_special(text.as_bytes(), 0);
+        let Some(&byte) = text.as_bytes().get(at) else {
+            return out.push_str(text);
+        };
+        let letter = ESCAPES[usize::from(byte)];
+        out.push_str(&text[..at]);
+        out.push('\\');
+        out.push(char::from(letter));
+        if letter == b'u' {
+            write!(out, "{byte:04x}").expect("a string accepts any text");
+        }
+        text = &text[at + 1..];
+    }
+}
+
+#[inline]
 fn write_string(text: &str, out: &mut String) {
-    if !is_plain(text.as_bytes()) {
-        return out.push_str(&escaped(text));
-    }
     out.push('"');
-    out.push_str(text);
+    if is_plain(text.as_bytes()) {
+        out.push_str(text);
+    } else {
+        write_escaped(text, out);
+    }
     out.push('"');
 }
 
