@@ -166,7 +166,7 @@ impl Reader<'_> {
                 Value::Array(Vec::new())
             }
             [b'[', ..] => {
-                let mut items = Vec::new();
+                let mut items = Vec::with_capacity(4);
                 while items.is_empty() || text.as_bytes()[self.at] == b',' {
                     self.at += 1;
                     items.push(self.value());

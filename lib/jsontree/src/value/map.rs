@@ -68,31 +68,37 @@ impl Map {
 
     /// Makes this level the map's own. The objects below it stay shared.
     fn members_mut(&mut self) -> &mut Members {
-        let node = self
-            .0
-            .get_or_insert_with(|| Arc::new(Node::Built(Members::new(), OnceLock::new())));
-        if matches!(**node, Node::Lazy(..)) {
-            let members = match Arc::get_mut(node) {
-                Some(Node::Lazy(source, members)) => members.take().unwrap_or_else(|| source.members()),
-                // The other owners get the parsed members too, or they would have other nodes for the same objects.
-                _ => node.members().clone(),
-            };
-            *node = Arc::new(Node::Built(members, OnceLock::new()));
+        if !self.is_own() {
+            self.make_own();
         }
-        match Arc::make_mut(node) {
-            Node::Built(members, size) => {
-                size.take();
-                members
-            }
-            Node::Lazy(..) => unreachable!("a lazy node was replaced above"),
-        }
+        let Some(Node::Built(members, size)) = self.0.as_mut().and_then(Arc::get_mut) else {
+            unreachable!("the node was made the map's own above");
+        };
+        size.take();
+        members
+    }
+
+    #[inline]
+    fn is_own(&self) -> bool {
+        matches!(&self.0, Some(node) if node.is_unique() && matches!(**node, Node::Built(..)))
+    }
+
+    #[inline(never)]
+    fn make_own(&mut self) {
+        let members = match self.0.as_mut().and_then(Arc::get_mut) {
+            Some(Node::Lazy(source, members)) => members.take().unwrap_or_else(|| source.members()),
+            // The other owners get the parsed members too, or they would have other nodes for the same objects.
+            _ => self
+                .0
+                .as_deref()
+                .map_or_else(Members::new, |node| node.members().clone()),
+        };
+        self.0 = Some(Arc::new(Node::Built(members, OnceLock::new())));
     }
 
     /// Like [`Self::members_mut`], but leaves a map alone that lacks the member.
     fn members_with(&mut self, name: &str) -> Option<&mut Members> {
-        let node = self.0.as_ref()?;
-        let is_own = node.is_unique() && matches!(**node, Node::Built(..));
-        (is_own || self.contains_key(name)).then(|| self.members_mut())
+        (self.is_own() || self.contains_key(name)).then(|| self.members_mut())
     }
 
     /// See [`Value::shares`].

@@ -57,6 +57,10 @@ impl Members {
             && list.len() < FEW
             && list.last().is_none_or(|(last, _)| is_before(last, &name))
         {
+            // The first `push` would take the longer way of a vector that grows.
+            if list.capacity() == 0 {
+                *list = Vec::with_capacity(4);
+            }
             list.push((name, value));
             return None;
         }
