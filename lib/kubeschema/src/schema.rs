@@ -255,6 +255,7 @@ impl Table {
         }
     }
 
+    #[inline]
     pub fn def(&self, id: TypeId) -> &TypeDef {
         &self.types[id.0 as usize]
     }
@@ -266,6 +267,7 @@ impl Table {
             .map(|(i, def)| (TypeId(i as u32), def))
     }
 
+    #[inline]
     fn object(&self, id: TypeId, atomic: Option<bool>) -> ObjectRef<'_> {
         let def = self.def(id);
         ObjectRef {
@@ -321,6 +323,7 @@ pub struct ObjectRef<'t> {
 }
 
 impl<'t> ObjectRef<'t> {
+    #[inline]
     pub fn field(&self, json: &str) -> Option<(&'t Field, Schema<'t>)> {
         let (table, field) = (self.table, self.def.field(json)?);
         Some((field, Schema { table, ty: &field.ty }))
@@ -336,6 +339,7 @@ impl<'t> ObjectRef<'t> {
 }
 
 impl<'t> Schema<'t> {
+    #[inline]
     pub fn shape(self) -> Shape<'t> {
         let table = self.table;
         match self.ty {
@@ -363,6 +367,7 @@ impl<'t> Schema<'t> {
         self.table
     }
 
+    #[inline]
     pub fn object(self) -> Option<ObjectRef<'t>> {
         match self.shape() {
             Shape::Object(object) => Some(object),
@@ -380,6 +385,7 @@ impl<'t> Schema<'t> {
     }
 
     /// The schema of a list's items.
+    #[inline]
     pub fn item(self) -> Option<Schema<'t>> {
         match self.shape() {
             Shape::List { item, .. } => Some(item),

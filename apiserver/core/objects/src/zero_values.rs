@@ -69,8 +69,9 @@ fn filled(value: &Value, other: &Value, schema: Schema<'_>) -> Option<Value> {
         (Shape::Object(object), Value::Object(map)) => {
             for (field, schema) in object.fields() {
                 let name: &str = &field.json;
-                if let Some(written) = written_if_absent(field, schema)
+                if (field.presence == Presence::Always || field.null_if_absent)
                     && value[name].is_null()
+                    && let Some(written) = written_if_absent(field, schema)
                 {
                     set(&name, Some(with_written_fields(&written, &Value::Null, schema)));
                 }
