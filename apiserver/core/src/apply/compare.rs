@@ -2,8 +2,6 @@
 //!
 //! Follows `structured-merge-diff/v6/typed/compare.go`.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use jsontree::Value;
 
 use super::field_set::{FieldSet, PathElement};
@@ -65,7 +63,7 @@ impl Comparison {
 
 fn visit(old: Option<&Value>, new: Option<&Value>, node: Node<'_>) -> Visited {
     let mut below = Comparison::default();
-    let whole = match (old, new) {
+    let atom = match (old, new) {
         (None, None) => return Visited::default(),
         (Some(old), Some(new)) if old == new => return Visited::default(),
         (Some(one), None) | (None, Some(one)) => node.atom(one),
@@ -84,7 +82,7 @@ fn visit(old: Option<&Value>, new: Option<&Value>, node: Node<'_>) -> Visited {
         .chain(new)
         .all(apiserver_objects_core::tree::is_empty);
     let mut change = Change::None;
-    match whole {
+    match atom {
         Atom::Map(node) if has_content => visit_map(old, new, node, &mut below),
         Atom::List(rule) if has_content => visit_list(old, new, rule, &mut below),
         _ => change = Change::Modified,
@@ -107,21 +105,22 @@ fn visit_map(old: Option<&Value>, new: Option<&Value>, node: Node<'_>, out: &mut
     let added = new.into_iter().flatten();
     let added = added.filter(|(key, _)| old.is_none_or(|old| !old.contains_key(key)));
     for (key, old, new) in changed_or_removed.chain(added.map(|(key, new)| (key, None, Some(new)))) {
-        out.attach(|| PathElement::field(key), visit(old, new, node.field(key)));
+        // A scalar is a leaf whatever its field's type is.
+        let is_scalar = |value: &Value| value.is_string() || value.is_number() || value.is_boolean();
+        let visited = match (old, new) {
+            (None, Some(new)) if is_scalar(new) => whole(Change::Added),
+            _ => visit(old, new, node.field(key)),
+        };
+        out.attach(|| PathElement::field(key), visited);
     }
 }
 
 fn visit_list(old: Option<&Value>, new: Option<&Value>, rule: ListRule<'_>, out: &mut Comparison) {
-    let (old, new) = (by_element(old, rule, out), by_element(new, rule, out));
-    let elements: BTreeSet<&PathElement> = old.keys().chain(new.keys()).collect();
-    for element in elements {
-        let [left, right] = [&old, &new].map(|items| items.get(element).map_or(&[][..], Vec::as_slice));
+    let (items, has_item_without_key) = rule.by_element([old, new]);
+    out.has_item_without_key |= has_item_without_key;
+    for (element, [left, right]) in &items {
         let mut note = |visited| out.attach(|| element.clone(), visited);
-        let whole = |change| Visited {
-            change,
-            below: Comparison::default(),
-        };
-        match (left, right) {
+        match (left.as_slice(), right.as_slice()) {
             ([] | [_], [] | [_]) => note(visit(left.first().copied(), right.first().copied(), rule.item)),
             // List items with the same key are compared as a group, because they can't be distinguished.
             ([_, _, ..], [_, _, ..]) if left != right => note(whole(Change::Modified)),
@@ -138,17 +137,7 @@ fn visit_list(old: Option<&Value>, new: Option<&Value>, rule: ListRule<'_>, out:
     }
 }
 
-fn by_element<'v>(
-    list: Option<&'v Value>,
-    rule: ListRule<'_>,
-    comparison: &mut Comparison,
-) -> BTreeMap<PathElement, Vec<&'v Value>> {
-    let mut out: BTreeMap<PathElement, Vec<&Value>> = BTreeMap::new();
-    for item in list.and_then(Value::as_array).into_iter().flatten() {
-        match rule.element(item) {
-            Ok(element) => out.entry(element).or_default().push(item),
-            Err(_) => comparison.has_item_without_key = true,
-        }
-    }
-    out
+fn whole(change: Change) -> Visited {
+    let below = Comparison::default();
+    Visited { change, below }
 }

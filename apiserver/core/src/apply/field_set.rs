@@ -24,13 +24,13 @@ pub(super) struct PathElement(String);
 
 impl PathElement {
     pub(super) fn field(name: &str) -> Self {
-        let mut text = String::with_capacity("f:".len() + name.len());
-        text.push_str("f:");
-        Self(text + name)
+        Self(String::with_capacity("f:".len() + name.len()) + "f:" + name)
     }
 
     pub(super) fn key(keys: Map) -> Self {
-        Self(format!("k:{}", Value::Object(keys)))
+        let mut text = String::with_capacity(64) + "k:";
+        Value::Object(keys).write_sorted(&mut text);
+        Self(text)
     }
 
     pub(super) fn value(value: &Value) -> Self {
@@ -194,6 +194,7 @@ impl FieldSet {
         }
     }
 
+    #[inline]
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty() || self.0.keys().all(|key| key == ITSELF)
     }
@@ -208,7 +209,7 @@ impl FieldSet {
     }
 
     /// Adds the paths of `below` under `element`, and with `is_member` the element itself.
-    #[inline]
+    #[inline(always)]
     pub(super) fn attach(&mut self, element: impl FnOnce() -> PathElement, is_member: bool, below: Self) {
         if is_member || !below.is_empty() {
             self.add(element().0, Child { is_member, below });

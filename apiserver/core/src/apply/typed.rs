@@ -132,7 +132,23 @@ pub(super) enum InvalidItem {
 #[error("{0}")]
 pub struct SchemaMismatch(String);
 
+type Items<'v> = BTreeMap<PathElement, [Vec<&'v Value>; 2]>;
+
 impl ListRule<'_> {
+    /// Groups the items of two lists by their path elements. Also returns whether an item has none.
+    pub(super) fn by_element(self, lists: [Option<&Value>; 2]) -> (Items<'_>, bool) {
+        let (mut items, mut has_item_without_key) = (Items::new(), false);
+        for (side, list) in lists.into_iter().enumerate() {
+            for item in list.and_then(Value::as_array).into_iter().flatten() {
+                match self.element(item) {
+                    Ok(element) => items.entry(element).or_default()[side].push(item),
+                    Err(_) => has_item_without_key = true,
+                }
+            }
+        }
+        (items, has_item_without_key)
+    }
+
     /// Returns the path element that identifies a list item.
     pub(super) fn element(&self, item: &Value) -> Result<PathElement, InvalidItem> {
         if self.keys.is_empty() {
@@ -181,24 +197,13 @@ pub(super) fn to_field_set(value: &Value, node: Node<'_>) -> FieldSet {
         (Atom::Map(node), Value::Object(map)) => {
             for (key, below) in map {
                 let is_empty = below.is_null() || below.as_object().is_some_and(Map::is_empty);
-                let is_leaf = matches!(node.field(key).atom(below), Atom::Leaf);
-                let is_member = is_empty || is_leaf || !node.declares(key);
-                set.attach(
-                    || PathElement::field(key),
-                    is_member,
-                    to_field_set(below, node.field(key)),
-                );
+                let field = node.field(key);
+                let is_member = is_empty || matches!(field.atom(below), Atom::Leaf) || !node.declares(key);
+                set.attach(|| PathElement::field(key), is_member, to_field_set(below, field));
             }
         }
-        (Atom::List(rule), Value::Array(list)) => {
-            let mut items: BTreeMap<PathElement, Vec<&Value>> = BTreeMap::new();
-            for (element, item) in list
-                .iter()
-                .filter_map(|item| Some((rule.element(item).ok()?, item)))
-            {
-                items.entry(element).or_default().push(item);
-            }
-            for (element, items) in items {
+        (Atom::List(rule), _) => {
+            for (element, [items, _]) in rule.by_element([Some(value), None]).0 {
                 // For duplicate items, record only the item itself, because the paths below it are ambiguous.
                 let below = match items[..] {
                     [only] => to_field_set(only, rule.item),

@@ -32,6 +32,11 @@ impl Value {
         write(self, Texts::Copied, out);
     }
 
+    /// Appends what `to_string` returns.
+    pub fn write_sorted(&self, out: &mut String) {
+        write(self, Texts::Rewritten, out);
+    }
+
     /// This visits only the objects that have been edited or built since they were last measured.
     pub fn size(&self) -> Size {
         let mut size = Size::default();
@@ -195,7 +200,7 @@ impl fmt::Display for Value {
             return f.write_str(&serde_json::to_string_pretty(self).map_err(|_| fmt::Error)?);
         }
         let mut text = String::with_capacity(64);
-        write(self, Texts::Rewritten, &mut text);
+        self.write_sorted(&mut text);
         f.write_str(&text)
     }
 }
