@@ -37,8 +37,11 @@ impl From<yaml::Error> for SyntaxError {
 
 /// Parses JSON. Without a schema, only duplicate fields are reported.
 pub fn parse_json(text: &[u8], schema: Option<Schema<'_>>) -> Result<Parsed, SyntaxError> {
-    parse_unicode_json(text, schema).or_else(|error| match with_valid_unicode(text) {
-        Some(repaired) => parse_unicode_json(repaired.as_bytes(), schema),
+    // One check of the whole text is cheaper than one of each string.
+    let unicode = str::from_utf8(text).map_err(|error| SyntaxError(error.to_string()));
+    let parsed = unicode.and_then(|text| parse_unicode_json(text, schema));
+    parsed.or_else(|error| match with_valid_unicode(text) {
+        Some(repaired) => parse_unicode_json(&repaired, schema),
         None => Err(error),
     })
 }
@@ -65,13 +68,10 @@ pub fn with_valid_unicode(json: &[u8]) -> Option<String> {
     (repaired.as_bytes() != json).then_some(repaired)
 }
 
-fn parse_unicode_json(text: &[u8], schema: Option<Schema<'_>>) -> Result<Parsed, SyntaxError> {
+fn parse_unicode_json(text: &str, schema: Option<Schema<'_>>) -> Result<Parsed, SyntaxError> {
     let mut problems = Problems::default();
-    let mut deserializer = serde_json::Deserializer::from_slice(text);
-    let seed = Seed {
-        schema,
-        problems: &mut problems,
-    };
+    let mut deserializer = serde_json::Deserializer::from_str(text);
+    let seed = problems.seed(schema);
     let value = seed
         .deserialize(&mut deserializer)
         .and_then(|value| deserializer.end().map(|()| value))
@@ -100,10 +100,7 @@ pub fn parse_yaml(text: &[u8], schema: Option<Schema<'_>>) -> Result<Parsed, Syn
             .collect();
         problems.list.push(format!("{YAML_ERRORS}{}", lines.join("\n")));
     }
-    let seed = Seed {
-        schema,
-        problems: &mut problems,
-    };
+    let seed = problems.seed(schema);
     let value = seed
         .deserialize(value)
         .map_err(|e: serde_json::Error| SyntaxError(format!("error parsing YAML: {e}")))?;
@@ -121,6 +118,11 @@ struct Problems {
 }
 
 impl Problems {
+    fn seed<'s>(&mut self, schema: Option<Schema<'s>>) -> Seed<'s, '_> {
+        let problems = self;
+        Seed { schema, problems }
+    }
+
     fn push(&mut self, what: &str, field: &str) {
         if self.list.len() >= MAX_PROBLEMS {
             return;
@@ -143,24 +145,6 @@ impl<'de> DeserializeSeed<'de> for Seed<'_, '_> {
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Value, D::Error> {
         deserializer.deserialize_any(self)
-    }
-}
-
-/// The result of looking up a field in a schema.
-enum FieldSchema<'s> {
-    Typed(Option<Schema<'s>>),
-    Unknown,
-}
-
-fn field_schema<'s>(schema: Option<Schema<'s>>, field: &str) -> FieldSchema<'s> {
-    match schema.map(Schema::shape) {
-        Some(Shape::Object(object)) => match object.field(field) {
-            Some((_, schema)) => FieldSchema::Typed(Some(schema)),
-            None if object.def.preserve_unknown => FieldSchema::Typed(None),
-            None => FieldSchema::Unknown,
-        },
-        Some(Shape::Map { value, .. }) => FieldSchema::Typed(Some(value)),
-        _ => FieldSchema::Typed(None),
     }
 }
 
@@ -191,30 +175,25 @@ impl<'de> Visitor<'de> for Seed<'_, '_> {
 
     fn visit_map<A: MapAccess<'de>>(self, mut access: A) -> Result<Value, A::Error> {
         let (mut map, mut unknown) = (Map::new(), BTreeSet::new());
+        let object = self.schema.and_then(Schema::object);
         while let Some(key) = access.next_key::<String>()? {
             let is_repeated = map.contains_key(&key) || unknown.contains(&key);
             if is_repeated {
                 self.problems.push("duplicate", &key);
             }
-            let schema = match field_schema(self.schema, &key) {
-                FieldSchema::Typed(schema) => schema,
-                FieldSchema::Unknown => {
-                    self.problems.push("unknown", &key);
-                    access.next_value::<IgnoredAny>()?;
-                    unknown.insert(key);
-                    continue;
-                }
-            };
+            let schema = self.schema.and_then(|holder| holder.field(&key));
+            if schema.is_none() && object.is_some_and(|object| !object.def.preserve_unknown) {
+                self.problems.push("unknown", &key);
+                access.next_value::<IgnoredAny>()?;
+                unknown.insert(key);
+                continue;
+            }
             let length = self.problems.path.len();
             if length > 0 {
                 self.problems.path.push('.');
             }
             self.problems.path.push_str(&key);
-            let seed = Seed {
-                schema,
-                problems: &mut *self.problems,
-            };
-            let value = access.next_value_seed(seed)?;
+            let value = access.next_value_seed(self.problems.seed(schema))?;
             self.problems.path.truncate(length);
             if is_repeated {
                 set_field(&mut map, key, value, self.schema);
@@ -230,12 +209,12 @@ impl<'de> Visitor<'de> for Seed<'_, '_> {
         let mut list = Vec::new();
         let length = self.problems.path.len();
         loop {
-            let _ = write!(self.problems.path, "[{}]", list.len());
-            let seed = Seed {
-                schema,
-                problems: &mut *self.problems,
-            };
-            let item = access.next_element_seed(seed)?;
+            let (path, index) = (&mut self.problems.path, list.len());
+            match "[0][1][2][3][4][5][6][7][8][9]".get(3 * index..3 * index + 3) {
+                Some(step) => path.push_str(step),
+                None => write!(path, "[{index}]").expect("a string accepts any text"),
+            }
+            let item = access.next_element_seed(self.problems.seed(schema))?;
             self.problems.path.truncate(length);
             match item {
                 Some(item) => list.push(item),
