@@ -19,7 +19,8 @@ pub use discovery_table::built_in_resources;
 /// An index of all served resources.
 #[derive(Clone, Debug, Default)]
 pub struct Registry {
-    by_resource: BTreeMap<GroupVersionResource, Arc<Resource>>,
+    /// Sorted by group, version and name. A map would need an owned key for each lookup.
+    resources: Vec<Arc<Resource>>,
     by_kind: BTreeMap<GroupVersionKind, GroupVersionResource>,
 }
 
@@ -37,11 +38,13 @@ impl Registry {
     pub fn insert(&mut self, resource: Resource) {
         self.remove(&resource.gvr);
         self.by_kind.insert(resource.gvk(), resource.gvr.clone());
-        self.by_resource.insert(resource.gvr.clone(), Arc::new(resource));
+        let at = self.resources.partition_point(|known| known.gvr < resource.gvr);
+        self.resources.insert(at, Arc::new(resource));
     }
 
     pub fn remove(&mut self, gvr: &GroupVersionResource) -> Option<Arc<Resource>> {
-        let removed = self.by_resource.remove(gvr)?;
+        let at = self.resources.binary_search_by(|known| known.gvr.cmp(gvr)).ok()?;
+        let removed = self.resources.remove(at);
         if self.by_kind.get(&removed.gvk()) == Some(gvr) {
             self.by_kind.remove(&removed.gvk());
         }
@@ -49,15 +52,18 @@ impl Registry {
     }
 
     pub fn get(&self, gvr: &GroupVersionResource) -> Option<&Arc<Resource>> {
-        self.by_resource.get(gvr)
+        self.lookup(&gvr.group, &gvr.version, &gvr.resource)
     }
 
     pub fn lookup(&self, group: &str, version: &str, resource: &str) -> Option<&Arc<Resource>> {
-        self.get(&GroupVersionResource::new(group, version, resource))
+        let at = self.resources.binary_search_by(|known| {
+            (&*known.gvr.group, &*known.gvr.version, &*known.gvr.resource).cmp(&(group, version, resource))
+        });
+        self.resources.get(at.ok()?)
     }
 
     pub fn by_kind(&self, gvk: &GroupVersionKind) -> Option<&Arc<Resource>> {
-        self.by_kind.get(gvk).and_then(|gvr| self.by_resource.get(gvr))
+        self.by_kind.get(gvk).and_then(|gvr| self.get(gvr))
     }
 
     /// Returns all versions of a resource, with the storage version first.
@@ -71,7 +77,7 @@ impl Registry {
     }
 
     pub fn iter(&self) -> impl Iterator<Item = &Arc<Resource>> {
-        self.by_resource.values()
+        self.resources.iter()
     }
 
     /// Returns the storage version of each stored resource. Each of them gets one watch cache.

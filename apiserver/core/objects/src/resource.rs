@@ -159,9 +159,9 @@ impl Resource {
     /// Returns an object's key in the store. `namespace` is ignored for cluster-scoped resources.
     pub fn key(&self, namespace: &str, name: &str) -> String {
         if self.namespaced {
-            format!("{}/{namespace}/{name}", self.storage_prefix)
+            [&self.storage_prefix, "/", namespace, "/", name].concat()
         } else {
-            format!("{}/{name}", self.storage_prefix)
+            [&self.storage_prefix, "/", name].concat()
         }
     }
 
