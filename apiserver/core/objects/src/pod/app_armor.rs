@@ -16,7 +16,7 @@ pub fn deciding_annotation<'a>(pod: PodTemplateSpec<'a>, container: Container<'_
     if annotations.is_empty() || container.security_context().app_armor_profile().is_set() {
         return None;
     }
-    let annotation = annotations.get(&format!("{ANNOTATION}{}", container.name()))?;
+    let annotation = annotations.get(&[ANNOTATION, container.name()].concat())?;
     let of_pod = pod.spec().security_context().app_armor_profile().raw();
     (of_pod.is_none() || of_pod != profile(annotation).as_ref()).then_some(annotation)
 }

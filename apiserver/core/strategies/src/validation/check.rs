@@ -35,10 +35,9 @@ pub(super) fn items<'a, T: Read<'a>>(
     list: List<'a, T>,
     path: &FieldPath,
 ) -> impl Iterator<Item = (T, FieldPath)> + use<'a, T> {
-    let path = path.clone();
-    list.iter()
-        .enumerate()
-        .map(move |(i, item)| (item, path.index(i)))
+    let path = (!list.is_empty()).then(|| path.clone());
+    let items = list.iter().enumerate();
+    items.map_while(move |(i, item)| Some((item, path.as_ref()?.index(i))))
 }
 
 /// Validates each item of the list at `path`.

@@ -142,7 +142,7 @@ pub(super) fn match_annotations(pod: PodTemplateSpec<'_>, path: &FieldPath) -> E
     compare("seccomp", SECCOMP, of_pod.seccomp_profile(), path.child(seccomp));
     for (container, path) in all_containers(spec, path) {
         let (name, context) = (container.name(), container.security_context());
-        let key = format!("{CONTAINER_SECCOMP}{name}");
+        let key = [CONTAINER_SECCOMP, name].concat();
         compare("seccomp", &key, context.seccomp_profile(), path.child(seccomp));
         if spec.os().name() != "windows" {
             let profile = context
@@ -150,7 +150,7 @@ pub(super) fn match_annotations(pod: PodTemplateSpec<'_>, path: &FieldPath) -> E
                 .present()
                 .unwrap_or(of_pod.app_armor_profile());
             let path = path.child("securityContext.appArmorProfile");
-            compare("apparmor", &format!("{APP_ARMOR}{name}"), profile.cast(), path);
+            compare("apparmor", &[APP_ARMOR, name].concat(), profile.cast(), path);
         }
     }
     errors

@@ -141,7 +141,8 @@ fn placement(spec: PodSpec<'_>, path: &FieldPath) -> Vec<String> {
             warnings.push(format!("{path}.labelSelector: {SELECTOR}"));
         }
     }
-    for kind in [Affinity::POD_AFFINITY, Affinity::POD_ANTI_AFFINITY] {
+    let kinds = [Affinity::POD_AFFINITY, Affinity::POD_ANTI_AFFINITY];
+    for kind in kinds.into_iter().filter(|&kind| spec.affinity().has(kind)) {
         let affinity: PodAffinity = spec.affinity().get_as(kind);
         let path = path.child("affinity").child(kind);
         let required = affinity.required_during_scheduling_ignored_during_execution();
@@ -176,11 +177,11 @@ fn annotations(pod: PodTemplateSpec<'_>, is_pod: bool, path: &FieldPath) -> Vec<
     }
     for container in pod.spec().all_containers() {
         let (name, context) = (container.name(), container.security_context());
-        let key = format!("{CONTAINER_SECCOMP}{name}");
+        let key = [CONTAINER_SECCOMP, name].concat();
         if has(&key) && !context.seccomp_profile().is_set() {
             warn(&key, why);
         }
-        let key = format!("{}{name}", app_armor::ANNOTATION);
+        let key = [app_armor::ANNOTATION, name].concat();
         // By now, a pod's annotation has been copied to the container's field, unless the pod has the same profile.
         let profile = pod
             .metadata()
@@ -240,7 +241,7 @@ pub(super) fn deprecated_sources(volume: Volume<'_>, path: &FieldPath) -> Vec<St
 fn overlapping_paths(volume: Volume<'_>) -> Vec<String> {
     let name = volume.name();
     let mut warnings = Vec::new();
-    let mut check_overlaps = |shown: &str, files: Vec<(&str, String)>| {
+    let mut check_overlaps = |shown: std::fmt::Arguments<'_>, files: Vec<(&str, String)>| {
         for (i, (path, source)) in files.iter().enumerate() {
             for (other, other_source) in &files[..i.min(MAX_COMPARED)] {
                 if warnings.len() >= MAX_PAIRS {
@@ -259,17 +260,21 @@ fn overlapping_paths(volume: Volume<'_>) -> Vec<String> {
         }
     };
     let (config_map, secret) = (volume.config_map(), volume.secret());
-    let shown = format!("ConfigMap {:?}", config_map.name());
-    check_overlaps(&shown, files(config_map.items(), ""));
-    let shown = format!("Secret {:?}", secret.secret_name());
-    check_overlaps(&shown, files(secret.items(), ""));
-    check_overlaps("DownwardAPI", files(volume.downward_api().items(), ""));
+    let shown = format_args!("ConfigMap {:?}", config_map.name());
+    check_overlaps(shown, files(config_map.items(), ""));
+    let shown = format_args!("Secret {:?}", secret.secret_name());
+    check_overlaps(shown, files(secret.items(), ""));
+    check_overlaps(
+        format_args!("DownwardAPI"),
+        files(volume.downward_api().items(), ""),
+    );
     let mut projected = Vec::new();
     for source in volume.projected().sources() {
-        for (kind, source) in [
+        let named = [
             ("ConfigMap", source.config_map()),
             ("Secret", source.secret().cast()),
-        ] {
+        ];
+        for (kind, source) in named.into_iter().filter(|(_, source)| source.is_set()) {
             // Truncate the name: it is copied for each file, and validation doesn't limit its length.
             let from = format!(" ({kind} \"{:.253}\")", source.name());
             projected.extend(files(source.items(), &from));
@@ -279,7 +284,7 @@ fn overlapping_paths(volume: Volume<'_>) -> Vec<String> {
             projected.push((token.path(), " (ServiceAccountToken)".to_owned()));
         }
     }
-    check_overlaps("Projected", projected);
+    check_overlaps(format_args!("Projected"), projected);
     warnings
 }
 
@@ -297,10 +302,8 @@ fn hidden_variables(container: Container<'_>, path: &FieldPath) -> Vec<String> {
     let mut seen = BTreeSet::new();
     for (variable, path) in items(container.env(), &path.child("env")) {
         let (name, value) = (variable.name(), variable.value());
-        let reference = format!("$({name})");
-        let builds_on_it =
-            !variable.value_from().is_set() && value != reference && value.contains(&reference);
-        if !seen.insert(name) && !builds_on_it {
+        let builds_on = |reference: &str| value != reference && value.contains(reference);
+        if !seen.insert(name) && (variable.value_from().is_set() || !builds_on(&format!("$({name})"))) {
             warnings.push(format!(
                 "{path}: hides previous definition of \"{name}\", which may be dropped when using apply"
             ));
