@@ -2,6 +2,7 @@
 //!
 //! Follows `structured-merge-diff/v6/typed/compare.go`.
 
+use apiserver_objects_core::tree;
 use jsontree::Value;
 
 use super::field_set::{FieldSet, PathElement};
@@ -77,10 +78,7 @@ fn visit(old: Option<&Value>, new: Option<&Value>, node: Node<'_>) -> Visited {
             (_, atom) => atom,
         },
     };
-    let has_content = !old
-        .into_iter()
-        .chain(new)
-        .all(apiserver_objects_core::tree::is_empty);
+    let has_content = !old.into_iter().chain(new).all(tree::is_empty);
     let mut change = Change::None;
     match atom {
         Atom::Map(node) if has_content => visit_map(old, new, node, &mut below),

@@ -168,11 +168,8 @@ impl ListRule<'_> {
             return Err(InvalidItem::NotAMap(what));
         };
         let value_of = |key: &Name| map.get(key.as_ref()).cloned().or_else(|| self.key_default(key));
-        let found = self
-            .keys
-            .iter()
-            .filter_map(|key| Some((key.to_string(), value_of(key)?)));
-        let found: Map = found.collect();
+        let member = |key: &Name| Some((key.to_string(), value_of(key)?));
+        let found: Map = self.keys.iter().filter_map(member).collect();
         if found.is_empty() {
             return Err(InvalidItem::NoKeys(self.keys.to_vec()));
         }
