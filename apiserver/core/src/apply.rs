@@ -31,8 +31,8 @@ use apiserver_objects_core::status::ApiError;
 use apiserver_objects_core::{tree, zero_values};
 use jsontree::{Value, json};
 use kubeschema::{Scalar, Schema, Shape};
-use kubeview::meta_v1::ObjectMeta;
-use kubeview::{Object, View};
+use kubeview::meta_v1::{ManagedFieldsEntry, ObjectMeta};
+use kubeview::{Object, Read, View};
 use quantity::Quantity;
 
 pub use apiserver_objects_core::field_validation::Blanks;
@@ -156,6 +156,21 @@ pub fn apply(
     writer: &Writer<'_>,
     force: bool,
 ) -> Result<Value, ApiError> {
+    apply_request(schema, live, config, writer, force, &mut Vec::new())
+}
+
+/// Like [`apply`], and adds a warning for each invalid entry of the stored `managedFields`, which is dropped.
+///
+/// # Errors
+/// Those of [`apply`].
+pub fn apply_request(
+    schema: Option<Schema<'_>>,
+    live: Option<&Value>,
+    config: &Value,
+    writer: &Writer<'_>,
+    force: bool,
+    warnings: &mut Vec<String>,
+) -> Result<Value, ApiError> {
     check_configuration(schema, live, config, writer.api_version)?;
     let mut canonical = config.clone();
     if let Some(schema) = schema {
@@ -164,9 +179,16 @@ pub fn apply(
     let config = &canonical;
     // Earlier releases stored the invalid entries of a webhook. They are dropped here, because other writes don't parse
     // whole field sets.
-    let mut managed = live
-        .and_then(|live| ManagedFields::read(live).ok())
-        .unwrap_or_default();
+    let mut managed = ManagedFields::default();
+    for entry in Object::read(live).metadata().managed_fields().as_slice() {
+        match ManagedFields::from_entries(std::slice::from_ref(entry)) {
+            Ok(valid) => managed.entries.extend(valid.entries),
+            Err(_) => warnings.push(format!(
+                ".metadata.managedFields has an invalid entry of the manager {}; an apply drops that entry",
+                quote(ManagedFieldsEntry::new(entry).manager())
+            )),
+        }
+    }
     let mut live_object = live.cloned().unwrap_or_else(|| empty_object(config));
     take_managed_fields(&mut live_object);
     managed.reconcile(typed::Node::new(schema), None);

@@ -68,7 +68,7 @@ pub(crate) fn apply(
         _ => decoded.value,
     };
     with_writer(resource, writer, |who| {
-        apply::apply(resource.schema(), current, &config, who, force)
+        apply::apply_request(resource.schema(), current, &config, who, force, warnings)
     })
 }
 

@@ -28,7 +28,12 @@ async fn a_pod_with_an_unknown_field_a_missing_default_and_invalid_owners_can_be
     // Up to 6da0040, this didn't default to 1.
     old["spec"]["terminationGracePeriodSeconds"] = json!(-1);
     // Up to a032b507, a webhook could add this.
-    old["metadata"]["managedFields"][0]["fieldsV1"]["invalid"] = json!({});
+    let mut broken = old["metadata"]["managedFields"][0].take();
+    broken["fieldsV1"]["invalid"] = json!({});
+    broken["manager"] = json!("broken");
+    old["metadata"]["labels"] = json!({"owned": "x"});
+    old["metadata"]["managedFields"] = json!([broken, {"manager": "valid", "operation": "Apply", "apiVersion": "v1",
+        "fieldsType": "FieldsV1", "fieldsV1": {"f:metadata": {"f:labels": {"f:owned": {}}}}}]);
 
     // Each write gets its own pod, so that none depends on a repair by another.
     let store = |name: &str| -> (String, Value) {
@@ -52,6 +57,27 @@ async fn a_pod_with_an_unknown_field_a_missing_default_and_invalid_owners_can_be
         let (code, pod) = client.typed(Method::PATCH, &path, content_type, body).await;
         assert_eq!(code, 200, "{name}: {pod}");
         assert_eq!(pod.pointer(changed), Some(&json!("b")), "{name}");
+    }
+
+    let path = store("conflict").0 + "?fieldManager=a";
+    let taken = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"labels": {"owned": "y"}}});
+    let (code, conflict) = client.typed(Method::PATCH, &path, APPLY, &taken).await;
+    assert_eq!(code, 409, "{conflict}");
+    assert_eq!(
+        conflict["details"]["causes"][0]["message"],
+        r#"conflict with "valid""#
+    );
+
+    let path = store("prune").0 + "?fieldManager=valid";
+    for is_first in [true, false] {
+        let (headers, body) = ([("content-type", APPLY)], labelled.to_string());
+        let (_, headers, body) = client.send(Method::PATCH, &path, &headers, body.into()).await;
+        let pod: Value = serde_json::from_slice(&body).expect("JSON");
+        assert_eq!(pod["metadata"]["labels"], json!({"a": "b"}), "{pod}");
+        let warning = headers
+            .get("warning")
+            .map_or("", |text| text.to_str().expect("text"));
+        assert_eq!(warning.contains(r#"manager \"broken\""#), is_first, "{warning}");
     }
 
     let (path, pod) = store("put");
