@@ -106,24 +106,22 @@ impl<'a> Review<'a> {
             "options": self.options,
         });
         let mut request = AdmissionRequest::edit(&mut tree);
-        for (field, text) in [
-            (AdmissionRequest::SUB_RESOURCE, self.subresource),
-            (AdmissionRequest::REQUEST_SUB_RESOURCE, self.subresource),
-            (AdmissionRequest::NAME, self.name),
-            (AdmissionRequest::NAMESPACE, self.namespace),
-        ] {
-            if !text.is_empty() {
-                request.set_json(field, text);
-            }
+        if !self.subresource.is_empty() {
+            request.sub_resource().set(self.subresource);
+            request.request_sub_resource().set(self.subresource);
+        }
+        if !self.name.is_empty() {
+            request.name().set(self.name);
+        }
+        if !self.namespace.is_empty() {
+            request.namespace().set(self.namespace);
         }
         let mut user = request.user_info();
-        for (field, text) in [
-            (UserInfo::USERNAME, self.user.name),
-            (UserInfo::UID, self.user.uid),
-        ] {
-            if !text.is_empty() {
-                user.set_json(field, text);
-            }
+        if !self.user.name.is_empty() {
+            user.username().set(self.user.name);
+        }
+        if !self.user.uid.is_empty() {
+            user.uid().set(self.user.uid);
         }
         if !self.user.groups.is_empty() {
             user.groups().set(self.user.groups);

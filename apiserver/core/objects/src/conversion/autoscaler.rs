@@ -225,7 +225,8 @@ pub(super) fn to_v1(object: &mut Value) {
             .filter(|_| resource.name() == "cpu")
     };
     if let Some(percent) = metrics.iter().find_map(cpu_target) {
-        hpa.spec().cast().set_json(TARGET_CPU, percent);
+        let mut spec = hpa.spec().cast::<v1::HorizontalPodAutoscalerSpec>();
+        spec.target_cpu_utilization_percentage().set(percent);
     }
     metrics.retain(|metric| cpu_target(metric).is_none());
     let current = into_list(hpa.status().remove(HpaStatus::CURRENT_METRICS));
@@ -235,7 +236,8 @@ pub(super) fn to_v1(object: &mut Value) {
             .average_utilization()
             .filter(|_| resource.name() == "cpu")
         {
-            hpa.status().cast().set_json(CURRENT_CPU, percent);
+            let mut status = hpa.status().cast::<v1::HorizontalPodAutoscalerStatus>();
+            status.current_cpu_utilization_percentage().set(percent);
         }
     }
     let conditions = into_list(hpa.status().remove(HpaStatus::CONDITIONS));

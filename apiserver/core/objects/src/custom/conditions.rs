@@ -45,7 +45,7 @@ pub fn update_status(crd: &mut Value, claimed: &UsedNames, now: &str) {
     for (field, reason, used) in single {
         let wanted: &str = requested.get_as(field);
         if wanted == accepted.get_as::<&str>(field) || !used.contains(wanted) {
-            names.set_json(field, wanted);
+            names.copy_from(requested, field);
         } else {
             conflict = Some((reason, in_use(wanted)));
         }
