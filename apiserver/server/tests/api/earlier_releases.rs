@@ -92,3 +92,27 @@ async fn a_pod_with_an_unknown_field_a_missing_default_and_invalid_owners_can_be
     );
     assert_eq!(pod["spec"]["terminationGracePeriodSeconds"], 1);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_job_with_an_unknown_field_in_its_template_can_be_replaced() {
+    const JOBS: &str = "/apis/batch/v1/namespaces/default/jobs";
+    let cluster = Cluster::start().await;
+    let client = cluster.client();
+    let job = json!({"metadata": {"name": "j"}, "spec": {"template": {"spec": {"restartPolicy": "Never",
+        "containers": [{"name": "c", "image": "i"}]}}}});
+    let mut job = client.create(JOBS, job).await;
+    let metadata = job["metadata"].as_object_mut().expect("metadata");
+    metadata.remove("resourceVersion");
+    job["spec"]["template"]["spec"]["securityContext"] =
+        json!({"seLinuxOptions": {"kind": "SELinuxOptions", "level": "s0"}});
+    let (key, path) = ("/registry/batch/jobs/default/j", format!("{JOBS}/j"));
+    cluster.etcd.etcdctl(&["put", key, &job.to_string()]);
+
+    let options = "/spec/template/spec/securityContext/seLinuxOptions";
+    let mut forbidden = job.clone();
+    forbidden.pointer_mut(options).expect("options")["level"] = json!("s1");
+    assert_eq!(client.json(Method::PUT, &path, &forbidden).await.0, 422);
+    let (code, job) = client.json(Method::PUT, &path, &job).await;
+    assert_eq!(code, 200, "{job}");
+    assert_eq!(job.pointer(options), Some(&json!({"level": "s0"})));
+}

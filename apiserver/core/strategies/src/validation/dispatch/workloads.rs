@@ -76,7 +76,7 @@ pub(in super::super) fn update(group: &str, plural: &str, new: &Value, old: &Val
         }
         "jobs" => {
             errors.retain(|error| !batch::is_waived(error, old));
-            batch::job_update(new, old)
+            with_current_defaults(group, plural, old, |old| batch::job_update(new, old))
         }
         _ => ErrorList::new(),
     };
