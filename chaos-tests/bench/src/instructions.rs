@@ -25,7 +25,8 @@ const NAMESPACE: &str = "bench";
 const PODS: &str = "/api/v1/namespaces/bench/pods";
 /// The first requests of each kind fill caches, and aren't counted.
 const WARM_UP: usize = 20;
-/// The median batch counts, so that work which the server does once a minute isn't attributed to a request.
+/// The cheapest batch of a kind counts, because the server's periodic work only adds instructions. That work can span
+/// several batches in a row, so the kinds take turns.
 const BATCHES: usize = 5;
 /// The length of a batch without requests.
 const IDLE: Duration = Duration::from_secs(4);
@@ -83,16 +84,18 @@ pub async fn round(setup: &Setup<'_>, options: &Options) -> anyhow::Result<Rows>
     // A busy machine needs longer for the requests, and the server's timers fire more often meanwhile.
     let idle_per_second = median(idle);
     let count = options.requests.get();
-    let mut rows = Rows::new();
-    for (request, row, _) in REQUESTS {
-        let mut batches = [0.0; BATCHES];
-        for (batch, each) in batches.iter_mut().enumerate() {
-            let first = WARM_UP + batch * count;
+    let mut cheapest = [f64::INFINITY; REQUESTS.len()];
+    for batch in 0..BATCHES {
+        let first = WARM_UP + batch * count;
+        for ((request, row, _), least) in REQUESTS.into_iter().zip(&mut cheapest) {
             request.send(&connection, first..first + count).await?;
             let (millions, seconds) = counter.take(row).await?;
-            *each = (millions - idle_per_second * seconds) / count as f64;
+            *least = f64::min(*least, (millions - idle_per_second * seconds) / count as f64);
         }
-        rows.push((row.to_owned(), figures([(FIGURE, median(batches))])));
+    }
+    let mut rows = Rows::new();
+    for ((_, row, _), least) in REQUESTS.into_iter().zip(cheapest) {
+        rows.push((row.to_owned(), figures([(FIGURE, least)])));
     }
     rows.push(("idle-second".to_owned(), figures([(FIGURE, idle_per_second)])));
     Ok(rows)
