@@ -24,7 +24,7 @@ use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kubeclient::Index;
 use parking_lot::Mutex;
-use plan::{is_settled, is_unreachable};
+use plan::{is_settled, is_starting, is_unreachable};
 use registrations::Registrations;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -225,16 +225,22 @@ impl Controller for NodeLifecycleController {
     fn plan(&self, _key: &Key, context: &Context) -> Plan {
         let mut state = self.state.lock();
         let at = self.started.elapsed();
-        let decision = plan(&self.observe(&state, context, at));
+        let observed = self.observe(&state, context, at);
+        let decision = plan(&observed);
         if state.was_fully_disrupted && !decision.is_fully_disrupted {
             self.heartbeats.lock().reset_grace_periods(at);
         }
         state.was_fully_disrupted = decision.is_fully_disrupted;
         for eviction in decision.evicting.values() {
-            tracing::warn!(
-                node = eviction.node,
-                "a node isn't ready or is unreachable; tainting the node to evict its pods"
-            );
+            let mut nodes = observed.nodes.iter();
+            if nodes.any(|node| node.metadata.name() == eviction.node && is_starting(node, &self.config)) {
+                tracing::info!(node = eviction.node, "a new node isn't ready yet; tainting it");
+            } else {
+                tracing::warn!(
+                    node = eviction.node,
+                    "a node isn't ready or is unreachable; tainting the node to evict its pods"
+                );
+            }
         }
         state.evicted.extend(decision.evicting);
         let mut plan = decision.plan;

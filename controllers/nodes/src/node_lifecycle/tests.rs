@@ -1,4 +1,4 @@
-use super::plan::{Decision, is_settled};
+use super::plan::{Decision, is_settled, is_starting};
 use super::zones::{Census, group};
 use super::{Eviction, Observed, RESTORED};
 use crate::config::NodeConfig;
@@ -87,6 +87,20 @@ fn only_a_ready_node_with_the_right_taints_is_settled() {
         "False",
         &[("not-ready", "NoSchedule")]
     )));
+}
+
+#[test]
+fn a_node_that_fails_later_or_falls_silent_is_not_starting() {
+    for (status, since, expected) in [
+        ("False", 298, true),
+        ("False", 10, false),
+        ("Unknown", 298, false),
+    ] {
+        let over = json!({"metadata": {"creationTimestamp": ago(300)},
+            "status": {"conditions": [{"type": "Ready", "status": status, "lastTransitionTime": ago(since)}]}});
+        let starting = is_starting(&node("a", status, over), &NodeConfig::default());
+        assert_eq!(starting, expected, "{status} for {since} s");
+    }
 }
 
 /// `node: key effect, ...` for every taint write.
