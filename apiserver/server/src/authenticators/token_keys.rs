@@ -12,9 +12,7 @@ use rcgen::PublicKeyData as _;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
-use std::collections::{BTreeSet, HashMap};
-use std::sync::Arc;
-use subtle::ConstantTimeEq as _;
+use std::collections::BTreeSet;
 
 /// The claims of a bound token (upstream: pkg/serviceaccount/claims.go).
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -57,9 +55,6 @@ pub(crate) struct ObjectRef {
 
 /// How many verified tokens are remembered. That takes about 10 MiB at most.
 const REMEMBERED_TOKENS: usize = 200_000;
-/// How many tokens are kept with their claims, and the length of the longest one.
-const RECENT_TOKENS: usize = 512;
-const RECENT_BYTES: usize = 2048;
 
 const SECRET_ISSUER: &str = "kubernetes/serviceaccount";
 
@@ -102,8 +97,6 @@ pub(crate) struct TokenKeys {
     /// The digests of tokens with a valid signature. Keys are never removed, so that result can't change. The lifetime
     /// and the bound objects are checked for every request.
     verified: Mutex<BTreeSet<[u8; 32]>>,
-    /// The valid signature and the claims of recent bound tokens, by the text that is signed.
-    recent: Mutex<HashMap<String, (String, Arc<Claims>)>>,
 }
 
 impl TokenKeys {
@@ -126,7 +119,6 @@ impl TokenKeys {
             audiences: vec![config.issuer.clone()],
             jwks_uri: None,
             verified: Mutex::default(),
-            recent: Mutex::default(),
         })
     }
 
@@ -192,9 +184,9 @@ impl TokenKeys {
 
     /// Checks the signature, the issuer and the lifetime (`now` is in Unix seconds). The caller must check the audience
     /// and the bound objects.
-    pub(crate) fn verify(&self, token: &str, now: i64) -> Result<Arc<Claims>, TokenError> {
+    pub(crate) fn verify(&self, token: &str, now: i64) -> Result<Claims, TokenError> {
         // The lifetime is checked here and not by the JWT library, so that the injected clock is used.
-        let claims = self.claims(token)?;
+        let claims: Claims = self.decode(token)?;
         if !self.issuers.contains(&claims.iss) {
             return Err(TokenError::Foreign);
         }
@@ -208,25 +200,6 @@ impl TokenKeys {
             return Err(TokenError::Invalid(
                 "service account token is not valid yet".to_owned(),
             ));
-        }
-        Ok(claims)
-    }
-
-    /// Like [`Self::decode`], but neither digests nor parses a recent token again.
-    fn claims(&self, token: &str) -> Result<Arc<Claims>, TokenError> {
-        let (signed, signature) = token.rsplit_once('.').ok_or(TokenError::Foreign)?;
-        if let Some((valid, claims)) = self.recent.lock().get(signed)
-            && bool::from(valid.as_bytes().ct_eq(signature.as_bytes()))
-        {
-            return Ok(Arc::clone(claims));
-        }
-        let claims = Arc::new(self.decode::<Claims>(token)?);
-        let mut recent = self.recent.lock();
-        if recent.len() >= RECENT_TOKENS {
-            recent.clear();
-        }
-        if token.len() <= RECENT_BYTES {
-            recent.insert(signed.to_owned(), (signature.to_owned(), Arc::clone(&claims)));
         }
         Ok(claims)
     }

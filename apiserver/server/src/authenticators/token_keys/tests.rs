@@ -135,7 +135,7 @@ fn a_verified_token_vouches_for_no_other() {
         format!("{other_claims}.{signature}"),
     ] {
         for _ in 0..2 {
-            assert!(ours.claims(&forged).is_err(), "{forged}");
+            assert!(ours.decode::<Claims>(&forged).is_err(), "{forged}");
         }
     }
 }
