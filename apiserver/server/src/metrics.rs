@@ -11,7 +11,6 @@ use jsontree::Value;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 const BUCKETS: [f64; 23] = [
@@ -180,30 +179,22 @@ impl Default for Lifetimes {
 pub(crate) struct Metrics {
     requests: Mutex<BTreeMap<Label, Series>>,
     certificates: Lifetimes,
-    /// The numbers of read, write and long-running requests in flight.
-    reading: AtomicI64,
-    writing: AtomicI64,
-    long_running: AtomicI64,
+    reading: Gauge,
+    writing: Gauge,
+    long_running: Gauge,
 }
 
-/// Counts a request as in flight until it is dropped.
-pub(crate) struct InFlightGuard<'a>(&'a AtomicI64);
-
-impl Drop for InFlightGuard<'_> {
-    fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
-    }
-}
+/// Counts requests in flight. Each of them holds a clone.
+#[derive(Clone, Default)]
+pub(crate) struct Gauge(Arc<()>);
 
 impl Metrics {
-    pub(crate) fn begin(&self, info: &RequestInfo, long_running: bool) -> InFlightGuard<'_> {
-        let gauge = match info.verb.as_str() {
-            _ if long_running => &self.long_running,
-            "get" | "list" | "head" | "options" => &self.reading,
-            _ => &self.writing,
-        };
-        gauge.fetch_add(1, Ordering::Relaxed);
-        InFlightGuard(gauge)
+    pub(crate) fn begin(&self, info: &RequestInfo, long_running: bool) -> Gauge {
+        match info.verb.as_str() {
+            _ if long_running => self.long_running.clone(),
+            "get" | "list" | "head" | "options" => self.reading.clone(),
+            _ => self.writing.clone(),
+        }
     }
 
     pub(crate) fn observe(&self, label: &Label, code: u16, took: Duration, delays: Delays) {
@@ -261,7 +252,7 @@ impl Metrics {
         let name = "apiserver_client_certificate_expiration_seconds";
         declare(text, name, "histogram");
         self.certificates.0.lock().write(text, name, "");
-        let now = |gauge: &AtomicI64| gauge.load(Ordering::Relaxed);
+        let now = |gauge: &Gauge| Arc::strong_count(&gauge.0) - 1;
         let name = "apiserver_current_inflight_requests";
         declare(text, name, "gauge");
         sample(text, name, "request_kind=\"readOnly\"", now(&self.reading));

@@ -30,7 +30,6 @@ mod membership;
 mod outcome;
 mod pager;
 mod providers;
-mod shared_revision;
 mod space;
 mod watch;
 mod write;

@@ -14,7 +14,11 @@ pub fn single_threaded() -> anyhow::Result<Runtime> {
 
 /// Builds a multi-threaded runtime, for commands that may bootstrap and run a store.
 pub fn multi_threaded() -> anyhow::Result<Runtime> {
-    let runtime = Builder::new_multi_thread().enable_all().build();
+    let mut builder = Builder::new_multi_thread();
+    // With the LIFO slot, a connection's task would run after every response, which defeats write coalescing.
+    #[cfg(tokio_unstable)]
+    builder.disable_lifo_slot();
+    let runtime = builder.enable_all().build();
     runtime.context("failed to start the async runtime")
 }
 

@@ -63,7 +63,6 @@ mod status;
 mod store;
 mod unary;
 mod watch;
-mod write_coalescing;
 
 pub use config::{
     AutoCompaction, ClientListener, ClusterPeer, CompactionPace, ConnectionLimits, CorruptCheck, DataDir,

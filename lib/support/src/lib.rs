@@ -19,6 +19,7 @@ mod net;
 pub mod panics;
 mod private_directory;
 mod random;
+mod shared_call;
 pub mod shortcut;
 #[cfg(feature = "simulation")]
 pub mod sim;
@@ -27,6 +28,7 @@ mod tasks;
 pub mod telemetry;
 pub mod tls;
 pub mod traces;
+mod write_coalescing;
 
 pub use any_authority::AnyAuthority;
 pub use backoff::Backoff;
@@ -42,5 +44,7 @@ pub use injected_bug::{Bug, InjectedBug};
 pub use net::{BlackholeNetwork, BoxedIo, Io, Listener, Network, TokioNetwork};
 pub use private_directory::private_directory;
 pub use random::Random;
+pub use shared_call::SharedCall;
 pub use stopping::shutdown_signal;
 pub use tasks::{TaskSet, spawn};
+pub use write_coalescing::CoalescedStream;

@@ -63,13 +63,9 @@ pub(crate) struct Oidc {
     claims: Claims,
     tls: ClientTls,
     env: Env,
-    keys: Mutex<Keys>,
-}
-
-#[derive(Default)]
-struct Keys {
-    set: Option<JwkSet>,
-    fetched: Option<Instant>,
+    keys: parking_lot::Mutex<Option<JwkSet>>,
+    /// When the last fetch began. It is locked during a fetch, for which a token with a known key doesn't wait.
+    fetched: Mutex<Option<Instant>>,
 }
 
 impl Oidc {
@@ -123,7 +119,8 @@ impl Oidc {
             claims,
             tls,
             env: env.clone(),
-            keys: Mutex::default(),
+            keys: parking_lot::Mutex::default(),
+            fetched: Mutex::default(),
         })
     }
 
@@ -163,24 +160,21 @@ impl Oidc {
     }
 
     async fn key(&self, id: Option<&str>) -> anyhow::Result<DecodingKey> {
-        let mut keys = self.keys.lock().await;
-        let find = |set: &Option<JwkSet>| {
-            let set = set.as_ref()?;
-            let mut all = set.keys.iter();
+        let find = || {
+            let set = self.keys.lock();
+            let mut all = set.as_ref()?.keys.iter();
             all.find(|key| id.is_none() || key.common.key_id.as_deref() == id)
                 .cloned()
         };
-        if find(&keys.set).is_none() {
-            let recently = keys.fetched.is_some_and(|at| at.elapsed() < MIN_FETCH_INTERVAL);
-            anyhow::ensure!(!recently, "the OIDC issuer has no key with the token's key ID");
-            keys.fetched = Some(Instant::now());
-            keys.set = Some(
-                self.fetch_keys()
-                    .await
-                    .context("failed to fetch the keys of the OIDC issuer")?,
-            );
+        if find().is_none() {
+            let mut fetched = self.fetched.lock().await;
+            if find().is_none() && fetched.is_none_or(|at| at.elapsed() >= MIN_FETCH_INTERVAL) {
+                *fetched = Some(Instant::now());
+                let set = self.fetch_keys().await;
+                *self.keys.lock() = Some(set.context("failed to fetch the keys of the OIDC issuer")?);
+            }
         }
-        let key = find(&keys.set).context("the OIDC issuer has no key with the token's key ID")?;
+        let key = find().context("the OIDC issuer has no key with the token's key ID")?;
         Ok(DecodingKey::from_jwk(&key)?)
     }
 

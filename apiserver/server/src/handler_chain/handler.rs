@@ -20,7 +20,7 @@ use crate::http::{
     text_response,
 };
 use crate::in_flight::{InFlight, Kind, Transfer};
-use crate::metrics::{Label, Metrics, MoreMetrics, delays, write_build_info};
+use crate::metrics::{Gauge, Label, Metrics, MoreMetrics, delays, write_build_info};
 use crate::reachability::{REACHABILITY_PATH, call_back, node_of};
 use crate::state::State;
 use crate::user::UserInfo;
@@ -50,6 +50,7 @@ struct RequestState {
     record: Option<Record>,
     seat: Option<Seat>,
     claim: Option<Claim>,
+    counted: Option<Gauge>,
     transfer: Option<Arc<Transfer>>,
 }
 
@@ -186,12 +187,8 @@ impl HandlerChain {
         if method == Method::HEAD {
             *response.body_mut() = crate::http::empty();
         }
-        if let Some((claim, connection)) = request_state
-            .claim
-            .zip(connection)
-            .filter(|_| request_state.long_running)
-        {
-            response = load::keep(claim, &connection, response);
+        if request_state.long_running {
+            response = load::keep(request_state.claim, request_state.counted, connection, response);
         }
         match request_state.transfer {
             Some(transfer) => transfer.send(response, request_state.seat),
@@ -262,7 +259,7 @@ impl HandlerChain {
             let calling = Box::pin(call_back(state, node, peer.remote.ip()));
             return within(state.config.limits.request_timeout, calling).await;
         }
-        let _in_flight = self.metrics.begin(&info, long_running);
+        request_state.counted = Some(self.metrics.begin(&info, long_running));
         let timeout = match long_running {
             true => state.config.limits.request_timeout,
             false => request_timeout(query, state.config.limits.request_timeout)?,

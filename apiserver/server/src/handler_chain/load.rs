@@ -3,11 +3,13 @@
 use crate::call::Call;
 use crate::clients::{Claim, Connection, LARGE_BYTES, Load};
 use crate::http::Response;
+use crate::metrics::Gauge;
 use crate::state::State;
 use apiserver_core::{RequestInfo, Resource};
 use http::StatusCode;
 use http::request::Parts;
 use http_body_util::BodyExt as _;
+use std::sync::Arc;
 
 /// A selector takes about this many times the bytes of its text.
 const PARSED_QUERY: usize = 16;
@@ -27,13 +29,20 @@ pub(super) fn of_long_running(info: &RequestInfo, parts: &Parts) -> Load {
 }
 
 /// Keeps `claim` until the response or the upgraded connection has ended.
-pub(super) fn keep(claim: Claim, connection: &Connection, response: Response) -> Response {
+pub(super) fn keep(
+    claim: Option<Claim>,
+    counted: Option<Gauge>,
+    connection: Option<Arc<Connection>>,
+    response: Response,
+) -> Response {
     if response.status() == StatusCode::SWITCHING_PROTOCOLS {
-        connection.keep(claim);
+        if let Some((claim, connection)) = claim.zip(connection) {
+            connection.keep(claim);
+        }
         return response;
     }
     let holding = move |error| {
-        let _held = &claim;
+        let _held = (&claim, &counted);
         error
     };
     response.map(|body| body.map_err(holding).boxed_unsync())

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use support::shortcut::{self, Calls, Offer};
 use support::tls::{PeerIdentity, ServerTls};
-use support::{Env, Listener, WallClock, panics};
+use support::{CoalescedStream, Env, Listener, WallClock, panics};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
@@ -50,6 +50,8 @@ pub(crate) struct Peer {
     /// The certificates whose revocation closes the connection.
     pub certificates: Arc<parking_lot::Mutex<Vec<ClientCertificate>>>,
     pub connected_at: tokio::time::Instant,
+    /// Until when the paced watches of the connection write nothing.
+    pub paused_until: Arc<parking_lot::Mutex<Option<tokio::time::Instant>>>,
     /// `None` if the server has no budgets.
     pub connection: Option<Arc<Connection>>,
 }
@@ -118,6 +120,7 @@ pub(crate) async fn serve<H: Handler>(
             retire: cancel.child_token(),
             closed: CancellationToken::new(),
             certificates: Arc::default(),
+            paused_until: Arc::default(),
             connected_at: tokio::time::Instant::now(),
             remote: connection.info().remote,
             identity: connection.info().identity.clone(),
@@ -133,12 +136,8 @@ pub(crate) async fn serve<H: Handler>(
             let _is_silent = tokio::time::timeout_at(deadline, first_request).await;
         };
         let open = Arc::new(peer.closed.clone().drop_guard());
-        let socket = Socket::new(
-            connection,
-            peer.connection.clone(),
-            &peer.closed,
-            Arc::clone(&open),
-        );
+        let counted = peer.connection.clone();
+        let socket = CoalescedStream::new(Socket::new(connection, counted, &peer.closed, Arc::clone(&open)));
         let (handler, requests) = (Arc::clone(&handler), connections.clone());
         // The components of a server have certificates.
         let shortcuts = env
@@ -184,7 +183,7 @@ pub(crate) async fn serve<H: Handler>(
             }
         });
         let connection = builder
-            .serve_connection_with_upgrades(TokioIo::new(socket), service)
+            .serve_connection_with_upgrades(TokioIo::new(socket.clone()), service)
             .into_owned();
         let serving = async move {
             let mut connection = pin!(connection);
@@ -199,9 +198,10 @@ pub(crate) async fn serve<H: Handler>(
                 tracing::debug!(%error, "a client connection ended with an error");
             }
         };
+        let serving = Box::pin(serving);
         connections.spawn(panics::contained(
             "connection",
-            hang_up.run_until_cancelled_owned(serving),
+            hang_up.run_until_cancelled_owned(async move { socket.during(serving).await }),
         ));
     }
     drop(incoming);

@@ -1,7 +1,6 @@
 //! Unary calls to the store. Writes are in [`super::write`].
 
 use super::endpoints::{Endpoint, Endpoints};
-use super::shared_revision::SharedRevision;
 use super::{Codec, Connectivity, EncryptionProviders, StoreError};
 use crate::config::StoreConfig;
 use bytes::Bytes;
@@ -19,6 +18,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
+use support::SharedCall;
 use support::shortcut::GrpcChannel;
 use support::traces::{self, Span};
 use support::{Env, InjectedBug};
@@ -55,7 +55,7 @@ pub(crate) struct Page {
 pub(crate) struct StoreClient {
     pub(super) endpoints: Endpoints,
     progress: OnceCell<bool>,
-    shared_revision: SharedRevision,
+    shared_revision: SharedCall<Result<i64, StoreError>>,
     /// The known compaction revision. The history before it is gone.
     compacted: AtomicI64,
     pub(super) injected_bug: InjectedBug,
@@ -70,7 +70,7 @@ impl StoreClient {
         Self {
             endpoints: Endpoints::new(config, Codec::new(&keys, env.random.clone()), env),
             progress: OnceCell::new(),
-            shared_revision: SharedRevision::default(),
+            shared_revision: SharedCall::default(),
             compacted: AtomicI64::new(0),
             injected_bug: env.injected_bug,
             notes_authors: AtomicBool::new(false),
@@ -183,7 +183,7 @@ impl StoreClient {
 
     /// Like [`Self::current_revision`], but concurrent calls share a request. So a call may take two round trips.
     pub(crate) async fn shared_revision(&self) -> Result<i64, StoreError> {
-        self.shared_revision.get(self.current_revision()).await
+        self.shared_revision.run(self.current_revision()).await
     }
 
     /// Reads up to `limit` keys (0: all) in `[start, end)` at `revision` (0: the current one).

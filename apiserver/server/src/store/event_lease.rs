@@ -4,8 +4,9 @@
 //! thousand keys (upstream: storage/etcd3/lease_manager.go).
 
 use super::{StoreClient, StoreError};
+use parking_lot::Mutex;
 use std::time::Duration;
-use tokio::sync::Mutex;
+use support::SharedCall;
 use tokio::time::Instant;
 
 /// How long Events are kept: upstream's default for `--event-ttl`.
@@ -17,6 +18,7 @@ const REUSE_KEYS: usize = 1000;
 #[derive(Default)]
 pub(crate) struct EventLeases {
     current: Mutex<Option<Granted>>,
+    grant: SharedCall<Result<(), StoreError>>,
 }
 
 struct Granted {
@@ -28,20 +30,35 @@ struct Granted {
 impl EventLeases {
     /// Returns a lease that lasts at least `EVENT_TTL` from now.
     pub(crate) async fn lease(&self, store: &StoreClient) -> Result<i64, StoreError> {
-        let mut current = self.current.lock().await;
-        if let Some(granted) = current.as_mut()
-            && granted.keys < REUSE_KEYS
-            && Instant::now() < granted.reusable_until
-        {
-            granted.keys += 1;
-            return Ok(granted.lease);
+        loop {
+            if let Some(granted) = self
+                .current
+                .lock()
+                .as_mut()
+                .filter(|granted| granted.is_reusable())
+            {
+                granted.keys += 1;
+                return Ok(granted.lease);
+            }
+            self.grant.run(Box::pin(self.replace(store))).await?;
         }
-        let lease = store.grant_lease(EVENT_TTL + REUSE_FOR).await?;
-        *current = Some(Granted {
-            lease,
-            reusable_until: Instant::now() + REUSE_FOR,
-            keys: 1,
-        });
-        Ok(lease)
+    }
+
+    async fn replace(&self, store: &StoreClient) -> Result<(), StoreError> {
+        if !self.current.lock().as_ref().is_some_and(Granted::is_reusable) {
+            let lease = store.grant_lease(EVENT_TTL + REUSE_FOR).await?;
+            *self.current.lock() = Some(Granted {
+                lease,
+                reusable_until: Instant::now() + REUSE_FOR,
+                keys: 0,
+            });
+        }
+        Ok(())
+    }
+}
+
+impl Granted {
+    fn is_reusable(&self) -> bool {
+        self.keys < REUSE_KEYS && Instant::now() < self.reusable_until
     }
 }

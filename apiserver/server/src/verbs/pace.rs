@@ -1,15 +1,18 @@
 //! Decides when a watch writes, so that one write to a connection carries much.
 //!
 //! A write to a connection costs about as much for one small event as for a hundred. With a thousand nodes, writing each
-//! change of an EndpointSlice to each node would take all CPU time. So a watch that allows it pauses after it has
-//! written. A single change is still sent at once.
+//! change of an EndpointSlice to each node would take all CPU time. So after such a write, all watches of the
+//! connection that allow it pause, and then write together. A single change is still sent at once.
 
 use crate::call::Call;
 use jiff::Timestamp;
+use parking_lot::Mutex;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::sync::Arc;
 use std::time::Duration;
 use support::Random;
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 
 /// With the value `true`, this header allows pauses.
 const HEADER: &str = "trireme-pace";
@@ -20,10 +23,20 @@ const FOR_EACH_WATCHER: Duration = Duration::from_millis(3);
 const MIN_WATCHERS: u32 = 16;
 /// The default `minSyncPeriod` of kube-proxy, which delays its changes as long.
 const LONGEST: Duration = Duration::from_secs(1);
+/// A pause ends late if the server is overloaded. The next one grows by its own length for each such delay, so that
+/// requests still get CPU time.
+const OVERLOAD: Duration = Duration::from_millis(20);
+const MAX_GROWTH: u32 = 3;
 
-pub(super) const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
+const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
 /// A watch gets no bookmark sooner than this.
 const FIRST_BOOKMARK: Duration = Duration::from_secs(15);
+
+/// Returns the time between a watch's bookmarks. A node has many watches of single objects, which rarely need one to
+/// resume. Our clients take five minutes of silence for a broken watch.
+pub(super) fn bookmark_interval(is_node: bool, is_of_one_object: bool) -> Duration {
+    BOOKMARK_INTERVAL * if is_node && is_of_one_object { 3 } else { 1 }
+}
 
 /// Returns the time until a watch's first bookmark. A node has a watch for each ConfigMap, Secret and peer of its pods,
 /// so all watches of a user get their bookmarks in the same second of each minute.
@@ -36,17 +49,21 @@ pub(super) fn until_first_bookmark(user: &str, now: Timestamp) -> Duration {
     FIRST_BOOKMARK + Duration::from_nanos(wait.try_into().unwrap_or_default())
 }
 
+#[derive(Default)]
 pub(super) struct Pace {
-    is_allowed: bool,
+    /// The end of the connection's pause. `None` if the watch allows no pauses.
+    paused_until: Option<Arc<Mutex<Option<Instant>>>>,
     /// The largest number of watchers of any event since the last pause.
     audience: usize,
+    /// How late the last pause has ended.
+    delay: Duration,
 }
 
 impl Pace {
     pub(super) fn of(call: &Call) -> Self {
         Self {
-            is_allowed: call.header(HEADER) == "true",
-            audience: 0,
+            paused_until: (call.header(HEADER) == "true").then(|| Arc::clone(&call.peer.paused_until)),
+            ..Self::default()
         }
     }
 
@@ -54,53 +71,50 @@ impl Pace {
         self.audience = self.audience.max(audience);
     }
 
-    /// Returns the pause after the events that have been sent. It varies, so that the watches don't write together.
-    pub(super) fn take_pause(&mut self, random: &Random) -> Option<Duration> {
+    /// Begins a pause if the sent events call for one. It varies, so that the connections don't write together.
+    pub(super) fn begin_pause(&mut self, random: &Random) {
         let watchers = u32::try_from(std::mem::take(&mut self.audience)).unwrap_or(u32::MAX);
-        let longest = (FOR_EACH_WATCHER * watchers).min(LONGEST);
-        (self.is_allowed && watchers >= MIN_WATCHERS).then(|| random.jitter(longest.mul_f64(0.8), 0.25))
+        let delay = std::mem::take(&mut self.delay).min(OVERLOAD * MAX_GROWTH);
+        if let Some(until) = self.paused_until.as_ref().filter(|_| watchers >= MIN_WATCHERS) {
+            let longest = (FOR_EACH_WATCHER * watchers).min(LONGEST);
+            let least = longest.mul_f64(0.8 * (1.0 + delay.div_duration_f64(OVERLOAD).floor()));
+            let mut until = until.lock();
+            *until = (*until).max(Some(Instant::now() + random.jitter(least, 0.25)));
+        }
     }
-}
 
-/// Sleeps for `pause`, but ends early if events pile up. A watch whose queue is full would be dropped.
-pub(super) async fn rest<T>(pause: Duration, queue: &mpsc::Receiver<T>) {
-    const LOOKS: u32 = 3;
-    for _ in 0..LOOKS {
-        tokio::time::sleep(pause / LOOKS).await;
-        if queue.len() > queue.max_capacity() / 4 {
-            return;
+    /// Waits for the end of the current pause, unless events pile up. A watch whose queue is full would be dropped.
+    pub(super) async fn rest<T>(&mut self, queue: &mpsc::Receiver<T>) {
+        let until = self.paused_until.as_ref().and_then(|until| *until.lock());
+        while let Some(until) = until.filter(|until| *until > Instant::now())
+            && queue.len() <= queue.max_capacity() / 4
+        {
+            tokio::time::sleep_until(until.min(Instant::now() + LONGEST / 2)).await;
+            self.delay = until.elapsed();
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Duration, Pace, Random, Timestamp, mpsc, rest, until_first_bookmark};
+    use super::{Arc, Duration, Instant, Pace, Random, Timestamp, mpsc, until_first_bookmark};
 
-    fn pause(is_allowed: bool, audience: usize) -> Option<u128> {
-        let (mut pace, random) = (
-            Pace {
-                is_allowed,
-                audience: 0,
-            },
-            Random::seeded(1),
-        );
-        pace.sent(audience);
-        pace.sent(1);
-        let pause = pace.take_pause(&random);
-        assert_eq!(pace.take_pause(&random), None, "a quiet watch sends at once");
-        pause.map(|pause| pause.as_millis())
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_pause_ends_early_when_the_queue_fills() {
-        for (events, seconds) in [(2, 3), (3, 1)] {
-            let (sender, queue) = mpsc::channel(8);
-            (0..events).for_each(|event| sender.try_send(event).unwrap());
-            let began = tokio::time::Instant::now();
-            rest(Duration::from_secs(3), &queue).await;
-            assert_eq!(began.elapsed().as_secs(), seconds);
-        }
+    /// Returns how many milliseconds a watch with `queued` events rests after another one of its connection has written.
+    async fn pause(audience: usize, delay_ms: u64, queued: usize) -> u128 {
+        let (mut writer, mut other) = (Pace::default(), Pace::default());
+        other.paused_until = Some(Arc::clone(writer.paused_until.insert(Arc::default())));
+        let (sender, queue) = mpsc::channel(8);
+        (0..queued).for_each(|event| sender.try_send(event).unwrap());
+        writer.delay = Duration::from_millis(delay_ms);
+        writer.sent(audience);
+        writer.sent(1);
+        writer.begin_pause(&Random::seeded(1));
+        let began = Instant::now();
+        other.rest(&queue).await;
+        // Without further events, there is no further pause.
+        writer.begin_pause(&Random::seeded(1));
+        writer.rest(&queue).await;
+        began.elapsed().as_millis()
     }
 
     #[test]
@@ -118,10 +132,11 @@ mod tests {
         assert_ne!(due("a", 0), due("b", 0));
     }
 
-    #[test]
-    fn the_pause_grows_with_the_watchers_up_to_a_second() {
-        assert_eq!([pause(true, 15), pause(false, 5000)], [None, None]);
-        assert!(matches!(pause(true, 100), Some(240..=300)));
-        assert!(matches!(pause(true, 5000), Some(800..=1000)));
+    #[tokio::test(start_paused = true)]
+    async fn the_pause_grows_with_the_watchers_and_the_load_unless_events_pile_up() {
+        assert_eq!([pause(15, 900, 0).await, pause(5000, 0, 3).await], [0, 0]);
+        assert!(matches!(pause(100, 0, 2).await, 240..=300));
+        assert!(matches!(pause(5000, 19, 0).await, 800..=1000));
+        assert!(matches!(pause(5000, 900, 0).await, 3200..=4000));
     }
 }

@@ -1,7 +1,7 @@
 //! Streams the changes of a resource to a client (WATCH), with bookmarks.
 
 use super::chunk::Chunks;
-use super::pace::{BOOKMARK_INTERVAL, Pace, rest, until_first_bookmark};
+use super::pace::{Pace, bookmark_interval, until_first_bookmark};
 use super::selection::{after_conversion, filter, form, narrow};
 use crate::cache::{
     Change, Entry, Event, Filter, Form, Start, Subscription, WITHOUT_MANAGED_FIELDS, WatchCache, watch_line,
@@ -11,6 +11,7 @@ use crate::clients::{Client, LARGE_BYTES};
 use crate::http::{Encoding, Response, View, stream_body};
 use crate::in_flight::{Charge, Transfer};
 use crate::objects::to_served_version;
+use crate::reachability::node_of;
 use crate::state::State;
 use apiserver_core::field_selector::FieldSelector;
 use apiserver_core::options::ListOptions;
@@ -94,6 +95,7 @@ pub(crate) async fn watch(
     };
     let (final_form, pace) = (final_form(&call, resource, form), Pace::of(&call));
     let first_bookmark = until_first_bookmark(&call.user.username, state.now());
+    let bookmark_interval = bookmark_interval(node_of(&call.user).is_some(), filter.name.is_some());
     let view = WatchView {
         sends_deltas: call.header(DELTAS_HEADER) == "true" && final_form == Some(WITHOUT_MANAGED_FIELDS),
         state: Arc::clone(state),
@@ -112,6 +114,7 @@ pub(crate) async fn watch(
         initial: Some(initial),
         lines: Chunks::default(),
         bookmark_due: None,
+        bookmark_interval,
         queue: subscription.queue,
         view,
         pace,
@@ -338,6 +341,7 @@ struct WatchStream {
     seen: i64,
     deadline: Instant,
     next_bookmark: Option<Instant>,
+    bookmark_interval: Duration,
     /// Fires at the next bookmark, or else at the deadline. Events don't touch it.
     timer: Pin<Box<Sleep>>,
     cancel: CancellationToken,
@@ -422,28 +426,22 @@ impl WatchStream {
                 return None;
             }
             let due = self.next_bookmark.unwrap_or(self.deadline);
-            if let Some(pause) = self.pace.take_pause(&self.view.state.env.random) {
-                self.cancel.run_until_cancelled(rest(pause, &self.queue)).await?;
-                // A busy watch always pauses, and never gets to the timer below.
-                if due <= Instant::now() {
-                    self.time_passed()?;
-                }
-                continue;
-            }
+            self.pace.begin_pause(&self.view.state.env.random);
             if self.timer.deadline() != due {
                 self.timer.as_mut().reset(due);
             }
             tokio::select! {
                 biased;
                 () = self.cancel.cancelled() => return None,
+                () = &mut self.timer => self.time_passed()?,
                 received = self.queue.recv() => {
+                    self.cancel.run_until_cancelled(self.pace.rest(&self.queue)).await?;
                     if let Some((change, event)) = received
                         && let Err(error) = self.push(change, &event).await
                     {
                         self.fail(&error);
                     }
                 }
-                () = &mut self.timer => self.time_passed()?,
             }
         }
     }
@@ -458,9 +456,9 @@ impl WatchStream {
         self.bookmark_due = Some(self.cache.revision());
         let last = self.deadline - BOOKMARK_BEFORE_END.min(self.deadline - Instant::now());
         // The phase stays, unless the client has blocked the watch for a whole interval.
-        let next = self.next_bookmark.map(|due| due + BOOKMARK_INTERVAL);
+        let next = self.next_bookmark.map(|due| due + self.bookmark_interval);
         let next = next.filter(|next| *next > Instant::now());
-        let next = next.unwrap_or_else(|| Instant::now() + BOOKMARK_INTERVAL);
+        let next = next.unwrap_or_else(|| Instant::now() + self.bookmark_interval);
         self.next_bookmark = if next < last {
             Some(next)
         } else if Instant::now() < last {

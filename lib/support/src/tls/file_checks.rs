@@ -8,9 +8,11 @@ use tokio::time::{Instant, timeout_at};
 
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// Runs one check at a time.
+/// Runs one check at a time. Callers that wait together share the next one.
 #[derive(Default)]
 pub struct FileChecks {
+    shared: crate::SharedCall<()>,
+    /// The check's thread holds this, because it may outlast its caller.
     turn: Arc<tokio::sync::Mutex<()>>,
     /// When the running check is overdue.
     deadline: Arc<Mutex<Option<Instant>>>,
@@ -24,15 +26,15 @@ impl FileChecks {
             let turn = Arc::clone(&self.turn).lock_owned().await;
             let deadline = Arc::clone(&self.deadline);
             *deadline.lock() = Some(Instant::now() + PATIENCE);
-            spawn_blocking(move || {
+            let _panicked = spawn_blocking(move || {
                 check();
                 *deadline.lock() = None;
                 drop(turn);
             })
-            .await
+            .await;
         };
         // The caller goes on with what was loaded last.
-        let _overdue = timeout_at(limit, checked).await;
+        let _overdue = timeout_at(limit, self.shared.run(checked)).await;
     }
 }
 

@@ -16,13 +16,14 @@ use std::sync::Arc;
 use std::time::Duration;
 use support::Env;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 /// The capacity of the request queue of the task that writes the rules. When it is full, further containers wait.
 pub const BACKLOG: usize = 256;
 /// How long static pods and restarting pods wait for an API server. They can start without one.
 const API_TIMEOUT: Duration = Duration::from_secs(2);
-/// The policy watch is restarted if it doesn't catch up within this time.
+/// The policy watch is restarted if it doesn't catch up within this time, plus twice the time of the list. Without
+/// that allowance, an overloaded server would get more requests for each pod.
 const WATCH_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub struct Gate {
@@ -128,6 +129,7 @@ impl Gate {
         let store = self.policies.store();
         loop {
             self.policies.want_also(namespace);
+            let began = Instant::now();
             let list = api.list_metadata(&ListParams::default()).await?;
             let listed = versions(list.items.iter());
             let listed_at = number(list.metadata.resource_version.as_deref());
@@ -155,7 +157,10 @@ impl Gate {
                     while changes.try_recv().is_some() {}
                 }
             };
-            if timeout(WATCH_TIMEOUT, caught_up).await.is_ok() {
+            if timeout(WATCH_TIMEOUT + began.elapsed() * 2, caught_up)
+                .await
+                .is_ok()
+            {
                 return Ok(());
             }
             self.policies.refreshed().await;

@@ -103,6 +103,9 @@ pub(crate) async fn report_status(context: Arc<Context>, nodes: Store<Node>) {
             }
             Err(error) => {
                 tracing::warn!(error = &error as &dyn Error, "failed to update the node's status");
+                if matches!(&error, kube::Error::Api(response) if response.code == 429) {
+                    wait = context.env.random.jitter(context.config.status_interval, 1.0);
+                }
             }
         }
     }
@@ -352,6 +355,11 @@ pub(super) async fn compute(context: &Context, old: Option<&NodeStatus>) -> Node
         let message = "new pods get no sandbox in the pod network";
         conditions[3] = condition(OWNED[3], true, NETWORK_PLUGIN_FAILS, message, &now);
     }
+    let volumes = match context.config.simulated {
+        // A simulated node has no CSI volumes, and the search for them would take most of its CPU time.
+        Some(_) => Vec::new(),
+        None => volumes_in_use(context).await,
+    };
     NodeStatus {
         addresses: Some(vec![
             address("InternalIP", context.config.node_ip.to_string()),
@@ -367,7 +375,7 @@ pub(super) async fn compute(context: &Context, old: Option<&NodeStatus>) -> Node
             }),
         }),
         images: Some(images),
-        volumes_in_use: Some(volumes_in_use(context).await).filter(|volumes| !volumes.is_empty()),
+        volumes_in_use: Some(volumes).filter(|volumes| !volumes.is_empty()),
         node_info: Some(NodeSystemInfo {
             architecture: facts.architecture.clone(),
             boot_id: facts.boot_id.clone(),

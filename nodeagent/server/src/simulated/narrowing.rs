@@ -5,8 +5,8 @@
 //! - as it is, so that the API server does a real node's work. The response is received and dropped;
 //! - with a selector for the few objects that a node without containers needs. The agent gets that response.
 //!
-//! A node has many watches of other nodes' pods, and needs none of those pods. Such a watch is sent only once, and the
-//! agent gets only its bookmarks and errors.
+//! A node has many watches of other nodes' pods, and needs none of those pods. Such a watch or list is sent only
+//! once, and the agent gets only its revisions and errors.
 
 use bytes::{Bytes, BytesMut};
 use http::{Method, Request, Response, Uri};
@@ -112,6 +112,11 @@ async fn send(
             kept.boxed_unsync()
         }));
     }
+    if narrowing.is_empty {
+        let list: ListHead = serde_json::from_slice(&whole.into_body().collect_bytes().await?)?;
+        let empty = format!(r#"{{"metadata":{},"items":[]}}"#, list.metadata);
+        return Ok(Response::new(Body::from(empty.into_bytes()).boxed_unsync()));
+    }
     let mut dropping = None;
     if narrowing.is_watch {
         dropping = Some(AbortOnDropHandle::new(support::spawn(discard(whole.into_body()))));
@@ -127,6 +132,11 @@ async fn send(
         frame
     };
     Ok(response.map(|body| body.map_frame(own).boxed_unsync()))
+}
+
+#[derive(serde::Deserialize)]
+struct ListHead {
+    metadata: serde_json::Value,
 }
 
 async fn discard(mut body: Body) {

@@ -209,11 +209,7 @@ impl<'de> Visitor<'de> for Seed<'_, '_> {
         let mut list = Vec::new();
         let length = self.problems.path.len();
         loop {
-            let (path, index) = (&mut self.problems.path, list.len());
-            match "[0][1][2][3][4][5][6][7][8][9]".get(3 * index..3 * index + 3) {
-                Some(step) => path.push_str(step),
-                None => write!(path, "[{index}]").expect("a string accepts any text"),
-            }
+            let _ = write!(self.problems.path, "[{}]", list.len());
             let item = access.next_element_seed(self.problems.seed(schema))?;
             self.problems.path.truncate(length);
             match item {

@@ -12,6 +12,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::task::unconstrained;
 
 /// The maximum size of the buffered output.
 const HELD: usize = 32 << 10;
@@ -23,7 +24,7 @@ const USUAL: usize = 4 << 10;
 struct Coalescer<S> {
     stream: S,
     held: BytesMut,
-    /// Whether the `during` method is polling the connection and will send the buffer. If not, a flush has to send it.
+    /// Whether the `during` method is polling the connection and will send the buffer. If not, nothing is held.
     is_coalescing: bool,
 }
 
@@ -56,7 +57,8 @@ impl<S: AsyncWrite + Unpin> CoalescedStream<S> {
             // Other tasks may write outside of this poll, for example after a protocol upgrade.
             this.is_coalescing = false;
             // An error can be ignored here: the connection sees it at its next read or write.
-            let _sent = this.poll_send(cx);
+            // The task's budget doesn't apply, because this may be its last poll.
+            let _sent = std::pin::pin!(unconstrained(poll_fn(|cx| this.poll_send(cx)))).poll(cx);
             polled
         })
         .await
@@ -80,7 +82,7 @@ impl<S: AsyncWrite + Unpin> Coalescer<S> {
 
     fn poll_write(&mut self, cx: &mut Context<'_>, parts: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
         let length: usize = parts.iter().map(|part| part.len()).sum();
-        if length > COPIED {
+        if length > COPIED || !self.is_coalescing {
             return self.poll_write_at_once(cx, parts);
         }
         if self.held.len() + length > HELD {
@@ -223,7 +225,7 @@ mod tests {
         stream.during(connection).await;
         // Nobody runs the connection any more.
         write(stream.clone(), 1).await;
-        write(stream, 2).await;
+        stream.clone().write_all(&[1; 2]).await.unwrap();
         assert_eq!(*writes.sizes.lock(), [30, 5, 1, 2]);
     }
 
