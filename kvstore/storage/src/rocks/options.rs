@@ -8,8 +8,11 @@ use rocksdb::{BlockBasedOptions, Cache, ColumnFamilyDescriptor, DBCompressionTyp
 /// Without a delay, RocksDB would write a small store's files twice: once with and once without these records.
 pub const REWRITE_DELAY: &str = "3600";
 
-/// The size of a table file on a large disk, which is RocksDB's default.
+/// An eighth of what one compaction may read on a large disk.
 const MAX_TABLE: u64 = 64 << 20;
+/// The size of a table file in the first level, which holds four of them. That level is rewritten after every fourth
+/// flush, and Kubernetes' objects compress so well that RocksDB's default of 256 MiB would hold a whole cluster.
+const FIRST_TABLE: u64 = 4 << 20;
 
 /// Limits of the memory that RocksDB uses.
 #[derive(Debug, Clone, Copy)]
@@ -99,10 +102,13 @@ fn family_options(space: Space, cache: &Cache, sizes: Sizes) -> Options {
         family.set_compression_type(DBCompressionType::Lz4);
     }
     family.set_write_buffer_size(sizes.write_buffers / 2);
-    if sizes.table < MAX_TABLE {
-        family.set_target_file_size_base(sizes.table);
-        family.set_max_bytes_for_level_base(sizes.table * 4);
-        family.set_max_compaction_bytes(sizes.table * 8);
+    let first = sizes.table.min(FIRST_TABLE);
+    family.set_target_file_size_base(first);
+    family.set_max_bytes_for_level_base(first * 4);
+    family.set_max_compaction_bytes(sizes.table * 8);
+    if sizes.table == MAX_TABLE {
+        // Deeper levels have larger files, because each file stays open.
+        family.set_target_file_size_multiplier(2);
     }
     family.set_level_compaction_dynamic_level_bytes(true);
     // Compaction of revisions and purging of the log delete long runs of records. Files full of deletions are
