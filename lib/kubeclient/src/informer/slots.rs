@@ -10,9 +10,6 @@ use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock, Weak};
 
-/// More than one, so that writes undo what a large read has expanded.
-const COMPACTIONS_PER_WRITE: usize = 2;
-
 /// The compact form of an object, as a function that restores it.
 pub(super) type Expand = Box<dyn Fn() -> Object + Send>;
 pub(super) type Compact = Box<dyn Fn(&Object) -> Option<Expand> + Send + Sync>;
@@ -93,7 +90,7 @@ impl Compactor {
 
     pub(super) fn written(&self, slot: &Arc<Slot>) {
         self.enqueue(slot);
-        self.compact_oldest(COMPACTIONS_PER_WRITE);
+        self.compact_oldest(1);
     }
 
     pub(super) fn read(&self, slot: &Arc<Slot>) -> Object {
@@ -103,17 +100,11 @@ impl Compactor {
         object
     }
 
-    /// A large read compacts nothing. Otherwise it would displace its own objects, and expand them again each time.
+    /// Compacts only at the end, so that the read doesn't displace the objects that it has yet to reach.
     pub(super) fn read_all(&self, slots: &mut dyn Iterator<Item = &Arc<Slot>>) -> Vec<Object> {
         let mut expanded = 0;
         let objects: Vec<Object> = slots.map(|slot| self.whole(slot, &mut expanded)).collect();
-        if self
-            .0
-            .get()
-            .is_some_and(|recent| objects.len() <= recent.limit / 4)
-        {
-            self.compact_oldest(expanded);
-        }
+        self.compact_oldest(expanded);
         objects
     }
 
@@ -195,10 +186,10 @@ mod tests {
     }
 
     #[test]
-    fn the_objects_of_a_large_read_stay_whole_until_writes_displace_them() {
+    fn a_large_read_leaves_only_the_limit_whole() {
         let writer = filled("a");
         let read: Vec<_> = writer.store().list().iter().map(Arc::downgrade).collect();
-        assert_eq!(alive(&read), 50);
+        assert_eq!(alive(&read), LIMIT);
         for number in 50..100 {
             writer.apply(map(number, "a"));
         }
