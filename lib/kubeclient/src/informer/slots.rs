@@ -7,8 +7,10 @@
 
 use super::kind::Object;
 use parking_lot::Mutex;
-use std::collections::VecDeque;
-use std::sync::{Arc, OnceLock, Weak};
+use std::collections::BTreeMap;
+use std::num::NonZeroU64;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 /// The compact form of an object, as a function that restores it.
 pub(super) type Expand = Box<dyn Fn() -> Object + Send>;
@@ -20,7 +22,8 @@ pub(super) struct Slot(Mutex<Forms>);
 struct Forms {
     whole: Option<Object>,
     compact: Option<Expand>,
-    is_queued: bool,
+    /// The slot's key in the queue.
+    ticket: Option<NonZeroU64>,
 }
 
 impl Slot {
@@ -28,7 +31,7 @@ impl Slot {
         Arc::new(Self(Mutex::new(Forms {
             whole: Some(object),
             compact: None,
-            is_queued: false,
+            ticket: None,
         })))
     }
 
@@ -48,7 +51,7 @@ impl Slot {
 
     fn compact(&self, compact: &Compact) {
         let mut forms = self.0.lock();
-        forms.is_queued = false;
+        forms.ticket = None;
         if forms.compact.is_none() {
             forms.compact = compact(&forms.object());
         }
@@ -76,7 +79,8 @@ struct Recent {
     limit: usize,
     compact: Compact,
     /// The slots in the order in which they became whole.
-    queue: Mutex<VecDeque<Weak<Slot>>>,
+    queue: Mutex<BTreeMap<NonZeroU64, Arc<Slot>>>,
+    tickets: AtomicU64,
 }
 
 impl Compactor {
@@ -85,12 +89,21 @@ impl Compactor {
             limit,
             compact,
             queue: Mutex::default(),
+            tickets: AtomicU64::new(0),
         });
     }
 
     pub(super) fn written(&self, slot: &Arc<Slot>) {
         self.enqueue(slot);
         self.compact_oldest(1);
+    }
+
+    /// The caller holds the table's write lock, so no read queues the slot again.
+    pub(super) fn removed(&self, slot: &Slot) {
+        let ticket = slot.0.lock().ticket.take();
+        if let Some((recent, ticket)) = self.0.get().zip(ticket) {
+            recent.queue.lock().remove(&ticket);
+        }
     }
 
     pub(super) fn read(&self, slot: &Arc<Slot>) -> Object {
@@ -122,9 +135,12 @@ impl Compactor {
 
     fn enqueue(&self, slot: &Arc<Slot>) {
         let Some(recent) = self.0.get() else { return };
-        let was_queued = std::mem::replace(&mut slot.0.lock().is_queued, true);
-        if !was_queued {
-            recent.queue.lock().push_back(Arc::downgrade(slot));
+        let mut forms = slot.0.lock();
+        if forms.ticket.is_none() {
+            let ticket = NonZeroU64::MIN.saturating_add(recent.tickets.fetch_add(1, Ordering::Relaxed));
+            forms.ticket = Some(ticket);
+            drop(forms);
+            recent.queue.lock().insert(ticket, Arc::clone(slot));
         }
     }
 
@@ -135,9 +151,9 @@ impl Compactor {
             if queue.len() <= recent.limit {
                 return;
             }
-            let oldest = queue.pop_front();
+            let oldest = queue.pop_first();
             drop(queue);
-            if let Some(slot) = oldest.as_ref().and_then(Weak::upgrade) {
+            if let Some((_, slot)) = oldest {
                 slot.compact(&recent.compact);
             }
         }
@@ -216,5 +232,16 @@ mod tests {
         }
         assert_eq!(index.get("b"), [Arc::new(map(0, "b"))]);
         assert_eq!(index.get("a").len(), 48);
+    }
+
+    #[test]
+    fn deleted_objects_do_not_count_towards_the_limit() {
+        let writer = filled("a");
+        let recent = Arc::downgrade(&writer.store().get("49").unwrap());
+        for number in 50..100 {
+            writer.apply(map(number, "a"));
+            writer.delete(&map(number, "a"));
+        }
+        assert_eq!(alive(&[recent]), 1);
     }
 }

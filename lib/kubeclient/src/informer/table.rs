@@ -201,6 +201,7 @@ impl Table {
             let Some(Update { object, stamp, list }) = update else {
                 if let Some((key, Entry { slot, .. })) = objects.remove_entry(key.as_str()) {
                     self.notify(&key, &slot, Some(&slot.peek()), None);
+                    self.compactor.removed(&slot);
                 }
                 continue;
             };
