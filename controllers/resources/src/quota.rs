@@ -174,8 +174,9 @@ impl Controller for QuotaController {
                 return Ok(Plan::wait(wait));
             }
             let (mut pods, mut pause) = (PodUsage::default(), Duration::ZERO);
-            for some in self.pods.list_namespace(&key.namespace).chunks(PODS_PER_TURN) {
-                pods.add(&quota, some, context.now);
+            // A pod that changes after its portion was read causes another recount.
+            for some in self.pods.store().peek_namespace(&key.namespace, PODS_PER_TURN) {
+                pods.add(&quota, &some, context.now);
                 if some.len() == PODS_PER_TURN {
                     pause += PAUSE_PER_TURN;
                     tokio::task::yield_now().await;

@@ -244,4 +244,18 @@ mod tests {
         }
         assert_eq!(alive(&[recent]), 1);
     }
+
+    #[test]
+    fn a_namespace_is_peeked_in_portions_and_stays_compact() {
+        let writer = filled("a");
+        for number in 0..30 {
+            let mut map = map(number, "a");
+            map.metadata.namespace = Some(["a", "a-b", "b"][number / 10].to_owned());
+            writer.apply(map);
+        }
+        let portions: Vec<_> = writer.store().peek_namespace("a", 4).collect();
+        assert_eq!(Vec::from_iter(portions.iter().map(Vec::len)), [4, 4, 2]);
+        assert!(portions.iter().flatten().all(|map| Arc::strong_count(map) == 1));
+        assert_eq!(portions.concat(), writer.store().list_namespace("a"));
+    }
 }

@@ -50,6 +50,26 @@ impl<K: Send + Sync + 'static> Store<K> {
         found.into_iter().map(typed).collect()
     }
 
+    /// Reads a namespace in portions of `size` objects, and leaves compact objects compact. The store may change
+    /// between two portions.
+    pub fn peek_namespace(
+        &self,
+        namespace: &str,
+        size: usize,
+    ) -> impl Iterator<Item = Vec<Arc<K>>> + Send + use<K> {
+        let table = Arc::clone(&self.table);
+        let (mut after, to) = (format!("{namespace}/"), format!("{namespace}0"));
+        std::iter::from_fn(move || {
+            table.read(|objects| {
+                let rest = objects.range::<str, _>((Excluded(after.as_str()), Excluded(to.as_str())));
+                let portion: Vec<_> = rest.take(size).collect();
+                after = portion.last()?.0.to_string();
+                let found = portion.iter().map(|(_, entry)| entry.slot.peek());
+                Some(found.map(typed).collect::<Vec<Arc<K>>>())
+            })
+        })
+    }
+
     /// Keeps only about `limit` recent objects whole. For each of the others, the store keeps what `compact` returns: a
     /// function that restores an equal object when it is read. An object stays whole if `compact` returns `None`.
     /// Neither function may use the store. Only the first call has an effect.
