@@ -14,7 +14,7 @@ mod tests;
 
 use controllers_runtime::action::{Action, Plan, time_left};
 use controllers_runtime::object::{Key, MetaView};
-use controllers_runtime::runner::{Cache, Context, Controller, Informers, Watches};
+use controllers_runtime::runner::{Cache, Context, Controller, Informers, Labeled, Watches};
 use controllers_runtime::{node_state, pod_state};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::apps::v1::ReplicaSet;
@@ -151,6 +151,7 @@ pub(crate) fn evict(pod: &Pod, now: Timestamp, eviction: &Eviction) -> Vec<Actio
 pub struct TaintEvictionController {
     pods: Cache<Pod>,
     pods_by_node: Index<Pod>,
+    labeled_pods: Labeled<Pod>,
     nodes: Cache<Node>,
     replica_sets: Cache<ReplicaSet>,
     claims: Cache<PersistentVolumeClaim>,
@@ -171,6 +172,7 @@ impl TaintEvictionController {
         Self {
             pods: informers.of(),
             pods_by_node: node_state::pods_by_node(&informers.of()),
+            labeled_pods: Labeled::new(&informers.of()),
             nodes: informers.of(),
             replica_sets: informers.of(),
             claims: informers.of(),
@@ -218,8 +220,8 @@ impl TaintEvictionController {
                 self.volumes
                     .get(&Key::cluster(claim.spec.as_ref()?.volume_name.as_ref()?))
             },
-            pods_on: &|node| self.pods_by_node.get(node),
-            pods_in: &|namespace| self.pods.list_namespace(namespace),
+            pods_on: &|node| self.pods_by_node.peek(node),
+            pods_in: &|namespace, selector| self.labeled_pods.matching(namespace, selector),
         };
         if replacement::is_possible(pod, &owner, &cluster) {
             return Vec::new();

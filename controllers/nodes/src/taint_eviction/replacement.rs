@@ -9,8 +9,9 @@ use controllers_runtime::object::MetaView;
 use controllers_runtime::{placement, pod_state, trimming};
 use k8s_openapi::api::apps::v1::ReplicaSet;
 use k8s_openapi::api::core::v1::{Container, Node, PersistentVolume, Pod, PodAffinityTerm, PodSpec};
+use kuberules::node_affinity;
 use kuberules::resources::{self, Amounts, Options};
-use kuberules::{node_affinity, selector};
+use kuberules::selector::Selector;
 use parking_lot::Mutex;
 use quantity::Quantity;
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,10 +24,12 @@ pub struct ReplacementContext<'a> {
     /// Looks up the PV that is bound to a PVC in the pod's namespace.
     pub volume_of: &'a dyn Fn(&str) -> Option<Arc<PersistentVolume>>,
     /// Lists the pods of a node.
-    pub pods_on: &'a dyn Fn(&str) -> Vec<Arc<Pod>>,
-    /// Lists the pods of a namespace.
-    pub pods_in: &'a dyn Fn(&str) -> Vec<Arc<Pod>>,
+    pub pods_on: &'a dyn Fn(&str) -> Pods,
+    /// Lists the pods of a namespace that match a selector.
+    pub pods_in: &'a dyn Fn(&str, &Selector) -> Pods,
 }
+
+type Pods = Vec<Arc<Pod>>;
 
 /// The requests and host ports in use, by node name and pod priority. A node is added when it is first examined.
 #[derive(Default)]
@@ -122,16 +125,14 @@ fn taken_domains(pod: &Pod, spec: &PodSpec, cluster: &ReplacementContext<'_>) ->
 /// The nodes with a pod that the term selects.
 fn hosts_of(term: &PodAffinityTerm, own: &str, cluster: &ReplacementContext<'_>) -> BTreeSet<String> {
     let namespaces = term.namespaces.clone().filter(|named| !named.is_empty());
-    let is_selected = |pod: &Arc<Pod>| {
-        let wanted = term.label_selector.as_ref();
-        !pod_state::is_finished(pod)
-            && wanted.is_some_and(|wanted| selector::selects(wanted, pod.metadata.labels.as_ref()))
+    let Some(selector) = term.label_selector.as_ref().map(Selector::from_label_selector) else {
+        return BTreeSet::new();
     };
     namespaces
         .unwrap_or_else(|| vec![own.to_owned()])
         .iter()
-        .flat_map(|namespace| (cluster.pods_in)(namespace))
-        .filter(is_selected)
+        .flat_map(|namespace| (cluster.pods_in)(namespace, &selector))
+        .filter(|pod| !pod_state::is_finished(pod))
         .map(|pod| pod_state::node(&pod).to_owned())
         .collect()
 }

@@ -1,5 +1,6 @@
 use super::replacement::{Loads, ReplacementContext, is_possible};
 use super::{Observed, RECHECK, defaults, plan, stalled_disk};
+use controllers_runtime::object::MetaView as _;
 use controllers_runtime::testing::{ago, merged, now, object, owned_by, pod, story};
 use k8s_openapi::api::apps::v1::ReplicaSet;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod, Taint};
@@ -188,7 +189,11 @@ fn is_replaced(case: Case) -> bool {
             here.cloned().collect()
         },
         volume_of: &|_| volume.clone(),
-        pods_in: &|_| pods.clone(),
+        pods_in: &|_, selector| {
+            let mut found = pods.clone();
+            found.retain(|pod| selector.matches_labels(|key| pod.metadata.label(key)));
+            found
+        },
     };
     is_possible(&lost, &set(&or_empty(case.template)), &cluster)
 }

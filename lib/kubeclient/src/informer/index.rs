@@ -40,6 +40,18 @@ impl<K> Index<K> {
         found.into_iter().map(typed).collect()
     }
 
+    /// Like [`Index::get`], but leaves compact objects compact, so that a scan displaces no recent ones.
+    pub fn peek(&self, value: &str) -> Vec<Arc<K>>
+    where
+        K: Send + Sync + 'static,
+    {
+        self.store.table.read(|_| {
+            let keys = self.entries.keys.read();
+            let slots = keys.get(value).into_iter().flat_map(BTreeMap::values);
+            slots.map(|slot| slot.peek()).map(typed).collect()
+        })
+    }
+
     /// How many objects have this value.
     pub fn count(&self, value: &str) -> usize {
         self.entries.keys.read().get(value).map_or(0, BTreeMap::len)

@@ -230,6 +230,7 @@ mod tests {
             assert_eq!(change.old.as_deref(), Some(&map(number, "a")));
             assert_eq!(change.new.as_deref(), new.as_ref());
         }
+        assert_eq!(Arc::strong_count(&index.peek("b")[0]), 1);
         assert_eq!(index.get("b"), [Arc::new(map(0, "b"))]);
         assert_eq!(index.get("a").len(), 48);
     }
