@@ -100,10 +100,7 @@ impl Outcome {
             }
         }
         report.count("failed_writes", self.writes.len() - self.succeeded)?;
-        report.count(
-            "missing_starts",
-            self.succeeded.saturating_sub(self.starts.timings.len()),
-        )?;
+        report.count("missing_starts", self.succeeded.saturating_sub(self.starts.ready))?;
         report.count("watch_resumptions", self.starts.resumptions)
     }
 }

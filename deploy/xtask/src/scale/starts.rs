@@ -14,7 +14,10 @@ const RETRY: Duration = Duration::from_millis(200);
 
 #[derive(Default)]
 pub struct Starts {
+    /// A pod that wasn't seen to be ready counts with the time for which it was watched.
     pub timings: Vec<Timing>,
+    /// How many new pods became ready.
+    pub ready: usize,
     /// How often the watch had to be opened again. Events arrive together then, so starts may seem too short.
     pub resumptions: usize,
     /// The resource version from which the watch resumes, unless it has expired.
@@ -41,10 +44,18 @@ impl Starts {
                 eprintln!("failed to watch the pods: {error:#}");
             }
             if start.elapsed() >= duration {
+                starts.end_pending(start.elapsed());
                 return starts;
             }
             starts.resumptions += 1;
             std::thread::sleep(RETRY);
+        }
+    }
+
+    fn end_pending(&mut self, now: Duration) {
+        for began in std::mem::take(&mut self.pending).into_values() {
+            let took = now.saturating_sub(began);
+            self.timings.push(Timing { began, took });
         }
     }
 
@@ -77,7 +88,7 @@ impl Starts {
             if object["code"] == 410 {
                 // The starts in the gap count as missing.
                 self.version = None;
-                self.pending.clear();
+                self.end_pending(now);
             }
             bail!("{object}");
         }
@@ -92,6 +103,7 @@ impl Starts {
         {
             let took = now.saturating_sub(began);
             self.timings.push(Timing { began, took });
+            self.ready += 1;
             return Ok(Some(path));
         }
         Ok(None)
@@ -129,5 +141,15 @@ mod tests {
             assert!(starts.observe(&error, Duration::ZERO).is_err());
             assert_eq!(starts.version.as_deref(), version);
         }
+    }
+
+    #[test]
+    fn a_pending_pod_is_timed_until_the_end() {
+        let mut starts = Starts::default();
+        let [began, took] = [1, 8].map(Duration::from_secs);
+        starts.observe(&json!({"type": "ADDED"}), began).unwrap();
+        starts.end_pending(began + took);
+        assert_eq!(starts.timings, [Timing { began, took }]);
+        assert_eq!(starts.ready, 0);
     }
 }
