@@ -85,7 +85,7 @@ fn delete(api: &Api, pod: &str, origin: Instant) -> (Timing, bool) {
 
 impl Outcome {
     pub fn changes(&self) -> anyhow::Result<f64> {
-        Ok(u32::try_from(2 * self.succeeded)?.into())
+        Ok(u32::try_from(self.succeeded + self.starts.created)?.into())
     }
 
     pub fn record(&self, report: &mut Report) -> anyhow::Result<()> {

@@ -18,6 +18,8 @@ pub struct Starts {
     pub timings: Vec<Timing>,
     /// How many new pods became ready.
     pub ready: usize,
+    /// How many creations the watch has seen.
+    pub created: usize,
     /// How often the watch had to be opened again. Events arrive together then, so starts may seem too short.
     pub resumptions: usize,
     /// The resource version from which the watch resumes, unless it has expired.
@@ -95,6 +97,7 @@ impl Starts {
         self.version = object["metadata"]["resourceVersion"].as_str().map(str::to_owned);
         let path = workload::path_of(object);
         if event["type"] == "ADDED" {
+            self.created += 1;
             self.pending.insert(path.clone(), now);
         }
         let is_ready = |condition: &Value| condition["type"] == "Ready" && condition["status"] == "True";
@@ -150,6 +153,6 @@ mod tests {
         starts.observe(&json!({"type": "ADDED"}), began).unwrap();
         starts.end_pending(began + took);
         assert_eq!(starts.timings, [Timing { began, took }]);
-        assert_eq!(starts.ready, 0);
+        assert_eq!((starts.created, starts.ready), (1, 0));
     }
 }
