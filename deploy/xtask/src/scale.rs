@@ -10,6 +10,7 @@ mod metrics;
 mod options;
 mod process;
 mod report;
+mod retry;
 mod starts;
 mod workload;
 

@@ -1,7 +1,8 @@
 //! Requests to the API through `kubectl proxy`, so that no process is started for each of them.
 
 use super::items;
-use anyhow::{Context as _, bail};
+use super::retry::{self, Refusal};
+use anyhow::Context as _;
 use serde_json::Value;
 use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::net::TcpStream;
@@ -42,13 +43,14 @@ impl Api {
     }
 
     pub fn text(&self, path: &str) -> anyhow::Result<String> {
-        Ok(io::read_to_string(self.request("GET", path, "*/*", "")?)?)
+        retry::request(|| Ok(io::read_to_string(self.request("GET", path, "*/*", "")?)?))
     }
 
     pub fn get(&self, path: &str, accept: &str) -> anyhow::Result<Value> {
-        Ok(serde_json::from_str(&io::read_to_string(
-            self.request("GET", path, accept, "")?,
-        )?)?)
+        retry::request(|| {
+            let text = io::read_to_string(self.request("GET", path, accept, "")?)?;
+            Ok(serde_json::from_str(&text)?)
+        })
     }
 
     /// Lists a table without its objects, and returns what `read` finds in the cells of each row.
@@ -66,6 +68,11 @@ impl Api {
     }
 
     pub fn send(&self, method: &str, path: &str, body: &Value) -> anyhow::Result<()> {
+        retry::write(method, || self.send_once(method, path, body))
+    }
+
+    /// For timed writes, whose failures are part of the result.
+    pub fn send_once(&self, method: &str, path: &str, body: &Value) -> anyhow::Result<()> {
         io::copy(
             &mut self.request(method, path, JSON, &body.to_string())?,
             &mut io::sink(),
@@ -96,12 +103,21 @@ impl Api {
         stream.write_all(request.as_bytes())?;
         let (mut response, mut head) = (BufReader::new(stream), String::new());
         while !head.ends_with("\r\n\r\n") && response.read_line(&mut head)? > 0 {}
-        let status = head.split_whitespace().nth(1).unwrap_or("no response");
-        if !status.starts_with('2') {
-            bail!(
-                "{method} {path}: {status}: {}",
-                io::read_to_string(response)?.trim()
-            );
+        let status = head
+            .split_whitespace()
+            .nth(1)
+            .and_then(|word| word.parse::<u16>().ok());
+        let status = status.with_context(|| format!("{method} {path}: no response"))?;
+        if !(200..300).contains(&status) {
+            let seconds = head
+                .lines()
+                .find_map(|line| line.strip_prefix("Retry-After: ")?.parse::<u64>().ok());
+            let refusal = Refusal {
+                status,
+                retry_after: seconds.map(Duration::from_secs),
+                body: io::read_to_string(response)?,
+            };
+            return Err(anyhow::Error::new(refusal).context(format!("{method} {path}")));
         }
         Ok(response)
     }

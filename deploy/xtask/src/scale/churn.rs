@@ -71,7 +71,7 @@ impl Churn {
 /// Returns the timing of the deletion, and whether it succeeded.
 fn delete(api: &Api, pod: &str, origin: Instant) -> (Timing, bool) {
     let began = origin.elapsed();
-    let result = api.send(
+    let result = api.send_once(
         "DELETE",
         pod,
         &json!({"apiVersion": "v1", "kind": "DeleteOptions"}),
