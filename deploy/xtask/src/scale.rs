@@ -33,7 +33,7 @@ const IDLE: Duration = Duration::from_secs(60);
 /// How long a server stays dead. It is longer than the time after which a silent node loses its pods.
 const OUTAGE: Duration = Duration::from_secs(120);
 const SHORTEST_POLL: Duration = Duration::from_secs(3);
-/// The pause between two polls grows with the cluster, as their cost does.
+/// The pause between two polls of the pods grows with the cluster, as their cost does.
 const POLL_FOR_EACH_POD: Duration = Duration::from_micros(200);
 const PROGRESS: Duration = Duration::from_secs(30);
 
@@ -162,12 +162,12 @@ impl Stage<'_> {
     fn lose_zone(&self, report: &mut Report) -> anyhow::Result<()> {
         self.cluster.run(&["fault", "kill", "sim-1"])?;
         let (start, zone) = (Instant::now(), self.cluster.zone(1));
-        self.wait("the zone's nodes to be lost", || {
+        self.wait("the zone's nodes to be lost", SHORTEST_POLL, || {
             let ready = workload::ready_nodes(self.api, &zone)?;
             Ok((ready > 0).then(|| format!("{ready} nodes are ready")))
         })?;
         report.record("zone_lost_s", start.elapsed().as_secs_f64())?;
-        self.wait("the zone's pods to be replaced", || {
+        self.wait("the zone's pods to be replaced", self.pod_poll(), || {
             match self.missing_pods()? {
                 None => Ok(workload::has_pods_on(self.api, &zone)?.then(|| "it still has pods".to_owned())),
                 missing => Ok(missing),
@@ -196,7 +196,7 @@ impl Stage<'_> {
     }
 
     fn wait_for_pods(&self) -> anyhow::Result<()> {
-        self.wait("all pods", || self.missing_pods())
+        self.wait("all pods", self.pod_poll(), || self.missing_pods())
     }
 
     fn missing_pods(&self) -> anyhow::Result<Option<String>> {
@@ -204,8 +204,17 @@ impl Stage<'_> {
         Ok((ready < wanted).then(|| format!("{ready} of {wanted} pods are ready")))
     }
 
+    fn pod_poll(&self) -> Duration {
+        (POLL_FOR_EACH_POD * self.size.pods).clamp(SHORTEST_POLL, PROGRESS)
+    }
+
     /// Polls `obstacle` until it returns `None`, and prints it as the progress.
-    fn wait(&self, what: &str, obstacle: impl Fn() -> anyhow::Result<Option<String>>) -> anyhow::Result<()> {
+    fn wait(
+        &self,
+        what: &str,
+        pause: Duration,
+        obstacle: impl Fn() -> anyhow::Result<Option<String>>,
+    ) -> anyhow::Result<()> {
         let (start, mut printed) = (Instant::now(), Instant::now());
         loop {
             match obstacle() {
@@ -221,7 +230,7 @@ impl Stage<'_> {
                 start.elapsed() < self.options.patience,
                 "timed out waiting for {what}"
             );
-            sleep((POLL_FOR_EACH_POD * self.size.pods).clamp(SHORTEST_POLL, PROGRESS));
+            sleep(pause);
         }
     }
 }
