@@ -25,8 +25,9 @@ const NAMESPACE: &str = "bench";
 const PODS: &str = "/api/v1/namespaces/bench/pods";
 /// The first requests of each kind fill caches, and aren't counted.
 const WARM_UP: usize = 20;
-/// The cheapest batch of a kind counts, because the server's periodic work only adds instructions. That work can span
-/// several batches in a row, so the kinds take turns.
+/// The second cheapest batch of a kind counts. The server's periodic work adds instructions to some batches, and the
+/// correction for idle work can take too many from a slow one. Periodic work can span several batches in a row, so the
+/// kinds take turns.
 const BATCHES: usize = 5;
 /// The length of a batch without requests.
 const IDLE: Duration = Duration::from_secs(4);
@@ -84,18 +85,19 @@ pub async fn round(setup: &Setup<'_>, options: &Options) -> anyhow::Result<Rows>
     // A busy machine needs longer for the requests, and the server's timers fire more often meanwhile.
     let idle_per_second = median(idle);
     let count = options.requests.get();
-    let mut cheapest = [f64::INFINITY; REQUESTS.len()];
+    let mut costs = [[0.0_f64; BATCHES]; REQUESTS.len()];
     for batch in 0..BATCHES {
         let first = WARM_UP + batch * count;
-        for ((request, row, _), least) in REQUESTS.into_iter().zip(&mut cheapest) {
+        for ((request, row, _), batches) in REQUESTS.into_iter().zip(&mut costs) {
             request.send(&connection, first..first + count).await?;
             let (millions, seconds) = counter.take(row).await?;
-            *least = f64::min(*least, (millions - idle_per_second * seconds) / count as f64);
+            batches[batch] = (millions - idle_per_second * seconds) / count as f64;
         }
     }
     let mut rows = Rows::new();
-    for ((_, row, _), least) in REQUESTS.into_iter().zip(cheapest) {
-        rows.push((row.to_owned(), figures([(FIGURE, least)])));
+    for ((_, row, _), mut batches) in REQUESTS.into_iter().zip(costs) {
+        batches.sort_by(f64::total_cmp);
+        rows.push((row.to_owned(), figures([(FIGURE, batches[1])])));
     }
     rows.push(("idle-second".to_owned(), figures([(FIGURE, idle_per_second)])));
     Ok(rows)
