@@ -233,7 +233,9 @@ impl Controller for NodeLifecycleController {
         state.was_fully_disrupted = decision.is_fully_disrupted;
         for eviction in decision.evicting.values() {
             let mut nodes = observed.nodes.iter();
-            if nodes.any(|node| node.metadata.name() == eviction.node && is_starting(node, &self.config)) {
+            if nodes.any(|node| {
+                node.metadata.name() == eviction.node && is_starting(node, &self.config, context.now)
+            }) {
                 tracing::info!(node = eviction.node, "a new node isn't ready yet; tainting it");
             } else {
                 tracing::warn!(

@@ -148,14 +148,11 @@ pub fn is_ready(node: &Node) -> bool {
     ready(node).is_some_and(|ready| ready.status == "True")
 }
 
-/// Whether the node has reported that it isn't ready ever since its start-up grace period. A Node doesn't record whether
-/// it has ever been ready.
-pub fn is_starting(node: &Node, config: &NodeConfig) -> bool {
-    ready(node)
-        .filter(|ready| ready.status == "False")
-        .and_then(|ready| ready.last_transition_time.as_ref())
-        .zip(node.metadata.creation_timestamp.as_ref())
-        .is_some_and(|(since, created)| since.0.duration_since(created.0) <= config.startup_grace_period)
+/// Whether the node reports that it isn't ready, and is still in its start-up grace period.
+pub fn is_starting(node: &Node, config: &NodeConfig, now: Timestamp) -> bool {
+    let created = node.metadata.creation_timestamp.as_ref();
+    ready(node).is_some_and(|ready| ready.status == "False")
+        && created.is_some_and(|created| now.duration_since(created.0) <= config.startup_grace_period)
 }
 
 /// Whether the node is ready and has the right taints. It then needs no plan for as long as it sends heartbeats.

@@ -90,16 +90,12 @@ fn only_a_ready_node_with_the_right_taints_is_settled() {
 }
 
 #[test]
-fn a_node_that_fails_later_or_falls_silent_is_not_starting() {
-    for (status, since, expected) in [
-        ("False", 298, true),
-        ("False", 10, false),
-        ("Unknown", 298, false),
-    ] {
-        let over = json!({"metadata": {"creationTimestamp": ago(300)},
-            "status": {"conditions": [{"type": "Ready", "status": status, "lastTransitionTime": ago(since)}]}});
-        let starting = is_starting(&node("a", status, over), &NodeConfig::default());
-        assert_eq!(starting, expected, "{status} for {since} s");
+fn an_old_or_silent_node_is_not_starting() {
+    for (status, age, expected) in [("False", 60, true), ("False", 61, false), ("Unknown", 10, false)] {
+        let over = json!({"metadata": {"creationTimestamp": ago(age)},
+            "status": {"conditions": [{"type": "Ready", "status": status, "lastTransitionTime": ago(age)}]}});
+        let starting = is_starting(&node("a", status, over), &NodeConfig::default(), now());
+        assert_eq!(starting, expected, "{status} for {age} s");
     }
 }
 
