@@ -31,8 +31,7 @@ fn view(table: &Table, def: &TypeDef) -> String {
     let (_, name) = module_and_name(def);
     let type_name = &def.name;
     let readers: String = def.fields.iter().map(|field| reader(table, field)).collect();
-    let editors = def.fields.iter().filter_map(|field| editor(table, field));
-    let editors: String = editors.collect();
+    let editors: String = def.fields.iter().map(|field| editor(table, field)).collect();
     format!(
         "#[derive(Clone, Copy, Debug, Default)] pub struct {name}<'a>(Option<&'a Value>);\n\
          view!({name}, {type_name:?});\n\
@@ -63,8 +62,8 @@ fn reader(table: &Table, field: &Field) -> String {
     )
 }
 
-/// Generates the `Edit` method that accesses `field`, if the field holds a struct, a scalar or a list of either.
-fn editor(table: &Table, field: &Field) -> Option<String> {
+/// Generates the `Edit` method that accesses `field`.
+fn editor(table: &Table, field: &Field) -> String {
     let (json, method) = (&field.json, method_name(&field.json));
     let (ty, body) = match &field.ty {
         Type::Object { .. } => (
@@ -75,23 +74,22 @@ fn editor(table: &Table, field: &Field) -> Option<String> {
             format!("Items<'_, {}>", rust_type(table, item, "'static")),
             "children",
         ),
-        ty => (format!("Slot<'_, {}>", slot_type(ty)?), "slot"),
+        ty => (format!("Slot<'_, {}>", slot_type(ty)), "slot"),
     };
-    Some(format!(
-        "#[inline] pub fn {method}(&mut self) -> {ty} {{ self.{body}({json:?}) }}\n"
-    ))
+    format!("#[inline] pub fn {method}(&mut self) -> {ty} {{ self.{body}({json:?}) }}\n")
 }
 
-fn slot_type(ty: &Type) -> Option<String> {
-    Some(match ty {
+fn slot_type(ty: &Type) -> String {
+    match ty {
         Type::Scalar(Scalar::Int32 | Scalar::Int64) => "i64".to_owned(),
         Type::Scalar(Scalar::Bool) => "bool".to_owned(),
         Type::Scalar(Scalar::Double) => "f64".to_owned(),
         Type::Scalar(Scalar::Quantity | Scalar::IntOrString) => "IntOrString".to_owned(),
         Type::Scalar(_) => "String".to_owned(),
-        Type::List { item, .. } => format!("Vec<{}>", slot_type(item)?),
-        _ => return None,
-    })
+        Type::List { item, .. } => format!("Vec<{}>", slot_type(item)),
+        Type::Map { .. } => "jsontree::Map".to_owned(),
+        Type::Any(_) | Type::Object { .. } | Type::Builtin { .. } => "Value".to_owned(),
+    }
 }
 
 fn rust_type(table: &Table, ty: &Type, lifetime: &str) -> String {

@@ -74,12 +74,12 @@ pub(crate) async fn handle(
         edit.remove(SubjectAccessReview::METADATA);
     }
     if resource.gvr.resource == "selfsubjectrulesreviews" {
-        edit.set_json(SubjectAccessReview::SPEC, json!({}));
+        edit.spec().set(json!({}));
     }
     if resource.gvr.resource == "selfsubjectreviews" {
         edit.metadata().creation_timestamp().set(call.now_text());
     }
-    edit.set_json(SubjectAccessReview::STATUS, status);
+    edit.status().set(status);
     edit.metadata().ensure();
     Ok(value_response(201, &review, call.accepted))
 }

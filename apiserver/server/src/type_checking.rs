@@ -9,7 +9,7 @@ use crate::writer::Writer;
 use apiserver_core::admission::policy::type_checking::warnings;
 use apiserver_core::{ApiError, Resource, tree};
 use jsontree::{Value, json};
-use kubeview::admissionregistration_v1::{ValidatingAdmissionPolicy, ValidatingAdmissionPolicyStatus};
+use kubeview::admissionregistration_v1::ValidatingAdmissionPolicy;
 use kubeview::{Object, View};
 use std::sync::Arc;
 use std::time::Duration;
@@ -77,8 +77,7 @@ async fn write(state: &State, resource: &Resource, policy: &Value) -> Result<(),
             } else {
                 json!({"expressionWarnings": found})
             };
-            edit.status()
-                .set_json(ValidatingAdmissionPolicyStatus::TYPE_CHECKING, checking);
+            edit.status().type_checking().set(checking);
         }
         Ok(new)
     };

@@ -34,7 +34,7 @@ impl UserInfo {
             edit.uid().set(self.uid.as_str());
         }
         if !self.extra.is_empty() {
-            edit.set_json(authentication_v1::UserInfo::EXTRA, json!(self.extra));
+            edit.extra().set(json!(self.extra));
         }
         user
     }

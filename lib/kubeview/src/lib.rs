@@ -15,6 +15,9 @@
 //! `null` reads as absent. A value of the wrong type reads as the zero value; the API server rejects it earlier.
 //!
 //! An [`Edit`] has the same methods. Those of scalars return a [`Slot`], which takes only values of the field's type.
+//! The slots of maps and raw JSON take unchecked JSON. So do [`Edit::set`] and [`Items::set`], which replace a whole
+//! struct and a whole list of structs.
+//!
 //! Each field also has a [`Field`] constant, which identifies it in calls of generic functions.
 //!
 //! ```

@@ -61,6 +61,22 @@ fn only_writes_create_absent_structs() {
 }
 
 #[test]
+fn structs_lists_and_maps_are_replaced_whole() {
+    let old =
+        json!({"securityContext": {"runAsGroup": 1}, "containers": [{}, {}], "nodeSelector": {"x": "y"}});
+    let new = json!({"securityContext": {"runAsUser": 0}, "containers": [{}], "nodeSelector": {"a": "b"}});
+    for mut tree in [json!({}), json!({"spec": null}), json!({"spec": old})] {
+        let mut pod = Pod::edit(&mut tree);
+        let mut spec = pod.spec();
+        spec.security_context().set(json!({"runAsUser": 0}));
+        spec.containers().set([json!({})]);
+        spec.node_selector().set(json!({"a": "b"}));
+        assert_eq!(spec.containers().count(), 1);
+        assert_eq!(spec.view().raw(), Some(&new));
+    }
+}
+
+#[test]
 fn a_default_replaces_a_zero_only_on_request() {
     let mut tree = json!({"priority": 0, "dnsPolicy": "", "hostname": "kept", "nodeName": "n"});
     let old = json!({"subdomain": "s"});

@@ -48,17 +48,13 @@ const EVENT_FIELDS: [(Field<core_v1::Event>, Field<events_v1::Event>); 7] = {
 
 fn event_to_new(event: &mut Value) {
     for (core, new) in EVENT_FIELDS {
-        if let Some(value) = core_v1::Event::edit(event).remove(core) {
-            events_v1::Event::edit(event).set_json(new, value);
-        }
+        core_v1::Event::edit(event).rename(core, new);
     }
 }
 
 fn event_to_core(event: &mut Value) {
     for (core, new) in EVENT_FIELDS {
-        if let Some(value) = events_v1::Event::edit(event).remove(new) {
-            core_v1::Event::edit(event).set_json(core, value);
-        }
+        events_v1::Event::edit(event).rename(new, core);
     }
 }
 

@@ -6,7 +6,6 @@ use apiserver_objects_core::group_resource::GroupVersionResource;
 use apiserver_objects_core::resource::Resource;
 use jsontree::{Map, Value, json};
 use kubeview::admission_v1::AdmissionRequest;
-use kubeview::authentication_v1::UserInfo;
 use kubeview::{Object, View};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -127,7 +126,7 @@ impl<'a> Review<'a> {
             user.groups().set(self.user.groups);
         }
         if !self.user.extra.is_empty() {
-            user.set_json(UserInfo::EXTRA, json!(self.user.extra));
+            user.extra().set(json!(self.user.extra));
         }
         std::mem::take(request.ensure())
     }

@@ -28,7 +28,7 @@ pub(super) fn mutate(
     if spec.view().overhead().is_empty()
         && let Some(overhead) = class.overhead().pod_fixed().raw()
     {
-        spec.set_json(PodSpec::OVERHEAD, overhead.clone());
+        spec.overhead().set(overhead.clone());
     }
     for (key, value) in class.scheduling().node_selector().iter() {
         match spec.view().node_selector().get(key) {

@@ -42,7 +42,7 @@ pub(super) fn mutate(
     }
     let secrets = account.image_pull_secrets();
     if spec.view().image_pull_secrets().is_empty() && !secrets.is_empty() {
-        spec.set_json(PodSpec::IMAGE_PULL_SECRETS, secrets.as_slice());
+        spec.image_pull_secrets().set(secrets.as_slice());
     }
     Ok(())
 }

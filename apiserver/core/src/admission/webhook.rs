@@ -116,8 +116,8 @@ impl Webhook {
         let mut request = Value::Object(review.request(matched));
         let mut fields = AdmissionRequest::edit(&mut request);
         fields.uid().set(uid);
-        fields.set_json(AdmissionRequest::OBJECT, review.object.cloned());
-        fields.set_json(AdmissionRequest::OLD_OBJECT, review.old.cloned());
+        fields.object().set(review.object.cloned());
+        fields.old_object().set(review.old.cloned());
         let mut body =
             json!({"kind": "AdmissionReview", "apiVersion": format!("admission.k8s.io/{version}")});
         body["request"] = request;

@@ -25,9 +25,7 @@ pub(super) fn adjust(object: &mut Value, whole: &Value, is_new: bool) {
         "Job" if given.metadata().labels().is_empty() => {
             let labels = Job::new(whole).spec().template().metadata().labels().raw();
             if let Some(labels) = labels.cloned() {
-                Object::edit(object)
-                    .metadata()
-                    .set_json(ObjectMeta::LABELS, labels);
+                Object::edit(object).metadata().labels().set(labels);
             }
         }
         // Defaulting sets the label before a name is generated (`pkg/apis/core/v1/defaults.go`).

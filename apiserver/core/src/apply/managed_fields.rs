@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use jsontree::Value;
-use kubeview::meta_v1::{ManagedFieldsEntry, ObjectMeta};
+use kubeview::meta_v1::ManagedFieldsEntry;
 use kubeview::{Object, View};
 
 use super::Writer;
@@ -149,9 +149,7 @@ impl ManagedFields {
         }
         let mut list = Vec::from_iter(self.entries.into_iter().map(|(key, owned)| entry(key, owned)));
         list.sort_by(|a, b| order(a).cmp(&order(b)));
-        Object::edit(object)
-            .metadata()
-            .set_json(ObjectMeta::MANAGED_FIELDS, list);
+        Object::edit(object).metadata().managed_fields().set(list);
     }
 
     /// Adapts the entries to a schema in which fields have become atomic since they were written. With `along`, only the

@@ -7,7 +7,6 @@ use apiserver_objects_core::field_validation::is_built_in;
 use apiserver_objects_core::tree;
 use jsontree::{Map, Value};
 use kubeschema::Schema;
-use kubeview::meta_v1::ObjectMeta;
 use kubeview::{Object, View};
 
 use super::compare::{Comparison, compare};
@@ -74,9 +73,7 @@ pub fn check_admitted(object: &mut Value, tracked: Option<Value>) -> Option<Stri
         .map(|managed| managed.write(object))
         .err()?;
     match tracked {
-        Some(tracked) => Object::edit(object)
-            .metadata()
-            .set_json(ObjectMeta::MANAGED_FIELDS, tracked),
+        Some(tracked) => Object::edit(object).metadata().managed_fields().set(tracked),
         None => drop(take_managed_fields(object)),
     }
     Some(format!(

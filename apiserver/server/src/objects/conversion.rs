@@ -116,7 +116,7 @@ fn restored(converted: &Value, original: &Value, api_version: &str) -> Result<Va
     }
     let mut object = converted.clone();
     let mut edit = Object::edit(&mut object);
-    edit.set_json(Object::METADATA, Object::new(original).metadata().raw().cloned());
+    edit.metadata().set(original["metadata"].clone());
     for field in [ObjectMeta::LABELS, ObjectMeta::ANNOTATIONS] {
         edit.metadata()
             .copy_from(Object::new(converted).metadata(), field);

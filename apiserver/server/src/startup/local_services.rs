@@ -9,7 +9,7 @@ use crate::writer::Writer;
 use apiserver_core::ApiError;
 use jsontree::{Value, json};
 use kubeview::View;
-use kubeview::apiregistration_v1::{APIService, APIServiceStatus};
+use kubeview::apiregistration_v1::APIService;
 
 pub(super) async fn mark_available(state: &State) -> Result<(), ApiError> {
     let services = state.built_in("apiregistration.k8s.io", "apiservices")?;
@@ -43,8 +43,6 @@ fn available(service: &Value, now: &str) -> Option<Value> {
     let mut new = service.clone();
     let condition = json!({"type": "Available", "status": "True", "lastTransitionTime": now, "reason": "Local",
         "message": "Local APIServices are always available"});
-    APIService::edit(&mut new)
-        .status()
-        .set_json(APIServiceStatus::CONDITIONS, [condition]);
+    APIService::edit(&mut new).status().conditions().set([condition]);
     Some(new)
 }

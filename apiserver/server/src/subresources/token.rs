@@ -130,10 +130,8 @@ pub(super) async fn create(
     edit.metadata().creation_timestamp().set(call.now_text());
     edit.spec().expiration_seconds().set(seconds);
     edit.spec().audiences().set(audiences);
-    edit.set_json(
-        TokenRequest::STATUS,
-        json!({"token": token, "expirationTimestamp": deletion::rfc3339(expires)}),
-    );
+    edit.status()
+        .set(json!({"token": token, "expirationTimestamp": deletion::rfc3339(expires)}));
     Ok(value_response(201, &request, call.accepted))
 }
 

@@ -15,7 +15,7 @@ use apiserver_core::options::{WriteKind, WriteOptions};
 use apiserver_core::{ApiError, Resource, limits, metadata, tree};
 use http::StatusCode;
 use jsontree::Value;
-use kubeview::certificates_v1::{CertificateSigningRequest, CertificateSigningRequestSpec};
+use kubeview::certificates_v1::CertificateSigningRequest;
 use kubeview::{Object, View};
 
 /// How many generated names are tried before the creation fails (upstream's RetryGenerateName).
@@ -157,7 +157,7 @@ fn name_requester(request: &mut Value, writer: &Writer) {
     }
     spec.groups().set(user.groups.clone());
     if !user.extra.is_empty() {
-        spec.set_json(CertificateSigningRequestSpec::EXTRA, jsontree::json!(user.extra));
+        spec.extra().set(jsontree::json!(user.extra));
     }
 }
 

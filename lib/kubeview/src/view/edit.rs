@@ -1,11 +1,11 @@
 //! Modifies the JSON of a Kubernetes object through typed fields.
 
-use super::{Field, Read, Slot, View, child};
+use super::{Field, Fits, Read, Slot, View, child};
 use jsontree::{Map, Value};
 use std::marker::PhantomData;
+use std::slice::IterMut;
 
-/// Mutable access to the JSON of the API struct `V`. It has a method for each field that holds a struct, a scalar or
-/// a list of either.
+/// Mutable access to the JSON of the API struct `V`. It has a method for each field.
 ///
 /// Getting an editor for an absent struct doesn't change the JSON. Setting a field creates the struct and its parents,
 /// so use [`Edit::present`] where an absent struct must stay absent.
@@ -14,9 +14,6 @@ pub struct Edit<'a, V> {
     place: Place<'a>,
     view: PhantomData<V>,
 }
-
-/// The editors of a list's items.
-pub type Items<'a, V> = std::iter::Map<std::slice::IterMut<'a, Value>, fn(&'a mut Value) -> Edit<'a, V>>;
 
 impl<'a, V: View<'static>> Edit<'a, V> {
     pub(crate) fn new(base: &'a mut Value) -> Self {
@@ -52,15 +49,19 @@ impl<'a, V: View<'static>> Edit<'a, V> {
         self.place.ensure()
     }
 
-    /// Sets a field that holds structs or a map, or that is chosen at run time. The type of `value` isn't checked.
-    pub fn set_json(&mut self, field: Field<V>, value: impl Into<Value>) {
-        *self.place.entry(field.name()) = value.into();
+    /// Replaces the whole struct. The contents of `value` aren't checked.
+    pub fn set(self, value: Value) {
+        let Place { base, path } = self.place;
+        let target = path
+            .into_iter()
+            .fold(base, |parent, name| entry(object(parent), name));
+        *target = value;
     }
 
-    /// Like [`Self::set_json`], if the field is absent.
-    pub fn set_default_json(&mut self, field: Field<V>, value: impl Into<Value>) {
-        if self.place.get(field.name()).is_none() {
-            self.set_json(field, value);
+    /// Gives a field the name that it has in `U`, which is another version of this struct.
+    pub fn rename<U>(&mut self, from: Field<V>, to: Field<U>) {
+        if let Some(value) = self.remove(from) {
+            *self.place.entry(to.name()) = value;
         }
     }
 
@@ -73,7 +74,7 @@ impl<'a, V: View<'static>> Edit<'a, V> {
     pub fn copy_from(&mut self, source: V::With<'_>, field: Field<V>) {
         match child(source.raw(), field.name()) {
             Some(value) if self.place.get(field.name()) == Some(value) => {}
-            Some(value) => self.set_json(field, value.clone()),
+            Some(value) => *self.place.entry(field.name()) = value.clone(),
             None => drop(self.remove(field)),
         }
     }
@@ -105,17 +106,52 @@ impl<'a, V: View<'static>> Edit<'a, V> {
         Slot::new(self.place.reborrow(), name)
     }
 
-    pub(crate) fn children<U: View<'static>>(&mut self, name: &str) -> Items<'_, U> {
-        let items = child_mut(self.place.existing(), name).and_then(Value::as_array_mut);
-        items
-            .map(|items| items.iter_mut())
-            .unwrap_or_default()
-            .map(Edit::new)
+    pub(crate) fn children<U: View<'static>>(&mut self, name: &'static str) -> Items<'_, U> {
+        Items {
+            holder: Some(self.place.reborrow()),
+            name,
+            rest: IterMut::default(),
+            view: PhantomData,
+        }
     }
 
     fn at(place: Place<'a>) -> Self {
         let view = PhantomData;
         Self { place, view }
+    }
+}
+
+/// A field that holds a list of structs. It yields an editor for each item.
+#[derive(Debug)]
+#[must_use]
+pub struct Items<'a, V> {
+    /// The struct that has the field, until the iteration begins.
+    holder: Option<Place<'a>>,
+    name: &'static str,
+    rest: IterMut<'a, Value>,
+    view: PhantomData<V>,
+}
+
+impl<V> Items<'_, V> {
+    /// Replaces the whole list. The contents of `items` aren't checked.
+    ///
+    /// # Panics
+    /// When the iteration has begun, because editors of the old items may still exist.
+    pub fn set(self, items: impl Fits<Vec<Value>>) {
+        let mut holder = self.holder.expect("the iteration hasn't begun");
+        *holder.entry(self.name) = items.into();
+    }
+}
+
+impl<'a, V: View<'static>> Iterator for Items<'a, V> {
+    type Item = Edit<'a, V>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        if let Some(Place { base, path }) = self.holder.take() {
+            let holder = path.into_iter().fold(Some(base), child_mut);
+            self.rest = child_mut(holder, self.name)?.as_array_mut()?.iter_mut();
+        }
+        self.rest.next().map(Edit::new)
     }
 }
 

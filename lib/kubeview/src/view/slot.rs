@@ -1,7 +1,7 @@
 //! Writes of single fields, whose types the compiler checks.
 
 use super::edit::Place;
-use jsontree::Value;
+use jsontree::{Map, Value};
 use std::marker::PhantomData;
 
 /// The type of a field that holds an integer or a string, or a quantity.
@@ -20,13 +20,17 @@ fits! {
     i64: u16, i32, u32, i64, u64, usize;
     String: &str, String;
     IntOrString: i32, i64, &str, String;
+    Map: Map, Value;
+    Value: Value, Option<Value>;
+    Vec<Value>: Value;
 }
 
 impl<T, V: Fits<T>> Fits<Vec<T>> for Vec<V> {}
 impl<T, V: Fits<T> + Clone> Fits<Vec<T>> for &[V] {}
 impl<T, V: Fits<T>, const N: usize> Fits<Vec<T>> for [V; N] {}
 
-/// A field that holds a scalar or a list of them. Setting it creates its struct.
+/// A field that holds a scalar, a map, raw JSON or a list of them. Setting it creates its struct. Only maps and raw
+/// JSON take a [`Value`], whose contents aren't checked.
 ///
 /// ```compile_fail
 /// use kubeview::{View, apps_v1::Deployment};

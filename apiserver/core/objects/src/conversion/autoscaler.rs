@@ -374,16 +374,16 @@ pub(super) fn to_v2(object: &mut Value) {
         json!([{"type": "Resource", "resource": {"name": "cpu", "current": {"averageUtilization": percent}}}])
     });
     if !metrics.is_empty() {
-        hpa.spec().set_json(HpaSpec::METRICS, metrics);
+        hpa.spec().metrics().set(metrics);
     }
     if let Some(current) = current.or(current_cpu) {
-        hpa.status().set_json(HpaStatus::CURRENT_METRICS, current);
+        hpa.status().current_metrics().set(current);
     }
     if let Some(conditions) = conditions {
-        hpa.status().set_json(HpaStatus::CONDITIONS, conditions);
+        hpa.status().conditions().set(conditions);
     }
     if let Some(behavior) = behavior {
-        hpa.spec().set_json(HpaSpec::BEHAVIOR, behavior);
+        hpa.spec().behavior().set(behavior);
     }
 }
 

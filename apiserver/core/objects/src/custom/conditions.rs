@@ -64,7 +64,7 @@ pub fn update_status(crd: &mut Value, claimed: &UsedNames, now: &str) {
     }
     names.copy_from(requested, Names::CATEGORIES);
     names.ensure();
-    Crd::edit(crd).status().set_json(Status::ACCEPTED_NAMES, result);
+    Crd::edit(crd).status().accepted_names().set(result);
     match conflict {
         Some((reason, message)) => {
             set_condition(crd, "NamesAccepted", "False", reason, &message, now);

@@ -1,14 +1,12 @@
 //! Defaults of webhook configurations, admission policies, CRDs and APIServices
 //! (`pkg/apis/admissionregistration/v1/defaults.go` and siblings, 1.36).
 
-use jsontree::{Value, json};
+use jsontree::Value;
 use kubeview::admissionregistration_v1::{
     MatchResources, MutatingWebhookConfiguration, ServiceReference, ValidatingAdmissionPolicy,
     ValidatingAdmissionPolicyBinding,
 };
-use kubeview::apiextensions_v1::{
-    CustomResourceDefinition, CustomResourceDefinitionSpec, CustomResourceValidation,
-};
+use kubeview::apiextensions_v1::{CustomResourceDefinition, CustomResourceValidation};
 use kubeview::apiregistration_v1::APIService;
 use kubeview::{Edit, View};
 
@@ -81,10 +79,9 @@ fn crd(object: &mut Value) {
         names.singular().set_if_zero(kind.to_lowercase());
         names.list_kind().set_if_zero(kind + "List");
     }
-    spec.set_default_json(
-        CustomResourceDefinitionSpec::CONVERSION,
-        json!({"strategy": "None"}),
-    );
+    if !spec.view().conversion().is_set() {
+        spec.conversion().strategy().set("None");
+    }
     service_port(spec.conversion().webhook().client_config().service().cast());
     for mut version in spec.versions() {
         if let Some(schema) = version

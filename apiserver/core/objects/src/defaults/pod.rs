@@ -98,7 +98,7 @@ fn pod_ips(mut status: Edit<'_, PodStatus<'static>>) {
         status.pod_ip().set(first);
     } else if single != first {
         let list = json!([{"ip": single}]);
-        status.set_json(PodStatus::POD_IPS, list);
+        status.pod_ips().set(list);
     }
 }
 

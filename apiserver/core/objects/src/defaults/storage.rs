@@ -66,16 +66,15 @@ pub(super) fn claim_object(object: &mut Value) {
 /// namespace doesn't fit into `dataSource`.
 pub fn copy_data_source(mut spec: Edit<'_, PersistentVolumeClaimSpec<'static>>) {
     let given = spec.view();
-    let (target, source) = match (given.data_source().raw(), given.data_source_ref().raw()) {
-        (Some(source), None) => (PersistentVolumeClaimSpec::DATA_SOURCE_REF, source),
+    let (mut source, target) = match (given.data_source().raw(), given.data_source_ref().raw()) {
+        (Some(source), None) => (source.clone(), spec.data_source_ref()),
         (None, Some(source)) if given.data_source_ref().namespace().is_none_or(str::is_empty) => {
-            (PersistentVolumeClaimSpec::DATA_SOURCE, source)
+            (source.clone(), spec.data_source().cast())
         }
         _ => return,
     };
-    let mut source = source.clone();
     TypedObjectReference::edit(&mut source).remove(TypedObjectReference::NAMESPACE);
-    spec.set_json(target, source);
+    target.set(source);
 }
 
 pub(super) fn claim(claim: &mut Edit<'_, PersistentVolumeClaim<'static>>) {

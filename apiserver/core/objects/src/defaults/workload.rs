@@ -2,9 +2,8 @@
 
 use jsontree::{Value, json};
 use kubeview::apps_v1::{DaemonSet, Deployment, ReplicaSet, StatefulSet};
-use kubeview::autoscaling_v2::{HPAScalingRules, HorizontalPodAutoscaler, HorizontalPodAutoscalerSpec};
-use kubeview::core_v1::{PodTemplate, ReplicationController, ReplicationControllerSpec};
-use kubeview::meta_v1::ObjectMeta;
+use kubeview::autoscaling_v2::{HPAScalingRules, HorizontalPodAutoscaler};
+use kubeview::core_v1::{PodTemplate, ReplicationController};
 use kubeview::{Edit, View};
 
 use super::{batch, inherited, pod, storage};
@@ -55,11 +54,11 @@ fn replication_controller(object: &mut Value) {
     let labels = given.spec().template().metadata().labels();
     let selector = inherited(labels, given.spec().selector());
     if let Some(labels) = inherited(labels, given.metadata().labels()) {
-        controller.metadata().set_json(ObjectMeta::LABELS, labels);
+        controller.metadata().labels().set(labels);
     }
     let mut spec = controller.spec();
     if let Some(selector) = selector {
-        spec.set_json(ReplicationControllerSpec::SELECTOR, selector);
+        spec.selector().set(selector);
     }
     if let Some(template) = spec.template().present() {
         pod::template(template);
@@ -124,7 +123,7 @@ fn autoscaler(object: &mut Value) {
     if spec.view().metrics().is_empty() {
         let target = json!({"type": "Utilization", "averageUtilization": 80});
         let metrics = json!([{"type": "Resource", "resource": {"name": "cpu", "target": target}}]);
-        spec.set_json(HorizontalPodAutoscalerSpec::METRICS, metrics);
+        spec.metrics().set(metrics);
     }
     if let Some(mut behavior) = spec.behavior().present() {
         let mut up = behavior.scale_up();
@@ -139,9 +138,8 @@ fn scaling_rules(mut rules: Edit<'_, HPAScalingRules<'static>>, policies: &[(&st
     rules.select_policy().set_default("Max");
     if !rules.view().has(HPAScalingRules::POLICIES) {
         let policy = |(kind, value): &(&str, i32)| json!({"type": kind, "value": value, "periodSeconds": 15});
-        rules.set_json(
-            HPAScalingRules::POLICIES,
-            Value::from_iter(policies.iter().map(policy)),
-        );
+        rules
+            .policies()
+            .set(Value::from_iter(policies.iter().map(policy)));
     }
 }

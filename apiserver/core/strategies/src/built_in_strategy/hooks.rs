@@ -63,7 +63,7 @@ pub(super) fn keep_all_but_status(new: &mut Value, old: &Value) {
 pub(super) fn reset(new: &mut Value, old: &Value) -> Value {
     let mut wanted = std::mem::replace(new, old.clone());
     if let Some(metadata) = Object::edit(&mut wanted).remove(Object::METADATA) {
-        Object::edit(new).set_json(Object::METADATA, metadata);
+        Object::edit(new).metadata().set(metadata);
     }
     wanted
 }

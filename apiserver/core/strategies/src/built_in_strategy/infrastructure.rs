@@ -64,7 +64,7 @@ impl Hooks for Infrastructure {
                 Object::edit(object).metadata().name().set(name);
             }
             ("", "serviceaccounts") => secret_names(object),
-            ("", "services") => Service::edit(object).set_json(Service::STATUS, json!({"loadBalancer": {}})),
+            ("", "services") => Service::edit(object).status().set(json!({"loadBalancer": {}})),
             ("certificates.k8s.io", "certificatesigningrequests") => {
                 super::certificates::prepare_create(object)
             }
@@ -141,7 +141,9 @@ impl Hooks for Infrastructure {
 
 /// Sets the phase of a new PersistentVolume or PVC to `Pending`.
 fn create_volume(volume: &mut Value) {
-    PersistentVolume::edit(volume).set_json(PersistentVolume::STATUS, json!({"phase": "Pending"}));
+    PersistentVolume::edit(volume)
+        .status()
+        .set(json!({"phase": "Pending"}));
 }
 
 /// Sets the time of the last phase transition, unless the request contains it (`persistentvolume/strategy.go`).
@@ -161,7 +163,7 @@ pub(super) fn set_phase_transition_time(new: &mut Value, old: Option<&Value>, no
 /// Makes a new namespace active and adds the `kubernetes` finalizer (`namespace/strategy.go`).
 fn create_namespace(namespace: &mut Value) {
     let mut namespace = Namespace::edit(namespace);
-    namespace.set_json(Namespace::STATUS, json!({"phase": "Active"}));
+    namespace.status().set(json!({"phase": "Active"}));
     let mut spec = namespace.spec();
     if !spec.view().finalizers().contains("kubernetes") {
         spec.list_mut(NamespaceSpec::FINALIZERS).push("kubernetes".into());

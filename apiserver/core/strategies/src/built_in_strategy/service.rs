@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use apiserver_objects_core::defaults::is_externally_accessible;
 use jsontree::{Value, json};
-use kubeview::core_v1::{Service, ServicePort, ServiceSpec, ServiceStatus};
+use kubeview::core_v1::{Service, ServicePort, ServiceSpec};
 use kubeview::{Edit, Field, View};
 
 /// Keeps the allocated IPs and ports, unless the user requests others or the new Service type doesn't use them.
@@ -19,7 +19,7 @@ pub(super) fn prepare_update(new: &mut Value, old: &Value) {
     }
     drop_type_dependent_fields(&mut spec, old);
     if !is_load_balancer(spec.view()) {
-        service.status().set_json(ServiceStatus::LOAD_BALANCER, json!({}));
+        service.status().load_balancer().set(json!({}));
     }
 }
 

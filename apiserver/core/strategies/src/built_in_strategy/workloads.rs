@@ -136,7 +136,7 @@ fn inherit_labels(job: &mut Value) {
     let given = Job::new(job);
     let labels = given.spec().template().metadata().labels().raw();
     if let Some(labels) = labels.filter(|_| given.metadata().labels().is_empty()).cloned() {
-        Job::edit(job).metadata().set_json(ObjectMeta::LABELS, labels);
+        Job::edit(job).metadata().labels().set(labels);
     }
 }
 

@@ -260,7 +260,7 @@ fn stateful_pod(spec: StatefulSetSpec<'_>) -> Value {
         .chain(own.map(|volume| tree_of(volume).clone()));
     let mut template = tree_of(spec.template()).clone();
     let mut edit = PodTemplateSpec::edit(&mut template);
-    edit.spec().set_json(PodSpec::VOLUMES, volumes.collect::<Value>());
+    edit.spec().volumes().set(volumes.collect::<Value>());
     edit.spec().remove(PodSpec::HOSTNAME);
     edit.spec().remove(PodSpec::SUBDOMAIN);
     template

@@ -6,7 +6,6 @@ use apiserver_objects_core::pod::{MIRROR, app_armor, qos_class};
 use jsontree::{Value, json};
 use kubeview::core_v1::{
     Container, Pod, PodAffinity, PodAffinityTerm, PodCondition, PodSpec, PodStatus, PodTemplateSpec,
-    SecurityContext,
 };
 use kubeview::meta_v1::LabelSelector;
 use kubeview::{Edit, Items, List, Map, View};
@@ -19,11 +18,11 @@ pub(super) fn create(pod: &mut Value) {
     app_armor_fields(pod);
     let class = qos_class(pod);
     let mut pod = Pod::edit(pod);
-    pod.set_json(Pod::STATUS, json!({"phase": "Pending", "qosClass": class}));
+    pod.status().set(json!({"phase": "Pending", "qosClass": class}));
     if !pod.view().spec().scheduling_gates().is_empty() {
         let gated = json!([{"type": "PodScheduled", "status": "False", "reason": "SchedulingGated",
             "message": "Scheduling is blocked due to non-empty scheduling gates"}]);
-        pod.status().set_json(PodStatus::CONDITIONS, gated);
+        pod.status().conditions().set(gated);
     }
     let labels = pod.view().metadata().labels().raw().cloned();
     let labels = kubeview::Read::read(labels.as_ref());
@@ -76,9 +75,7 @@ fn app_armor_fields(pod: &mut Value) {
     let mut profiles: BTreeMap<String, Value> = profiles.collect();
     let mut set = |mut container: Edit<'_, Container<'static>>| {
         if let Some(profile) = profiles.remove(container.view().name()) {
-            container
-                .security_context()
-                .set_json(SecurityContext::APP_ARMOR_PROFILE, profile);
+            container.security_context().app_armor_profile().set(profile);
         }
     };
     Pod::edit(pod).spec().init_containers().for_each(&mut set);
