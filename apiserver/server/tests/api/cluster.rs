@@ -502,6 +502,14 @@ impl Client {
         (status.as_u16(), String::from_utf8_lossy(&body).into_owned())
     }
 
+    /// The value of a gauge without labels.
+    pub async fn gauge(&self, name: &str) -> usize {
+        let (_, metrics) = self.text("/metrics").await;
+        let prefix = format!("{name} ");
+        let value = metrics.lines().find_map(|line| line.strip_prefix(&prefix));
+        value.expect("the gauge").parse().expect("a number")
+    }
+
     pub async fn post(&self, path: &str, body: Value) -> (u16, Value) {
         self.json(Method::POST, path, &body).await
     }

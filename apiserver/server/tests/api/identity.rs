@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use std::time::Duration;
 use support::tls::{CertificateRequest, ServerTls, Usage};
 use support::{Network as _, TokioNetwork};
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -380,19 +381,25 @@ async fn the_audit_log_contains_users_requests_and_results() {
     assert_eq!(rejected["annotations"]["authorization.k8s.io/decision"], "forbid");
 }
 
-/// Starts an OIDC issuer with one key, which serves one request for each connection.
-async fn issuer(cluster: &Cluster, key: &rcgen::KeyPair) -> String {
+/// A request for the issuer's key. It hangs until it is sent the ID under which to publish the key.
+type Fetch = oneshot::Sender<&'static str>;
+
+/// Starts an OIDC issuer with one key, and an API server that trusts it. The first fetch gets the key with the ID `k`.
+/// Returns the issuer's URL and the later fetches.
+async fn issuer(cluster: &mut Cluster, key: &rcgen::KeyPair) -> (String, mpsc::Receiver<Fetch>) {
     use base64::Engine as _;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     let listener = TokioNetwork.listen("127.0.0.1:0").await.expect("listens");
     let issuer = format!("https://{}", listener.local_addr().expect("an address"));
     let point = key.public_key_raw();
     let encode = |bytes: &[u8]| base64::engine::general_purpose::URL_SAFE_NO_PAD.encode(bytes);
-    let keys = json!({"keys": [{"kty": "EC", "crv": "P-256", "kid": "k", "alg": "ES256",
+    let mut keys = json!({"keys": [{"kty": "EC", "crv": "P-256", "kid": "k", "alg": "ES256",
         "x": encode(&point[1..33]), "y": encode(&point[33..65])}]});
     let discovery = json!({"issuer": issuer, "jwks_uri": format!("{issuer}/moved")});
     let tls = ServerTls::new(&cluster.issue("issuer", "x", Usage::Server), None, false).expect("TLS");
+    let (later, fetches) = mpsc::channel::<Fetch>(1);
     tokio::spawn(async move {
+        let mut was_fetched = false;
         while let Ok((stream, _)) = listener.accept().await {
             let Ok((mut stream, _)) = tls.accept(stream).await else {
                 continue;
@@ -402,6 +409,13 @@ async fn issuer(cluster: &Cluster, key: &rcgen::KeyPair) -> String {
                 head.push(stream.read_u8().await.expect("a request"));
             }
             let body = if head.starts_with(b"GET /keys ") {
+                if was_fetched {
+                    let (fetch, id) = oneshot::channel();
+                    later.send(fetch).await.expect("the test expects a fetch");
+                    let id = id.await.expect("a key ID");
+                    keys["keys"][0]["kid"] = json!(id);
+                }
+                was_fetched = true;
                 &keys
             } else {
                 &discovery
@@ -420,14 +434,6 @@ async fn issuer(cluster: &Cluster, key: &rcgen::KeyPair) -> String {
             stream.flush().await.expect("an answer");
         }
     });
-    issuer
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn an_id_token_of_the_issuer_identifies_its_user() {
-    let mut cluster = Cluster::without_server().await;
-    let key = rcgen::KeyPair::generate().expect("a key");
-    let issuer = issuer(&cluster, &key).await;
     let config = OidcConfig {
         issuer: issuer.clone(),
         client_id: "trireme".to_owned(),
@@ -441,15 +447,24 @@ async fn an_id_token_of_the_issuer_identifies_its_user() {
     cluster
         .add_server_with(|server| server.with_oidc(&config).expect("a good issuer"))
         .await;
-    let token = |key: &rcgen::KeyPair, audience: &str| {
-        let mut header = jsonwebtoken::Header::new(jsonwebtoken::Algorithm::ES256);
-        header.kid = Some("k".to_owned());
-        let expires = jiff::Timestamp::now().as_second() + 600;
-        let claims =
-            json!({"iss": issuer, "sub": "ann", "aud": audience, "exp": expires, "groups": ["people"]});
-        let signing = jsonwebtoken::EncodingKey::from_ec_pem(key.serialize_pem().as_bytes()).expect("a key");
-        jsonwebtoken::encode(&header, &claims, &signing).expect("a token")
-    };
+    (issuer, fetches)
+}
+
+fn id_token(issuer: &str, key: &rcgen::KeyPair, key_id: &str, audience: &str) -> String {
+    let mut header = jsonwebtoken::Header::new(jsonwebtoken::Algorithm::ES256);
+    header.kid = Some(key_id.to_owned());
+    let expires = jiff::Timestamp::now().as_second() + 600;
+    let claims = json!({"iss": issuer, "sub": "ann", "aud": audience, "exp": expires, "groups": ["people"]});
+    let signing = jsonwebtoken::EncodingKey::from_ec_pem(key.serialize_pem().as_bytes()).expect("a key");
+    jsonwebtoken::encode(&header, &claims, &signing).expect("a token")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_id_token_of_the_issuer_identifies_its_user() {
+    let mut cluster = Cluster::without_server().await;
+    let key = rcgen::KeyPair::generate().expect("a key");
+    let (issuer, _) = issuer(&mut cluster, &key).await;
+    let token = |key: &rcgen::KeyPair, audience: &str| id_token(&issuer, key, "k", audience);
     let mut ann = cluster.client_to(0, None);
     let reviews = "/apis/authentication.k8s.io/v1/selfsubjectreviews";
     ann.token = Some(token(&key, "trireme"));
@@ -462,6 +477,29 @@ async fn an_id_token_of_the_issuer_identifies_its_user() {
         ann.token = Some(token);
         assert_eq!(ann.post(reviews, json!({})).await.0, 401);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_known_key_is_accepted_while_the_fetch_of_an_unknown_one_hangs() {
+    let mut cluster = Cluster::without_server().await;
+    let key = rcgen::KeyPair::generate().expect("a key");
+    let (issuer, mut fetches) = issuer(&mut cluster, &key).await;
+    let is_accepted = async |key_id: &str| {
+        let mut ann = cluster.client_to(0, None);
+        ann.token = Some(id_token(&issuer, &key, key_id, "trireme"));
+        ann.get("/version").await.0 == 200
+    };
+    assert!(is_accepted("k").await);
+    // The server rejects unknown keys without a fetch until ten seconds after the first one.
+    let unknown = until("the new key is accepted", async || is_accepted("new").await);
+    let known = async {
+        let fetch = fetches.recv().await.expect("a fetch");
+        // Only this fetch can bring the new key, so the test fails if the known key waits until it times out.
+        fetches.close();
+        assert!(is_accepted("k").await);
+        fetch.send("new").expect("the issuer waits");
+    };
+    tokio::join!(unknown, known);
 }
 
 #[tokio::test(flavor = "multi_thread")]

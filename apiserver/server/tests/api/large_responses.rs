@@ -26,11 +26,7 @@ async fn add_map(client: &Client, number: usize, bytes: usize) -> Value {
 }
 
 async fn bytes_in_flight(client: &Client) -> usize {
-    let (_, metrics) = client.text("/metrics").await;
-    let value = metrics
-        .lines()
-        .find_map(|line| line.strip_prefix("trireme_apiserver_response_bytes_in_flight "));
-    value.expect("the gauge").parse().expect("a number")
+    client.gauge("trireme_apiserver_response_bytes_in_flight").await
 }
 
 async fn list(client: &Client, accept: &str, query: &str) -> Value {

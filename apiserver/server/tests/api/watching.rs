@@ -1,6 +1,7 @@
 //! Watches: their start, their events and their end.
 
 use crate::cluster::{Cluster, DEADLINE};
+use crate::custom::until;
 use bytes::Bytes;
 use futures::StreamExt as _;
 use http::Method;
@@ -109,6 +110,18 @@ async fn initial_events_end_with_a_bookmark_and_a_lost_past_with_410() {
         watch.next().await.is_none(),
         "a stopping server ends its watches cleanly"
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_watch_counts_as_a_long_running_request_until_it_is_closed() {
+    let cluster = Cluster::start().await;
+    let client = cluster.client();
+    let running = async || client.gauge("apiserver_longrunning_requests").await;
+    assert_eq!(running().await, 0);
+    let watch = client.watch(&format!("{MAPS}?watch=1")).await;
+    assert_eq!(running().await, 1);
+    drop(watch);
+    until("the count drops", async || running().await == 0).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
