@@ -119,7 +119,7 @@ impl HandlerChain {
 
     async fn respond(&self, peer: Peer, request: Request<RequestBody>) -> Response {
         let started = Instant::now();
-        let (remote, connection) = (peer.remote, peer.connection.clone());
+        let (remote, connection) = (peer.remote, (peer.connection.clone(), peer.closed.clone()));
         if let Some(identity) = &peer.identity {
             let left = identity.expires_at.duration_since(self.state.now());
             self.metrics.observe_certificate(left);

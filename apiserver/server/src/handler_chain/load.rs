@@ -6,10 +6,12 @@ use crate::http::Response;
 use crate::metrics::Gauge;
 use crate::state::State;
 use apiserver_core::{RequestInfo, Resource};
+use futures::FutureExt as _;
 use http::StatusCode;
 use http::request::Parts;
 use http_body_util::BodyExt as _;
 use std::sync::Arc;
+use tokio_util::sync::CancellationToken;
 
 /// A selector takes about this many times the bytes of its text.
 const PARSED_QUERY: usize = 16;
@@ -28,17 +30,18 @@ pub(super) fn of_long_running(info: &RequestInfo, parts: &Parts) -> Load {
     })
 }
 
-/// Keeps `claim` until the response or the upgraded connection has ended.
+/// Keeps `claim` and `counted` until the response or the upgraded connection has ended.
 pub(super) fn keep(
     claim: Option<Claim>,
     counted: Option<Gauge>,
-    connection: Option<Arc<Connection>>,
+    (connection, closed): (Option<Arc<Connection>>, CancellationToken),
     response: Response,
 ) -> Response {
     if response.status() == StatusCode::SWITCHING_PROTOCOLS {
         if let Some((claim, connection)) = claim.zip(connection) {
             connection.keep(claim);
         }
+        support::spawn(closed.cancelled_owned().map(|()| drop(counted)));
         return response;
     }
     let holding = move |error| {
