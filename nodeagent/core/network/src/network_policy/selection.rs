@@ -30,6 +30,20 @@ impl PolicyScope {
     }
 }
 
+impl LocalPod {
+    /// Whether the policy selects this pod, or may do so because the pod is unknown.
+    pub fn is_isolated_by(&self, policy: &NetworkPolicy) -> bool {
+        let selector = policy.spec.as_ref().and_then(|spec| spec.pod_selector.as_ref());
+        match &self.pod {
+            Some(pod) => {
+                namespace(&pod.metadata) == namespace(&policy.metadata)
+                    && selector.is_none_or(|selector| selects(selector, pod.metadata.labels.as_ref()))
+            }
+            None => self.namespace == namespace(&policy.metadata),
+        }
+    }
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Direction {
     Ingress,
@@ -65,14 +79,13 @@ impl<'a> Selection<'a> {
         let mut policies: BTreeMap<&str, Vec<(&NetworkPolicy, Vec<usize>)>> = BTreeMap::new();
         let mut isolated = BTreeSet::new();
         for policy in all {
-            let scope = PolicyScope::of(policy);
             let mut selected = Vec::new();
-            for (index, local) in local.iter().enumerate() {
-                match &local.pod {
-                    Some(pod) if scope.selects(pod) => selected.push(index),
-                    None if local.namespace == scope.namespace => {}
-                    _ => continue,
-                }
+            for (index, local) in local
+                .iter()
+                .enumerate()
+                .filter(|(_, local)| local.is_isolated_by(policy))
+            {
+                selected.extend(local.pod.as_ref().map(|_| index));
                 isolated.extend(Direction::of(policy).map(|direction| (index, direction)));
             }
             if !selected.is_empty() {

@@ -2,6 +2,7 @@
 
 use super::OwnPods;
 use crate::nftables::RulesetSink;
+use k8s_openapi::api::core::v1::Pod;
 use nodeagent_core::{ContainerState, LocalPod, ObservedSandbox, trim_peer};
 use nodeagent_server_runtime::context::Context;
 use nodeagent_server_runtime::policy_gate::{Request, RulesError};
@@ -9,7 +10,7 @@ use nodeagent_server_runtime::runtime;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 /// Bounds the time for which a hung runtime can delay policy changes.
@@ -25,6 +26,8 @@ struct Sandbox {
     pod_uid: String,
     observed: ObservedSandbox,
     local: LocalPod,
+    /// The version of the pod that `local` has.
+    trimmed_from: Weak<Pod>,
     /// Why the sandbox's port on the built-in bridge couldn't be determined.
     port_error: Option<RulesError>,
     is_admitted: bool,
@@ -56,12 +59,16 @@ impl Sandboxes {
         own: &OwnPods,
     ) -> Result<(), RulesError> {
         let listed = tokio::time::timeout(TIMEOUT, self.list(context, sink)).await;
-        let pods = [own.bound.list(), own.statics.list()].concat();
+        let pods = [own.statics.list(), own.bound.list()].concat();
+        let pods = BTreeMap::from_iter(
+            pods.iter()
+                .filter_map(|pod| Some((pod.metadata.uid.as_deref()?, pod))),
+        );
         for sandbox in self.by_id.values_mut() {
-            if let Some(pod) = pods
-                .iter()
-                .find(|pod| pod.metadata.uid.as_ref() == Some(&sandbox.pod_uid))
+            if let Some(pod) = pods.get(sandbox.pod_uid.as_str())
+                && !std::ptr::eq(sandbox.trimmed_from.as_ptr(), Arc::as_ptr(pod))
             {
+                sandbox.trimmed_from = Arc::downgrade(pod);
                 sandbox.local.pod = Some(Arc::new(trim_peer(pod)));
             }
         }
@@ -133,6 +140,7 @@ impl Sandboxes {
                         addresses,
                         port: port.unwrap_or_default(),
                     },
+                    trimmed_from: Weak::new(),
                     is_admitted: false,
                 };
                 if let Some(error) = &sandbox.port_error

@@ -8,7 +8,7 @@ use kube::core::ObjectMeta;
 use kubeclient::{Changes, Namespaces, NarrowInformer, is_unreadable};
 use nodeagent_core::{LocalPod, PolicyInput, trim_peer};
 use nodeagent_server_runtime::context::Context;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -89,11 +89,16 @@ impl Watches {
         has_policies: bool,
         local: Vec<LocalPod>,
     ) -> (PolicyInput, bool) {
-        let namespaces: BTreeSet<&str> = local.iter().map(|pod| pod.namespace.as_str()).collect();
-        let policies = namespaces
-            .into_iter()
-            .flat_map(|name| closed_if_unknown(name, self.policies.list_namespace(name)));
-        let policies = policies.map(closed_if_unreadable).collect();
+        let mut by_namespace: BTreeMap<&str, Vec<&LocalPod>> = BTreeMap::new();
+        for pod in &local {
+            by_namespace.entry(&pod.namespace).or_default().push(pod);
+        }
+        let mut policies = Vec::new();
+        for (name, pods) in by_namespace {
+            let all = closed_if_unknown(name, self.policies.list_namespace(name)).into_iter();
+            let isolating = all.filter(|policy| pods.iter().any(|pod| pod.is_isolated_by(policy)));
+            policies.extend(isolating.map(closed_if_unreadable));
+        }
         let mut input = PolicyInput {
             policies,
             is_enforced: has_policies,
