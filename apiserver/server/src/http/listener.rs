@@ -50,8 +50,6 @@ pub(crate) struct Peer {
     /// The certificates whose revocation closes the connection.
     pub certificates: Arc<parking_lot::Mutex<Vec<ClientCertificate>>>,
     pub connected_at: tokio::time::Instant,
-    /// Until when the paced watches of the connection write nothing.
-    pub paused_until: Arc<parking_lot::Mutex<Option<tokio::time::Instant>>>,
     /// `None` if the server has no budgets.
     pub connection: Option<Arc<Connection>>,
 }
@@ -120,7 +118,6 @@ pub(crate) async fn serve<H: Handler>(
             retire: cancel.child_token(),
             closed: CancellationToken::new(),
             certificates: Arc::default(),
-            paused_until: Arc::default(),
             connected_at: tokio::time::Instant::now(),
             remote: connection.info().remote,
             identity: connection.info().identity.clone(),
@@ -145,7 +142,12 @@ pub(crate) async fn serve<H: Handler>(
             .clone()
             .filter(|_| is_plain || peer.identity.is_some());
         let offer = shortcuts.map(|shortcuts| Offer::new(shortcuts, "apiserver", MAX_STREAMS));
+        let is_http2 = CancellationToken::new();
+        let until_http2 = is_http2.clone();
         let service = service_fn(move |request: Request<Incoming>| {
+            if request.version() == Version::HTTP_2 {
+                is_http2.cancel();
+            }
             has_request.cancel();
             let serve = |calls| {
                 let (handler, open) = (Arc::clone(&handler), Arc::clone(&open));
@@ -198,10 +200,16 @@ pub(crate) async fn serve<H: Handler>(
                 tracing::debug!(%error, "a client connection ended with an error");
             }
         };
-        let serving = Box::pin(serving);
+        let mut serving = Box::pin(serving);
+        // HTTP/1 isn't coalesced, because its upgrades and timeouts rely on a flush that has sent everything.
+        let serving = async move {
+            if until_http2.run_until_cancelled(&mut serving).await.is_none() {
+                socket.during(serving).await;
+            }
+        };
         connections.spawn(panics::contained(
             "connection",
-            hang_up.run_until_cancelled_owned(async move { socket.during(serving).await }),
+            hang_up.run_until_cancelled_owned(serving),
         ));
     }
     drop(incoming);

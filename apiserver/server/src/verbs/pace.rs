@@ -1,14 +1,12 @@
 //! Decides when a watch writes, so that one write to a connection carries much.
 //!
 //! A write to a connection costs about as much for one small event as for a hundred. With a thousand nodes, writing each
-//! change of an EndpointSlice to each node would take all CPU time. So after such a write, all watches of the
-//! connection that allow it pause, and then write together. A single change is still sent at once.
+//! change of an EndpointSlice to each node would take all CPU time. So a watch that allows it pauses after it has
+//! written. A single change is still sent at once.
 
 use crate::call::Call;
 use jiff::Timestamp;
-use parking_lot::Mutex;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
-use std::sync::Arc;
 use std::time::Duration;
 use support::Random;
 use tokio::sync::mpsc;
@@ -26,7 +24,7 @@ const LONGEST: Duration = Duration::from_secs(1);
 /// A pause ends late if the server is overloaded. The next one grows by its own length for each such delay, so that
 /// requests still get CPU time.
 const OVERLOAD: Duration = Duration::from_millis(20);
-const MAX_GROWTH: u32 = 3;
+const MAX_GROWTH: f64 = 3.0;
 
 const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
 /// A watch gets no bookmark sooner than this.
@@ -39,7 +37,7 @@ pub(super) fn bookmark_interval(is_node: bool, is_of_one_object: bool) -> Durati
 }
 
 /// Returns the time until a watch's first bookmark. A node has a watch for each ConfigMap, Secret and peer of its pods,
-/// so all watches of a user get their bookmarks in the same second of each minute.
+/// so all watches of a user get their bookmarks in the same second of a minute.
 pub(super) fn until_first_bookmark(user: &str, now: Timestamp) -> Duration {
     let mut hasher = DefaultHasher::new();
     user.hash(&mut hasher);
@@ -51,8 +49,10 @@ pub(super) fn until_first_bookmark(user: &str, now: Timestamp) -> Duration {
 
 #[derive(Default)]
 pub(super) struct Pace {
-    /// The end of the connection's pause. `None` if the watch allows no pauses.
-    paused_until: Option<Arc<Mutex<Option<Instant>>>>,
+    is_allowed: bool,
+    /// A view has routes or the peers of NetworkPolicies, which must not get later under load.
+    is_view: bool,
+    paused_until: Option<Instant>,
     /// The largest number of watchers of any event since the last pause.
     audience: usize,
     /// How late the last pause has ended.
@@ -60,9 +60,10 @@ pub(super) struct Pace {
 }
 
 impl Pace {
-    pub(super) fn of(call: &Call) -> Self {
+    pub(super) fn of(call: &Call, is_view: bool) -> Self {
         Self {
-            paused_until: (call.header(HEADER) == "true").then(|| Arc::clone(&call.peer.paused_until)),
+            is_allowed: call.header(HEADER) == "true",
+            is_view,
             ..Self::default()
         }
     }
@@ -71,25 +72,23 @@ impl Pace {
         self.audience = self.audience.max(audience);
     }
 
-    /// Begins a pause if the sent events call for one. It varies, so that the connections don't write together.
+    /// Begins a pause if the sent events call for one. It varies, so that the watches don't write together.
     pub(super) fn begin_pause(&mut self, random: &Random) {
         let watchers = u32::try_from(std::mem::take(&mut self.audience)).unwrap_or(u32::MAX);
-        let delay = std::mem::take(&mut self.delay).min(OVERLOAD * MAX_GROWTH);
-        if let Some(until) = self.paused_until.as_ref().filter(|_| watchers >= MIN_WATCHERS) {
-            let longest = (FOR_EACH_WATCHER * watchers).min(LONGEST);
-            let least = longest.mul_f64(0.8 * (1.0 + delay.div_duration_f64(OVERLOAD).floor()));
-            let mut until = until.lock();
-            *until = (*until).max(Some(Instant::now() + random.jitter(least, 0.25)));
+        let growth = std::mem::take(&mut self.delay).div_duration_f64(OVERLOAD).floor();
+        let growth = if self.is_view { 0.0 } else { growth.min(MAX_GROWTH) };
+        if self.is_allowed && watchers >= MIN_WATCHERS {
+            let longest = (FOR_EACH_WATCHER * watchers).min(LONGEST).mul_f64(1.0 + growth);
+            self.paused_until = Some(Instant::now() + random.jitter(longest.mul_f64(0.8), 0.25));
         }
     }
 
-    /// Waits for the end of the current pause, unless events pile up. A watch whose queue is full would be dropped.
+    /// Waits for the end of the pause, unless events pile up. A watch whose queue is full would be dropped.
     pub(super) async fn rest<T>(&mut self, queue: &mpsc::Receiver<T>) {
-        let until = self.paused_until.as_ref().and_then(|until| *until.lock());
-        while let Some(until) = until.filter(|until| *until > Instant::now())
+        while let Some(until) = self.paused_until.filter(|until| *until > Instant::now())
             && queue.len() <= queue.max_capacity() / 4
         {
-            tokio::time::sleep_until(until.min(Instant::now() + LONGEST / 2)).await;
+            tokio::time::sleep_until(until.min(Instant::now() + LONGEST / 3)).await;
             self.delay = until.elapsed();
         }
     }
@@ -97,12 +96,15 @@ impl Pace {
 
 #[cfg(test)]
 mod tests {
-    use super::{Arc, Duration, Instant, Pace, Random, Timestamp, mpsc, until_first_bookmark};
+    use super::{Duration, Instant, Pace, Random, Timestamp, mpsc, until_first_bookmark};
 
-    /// Returns how many milliseconds a watch with `queued` events rests after another one of its connection has written.
-    async fn pause(audience: usize, delay_ms: u64, queued: usize) -> u128 {
-        let (mut writer, mut other) = (Pace::default(), Pace::default());
-        other.paused_until = Some(Arc::clone(writer.paused_until.insert(Arc::default())));
+    /// Returns how many milliseconds a watch with `queued` events rests after it has written.
+    async fn pause(audience: usize, delay_ms: u64, queued: usize, is_view: bool) -> u128 {
+        let mut writer = Pace {
+            is_allowed: true,
+            is_view,
+            ..Pace::default()
+        };
         let (sender, queue) = mpsc::channel(8);
         (0..queued).for_each(|event| sender.try_send(event).unwrap());
         writer.delay = Duration::from_millis(delay_ms);
@@ -110,7 +112,7 @@ mod tests {
         writer.sent(1);
         writer.begin_pause(&Random::seeded(1));
         let began = Instant::now();
-        other.rest(&queue).await;
+        writer.rest(&queue).await;
         // Without further events, there is no further pause.
         writer.begin_pause(&Random::seeded(1));
         writer.rest(&queue).await;
@@ -134,9 +136,13 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_pause_grows_with_the_watchers_and_the_load_unless_events_pile_up() {
-        assert_eq!([pause(15, 900, 0).await, pause(5000, 0, 3).await], [0, 0]);
-        assert!(matches!(pause(100, 0, 2).await, 240..=300));
-        assert!(matches!(pause(5000, 19, 0).await, 800..=1000));
-        assert!(matches!(pause(5000, 900, 0).await, 3200..=4000));
+        assert_eq!(
+            [pause(15, 900, 0, false).await, pause(5000, 0, 3, false).await],
+            [0, 0]
+        );
+        assert!(matches!(pause(100, 0, 2, false).await, 240..=300));
+        assert!(matches!(pause(5000, 19, 0, false).await, 800..=1000));
+        assert!(matches!(pause(5000, 900, 0, false).await, 3200..=4000));
+        assert!(matches!(pause(5000, 900, 0, true).await, 800..=1000));
     }
 }

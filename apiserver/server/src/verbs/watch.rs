@@ -93,7 +93,10 @@ pub(crate) async fn watch(
             .then_some(subscription.revision),
         bookmark: bookmark_now.then_some(subscription.revision.max(skip_to)),
     };
-    let (final_form, pace) = (final_form(&call, resource, form), Pace::of(&call));
+    let (final_form, pace) = (
+        final_form(&call, resource, form),
+        Pace::of(&call, form.is_reduced),
+    );
     let first_bookmark = until_first_bookmark(&call.user.username, state.now());
     let bookmark_interval = bookmark_interval(node_of(&call.user).is_some(), filter.name.is_some());
     let view = WatchView {
