@@ -22,6 +22,8 @@ const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs a store member, or the `snapshot` subcommand if that is the first argument.
 pub fn run(program: &str, arguments: &[String]) -> ExitCode {
+    // RocksDB keeps each table file open. Go programs such as etcd raise the limit too.
+    trireme_host::process::allow_many_open_files();
     match arguments.split_first() {
         Some((word, rest)) if word == SNAPSHOT => {
             kvstore_backup_cli::main(&format!("{program} {SNAPSHOT}"), rest)
