@@ -358,8 +358,12 @@ fn past(
     mut visit: impl FnMut(&[u8]) -> Result<(), ReadError>,
 ) -> Result<(), ReadError> {
     let mut taken = 0;
-    each_past_key(view, range, revision, |position| {
-        visit(encoding::history_record(&stored(view, position)?)?)?;
+    each_past_key(view, range, revision, |position, unchanged| {
+        // Live keys lie next to each other, whereas each version in the history would need another block.
+        match unchanged.map_or(Ok(None), |key| view.get(Space::Live, key))? {
+            Some(record) => visit(&record)?,
+            None => visit(encoding::history_record(&stored(view, position)?)?)?,
+        }
         taken += 1;
         Ok(taken < take)
     })
@@ -390,12 +394,12 @@ pub fn get_at(view: &dyn Read, key: &[u8], revision: Revision) -> Result<Option<
 }
 
 /// Calls `visit` with the position of the version of each key in `range` that existed at `revision`, in key order,
-/// until it returns false.
+/// until it returns false. It also gets the key, if that version is still the newest.
 fn each_past_key(
     view: &dyn Read,
     range: &KeyRange,
     revision: Revision,
-    mut visit: impl FnMut(Position) -> Result<bool, ReadError>,
+    mut visit: impl FnMut(Position, Option<&[u8]>) -> Result<bool, ReadError>,
 ) -> Result<(), ReadError> {
     let mut cursor = view.cursor(Space::Keys);
     cursor.seek(&encoding::escape(&range.start))?;
@@ -413,7 +417,8 @@ fn each_past_key(
             Some((found, value)) if found < end.as_slice() => {
                 let (kind, sub) = encoding::parse_version_value(value)?;
                 let (_, revision) = encoding::parse_version_key(found)?;
-                if kind == Kind::Put && !visit(Position { revision, sub })? {
+                let unchanged = (revision == newest).then_some(key.as_slice());
+                if kind == Kind::Put && !visit(Position { revision, sub }, unchanged)? {
                     break;
                 }
             }
@@ -436,7 +441,7 @@ fn count_past(
 ) -> Result<u64, ReadError> {
     if current.0 - revision.0 > MAX_UNDONE_REVISIONS {
         let mut count = 0;
-        each_past_key(view, range, revision, |_| {
+        each_past_key(view, range, revision, |_, _| {
             count += 1;
             Ok(true)
         })?;

@@ -6,10 +6,14 @@ use kvstore_core::{BoundedRead, Error, Read, ReadError};
 use kvstore_storage::{StateView, SyncStyle};
 use std::num::NonZero;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::Semaphore;
+use tokio::time::Instant;
 
 /// The budget of an inline read: 30,000 small records or 16 MiB, which take a few milliseconds.
 const SHORT: usize = 16 << 20;
+/// The limit for its time. Records that come from a slow disk, or from many blocks, would otherwise hold up heartbeats.
+const SHORT_TIME: Duration = Duration::from_millis(25);
 
 /// Limits how many long reads run at the same time.
 pub struct LongReads(Semaphore);
@@ -31,7 +35,9 @@ pub async fn read<Q: Clone + Send + 'static, A: Send + 'static>(
     if let SyncStyle::Simulated(_) = store.engine().sync_style() {
         return handler(&*view, request);
     }
-    match handler(&BoundedRead::new(&*view, SHORT), request) {
+    let began = Instant::now();
+    let is_overdue = || began.elapsed() > SHORT_TIME;
+    match handler(&BoundedRead::new(&*view, SHORT).until(&is_overdue), request) {
         Err(Error::Read(ReadError::Interrupted)) => {}
         result => return result,
     }

@@ -70,6 +70,8 @@ fn a_read_ends_when_it_has_cost_too_much() {
         assert_eq!(found, range(&*view, &all).expect("the keys"));
         let interrupted = range(&BoundedRead::new(&*view, little), &all);
         assert_eq!(interrupted, Err(ReadError::Interrupted.into()));
+        let overdue = range(&BoundedRead::new(&*view, enough).until(&|| true), &all);
+        assert_eq!(overdue, interrupted);
     }
 }
 
