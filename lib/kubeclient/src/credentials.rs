@@ -152,7 +152,7 @@ impl ClientHandle {
     /// - Open watches stay on their server when the client prefers another. Otherwise all clients would leave a busy
     ///   server together, and overload the next. A server ends its watches itself when it stops or loses its store.
     ///
-    /// A change applies to new requests, which get a new connection.
+    /// A change applies to new requests, which get a new connection. Open watches end soon, and resume on it.
     pub fn set_one_of_many(&self, is_one_of_many: bool) {
         let mut active = self.active.write();
         if active.is_one_of_many != is_one_of_many {

@@ -56,6 +56,9 @@ const SUSPECT_AFTER: Duration = Duration::from_millis(400);
 const HEAD_START: Duration = Duration::from_millis(500);
 /// The minimum time between switches to another API server while all servers reject requests.
 const MIN_SWITCH_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a client that is one of many keeps opening its watches on a working server that it no longer prefers. Each
+/// move leaves a connection behind, for as long as its watches last.
+const MIN_STAY: Duration = Duration::from_secs(1200);
 /// A path that every API server can serve without accessing the store.
 const PING: &str = "/livez/ping";
 
@@ -94,8 +97,8 @@ struct Inner {
     calls: Channel,
     watches: Channel,
     choice: Mutex<Choice>,
-    /// For each server, the token that ends all watches on it.
-    watched: Mutex<BTreeMap<String, CancellationToken>>,
+    /// The tokens that end watches, by their server and by whether their connection has rare pings.
+    watched: Mutex<BTreeMap<(String, bool), CancellationToken>>,
     outage: Outage,
     /// The task that probes the servers. The first request starts it.
     prober: OnceLock<AbortOnDropHandle<Result<(), Panicked>>>,
@@ -107,12 +110,12 @@ struct AbandonGuard<'a> {
     channel: &'a Channel,
     connection: &'a Connection,
     since: Instant,
-    responded: bool,
+    is_armed: bool,
 }
 
 impl Drop for AbandonGuard<'_> {
     fn drop(&mut self) {
-        if !self.responded && self.since.elapsed() >= SUSPECT_AFTER {
+        if self.is_armed && self.since.elapsed() >= SUSPECT_AFTER {
             self.transport.leave(self.channel, self.connection);
         }
     }
@@ -238,7 +241,8 @@ impl Transport {
             return response.map(UnsyncBoxBody::new);
         }
         let mut watched = self.0.watched.lock();
-        let end = watched.entry(connection.server().to_owned()).or_default().clone();
+        let key = (connection.server().to_owned(), connection.is_one_of_many);
+        let end = watched.entry(key).or_default().clone();
         response.map(|body| {
             StreamBody::new(BodyStream::new(body).take_until(end.cancelled_owned())).boxed_unsync()
         })
@@ -255,7 +259,8 @@ impl Transport {
             channel,
             connection,
             since: Instant::now(),
-            responded: false,
+            // A node often drops a watch that it no longer needs. Its calls find a server that hangs.
+            is_armed: !(connection.is_one_of_many && std::ptr::eq(channel, &raw const self.0.watches)),
         };
         let late_after = request.extensions().get::<LateAfter>().copied();
         let lateness = async {
@@ -270,7 +275,7 @@ impl Transport {
             result = timeout(RESPONSE_TIMEOUT, connection.send(request)) => result,
             never = lateness => never,
         };
-        guard.responded = true;
+        guard.is_armed = false;
         match result {
             Ok(Ok(response)) => {
                 self.0.outage.responded(connection.server());
@@ -339,13 +344,28 @@ impl Transport {
     fn move_to(&self, server: &str) {
         self.0.calls.drop_if(|current| current.server() != server);
         let is_left = |other: &str| other != server && !self.choice().is_unconfirmed_suspect(other);
-        self.0.watches.drop_if(|current| is_left(current.server()));
+        let stays = |current: &Connection| {
+            current.is_one_of_many && current.age() < MIN_STAY && !self.choice().is_suspect(current.server())
+        };
+        self.0
+            .watches
+            .drop_if(|current| is_left(current.server()) && !stays(current));
         if self.0.handle.active().is_one_of_many {
             return;
         }
         let mut watched = self.0.watched.lock();
-        for (from, end) in watched.extract_if(.., |other, _| is_left(other)) {
+        for ((from, _), end) in watched.extract_if(.., |(other, _), _| is_left(other)) {
             tracing::debug!(from, to = server, "moving watches to another API server");
+            end.cancel();
+        }
+    }
+
+    /// Ends the watches whose connection pings at a former interval. A node opens its first watches before it knows the
+    /// cluster's size.
+    fn end_outdated_watches(&self) {
+        let is_one_of_many = self.0.handle.active().is_one_of_many;
+        let mut watched = self.0.watched.lock();
+        for (_, end) in watched.extract_if(.., |(_, was), _| *was != is_one_of_many) {
             end.cancel();
         }
     }

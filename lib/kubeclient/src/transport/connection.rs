@@ -48,6 +48,7 @@ pub(super) struct Connection {
     server: Arc<str>,
     tls: bool,
     generation: u64,
+    pub(super) is_one_of_many: bool,
     opened_at: Instant,
     /// Whether the last response had the fencing header.
     understands_fences: Arc<Mutex<Option<bool>>>,
@@ -175,6 +176,7 @@ pub(super) async fn connect_http2(env: &Env, server: &str, settings: &Settings) 
         server,
         tls: credentials.http2_tls.is_some(),
         generation: settings.generation,
+        is_one_of_many: settings.is_one_of_many,
         opened_at: Instant::now(),
         understands_fences: Arc::default(),
         sender,

@@ -35,6 +35,7 @@ pub(super) async fn run(transport: Weak<Inner>) {
     while let Some(transport) = transport.upgrade().map(Transport) {
         let remeasure_interval =
             *remeasure_interval.get_or_insert_with(|| transport.0.env.random.jitter(REMEASURE_INTERVAL, 1.0));
+        transport.end_outdated_watches();
         let servers = transport.0.handle.servers().current();
         if servers.len() > 1 {
             probes.retain(|server, _| servers.contains(server));

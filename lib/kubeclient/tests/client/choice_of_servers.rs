@@ -21,13 +21,13 @@ type Servers = Arc<Mutex<BTreeMap<&'static str, Server>>>;
 
 /// Runs `test` with a client of three servers. Each has one ConfigMap with its own name.
 fn simulate<F: Future<Output = ()>>(seed: u64, test: impl FnOnce(kube::Client, Servers) -> F + 'static) {
-    simulate_as(seed, false, test);
+    simulate_as(seed, false, |client, servers, _| test(client, servers));
 }
 
 fn simulate_as<F: Future<Output = ()>>(
     seed: u64,
     is_one_of_many: bool,
-    test: impl FnOnce(kube::Client, Servers) -> F + 'static,
+    test: impl FnOnce(kube::Client, Servers, kubeclient::ClientHandle) -> F + 'static,
 ) {
     let mut sim = turmoil::Builder::new()
         .rng_seed(seed)
@@ -64,7 +64,7 @@ fn simulate_as<F: Future<Output = ()>>(
         };
         let (client, handle) = replaceable_client(&sim_env(seed, &Trace::default()), &config)?;
         handle.set_one_of_many(is_one_of_many);
-        test(client, servers).await;
+        test(client, servers, handle).await;
         Ok(())
     });
     for (name, millis) in SERVERS {
@@ -120,7 +120,7 @@ fn calls_and_watches_leave_a_server_without_its_store_for_the_next_nearest_and_r
 
 #[test]
 fn one_of_many_clients_moves_its_calls_but_keeps_its_open_watches() {
-    simulate_as(1, true, async |client, servers| {
+    simulate_as(1, true, async |client, servers, handle| {
         let set_near = |faults| servers.lock().expect("no panic")["near"].set_faults(faults);
         called(&client).await;
         sleep(SETTLE).await;
@@ -135,13 +135,29 @@ fn one_of_many_clients_moves_its_calls_but_keeps_its_open_watches() {
         set_near(Faults::NONE);
         assert_eq!(away.await, None);
         assert_eq!(called(&client).await.as_deref(), Some("near"));
+        let next = watch(&client).await;
+        handle.set_one_of_many(false);
+        let events = next.await.expect("the watch ends");
+        assert!(events.contains("middle"), "a new watch took another connection");
+    });
+}
+
+#[test]
+fn watches_leave_a_connection_with_frequent_pings_when_the_client_becomes_one_of_many() {
+    simulate_as(1, false, async |client, _, handle| {
+        called(&client).await;
+        sleep(SETTLE).await;
+        let first = watch(&client).await;
+        handle.set_one_of_many(true);
+        let second = watch(&client).await;
+        assert_eq!((first.await.is_some(), second.await), (true, None));
     });
 }
 
 #[test]
 fn a_watch_of_a_silent_server_fails_after_a_ping_however_rare() {
     for (is_one_of_many, seconds) in [(false, 3..5), (true, 25..32)] {
-        simulate_as(1, is_one_of_many, async move |client, _| {
+        simulate_as(1, is_one_of_many, async move |client, _, _| {
             called(&client).await;
             sleep(SETTLE).await;
             let request = http::Request::get("/api/v1/configmaps?watch=true").body(Vec::new());

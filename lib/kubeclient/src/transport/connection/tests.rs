@@ -40,6 +40,7 @@ async fn timed_out(shortcuts: Arc<Shortcuts>) -> (Connection, mpsc::Receiver<Rep
         server: Arc::from("127.0.0.1:0"),
         tls: false,
         generation: 0,
+        is_one_of_many: false,
         opened_at: Instant::now(),
         understands_fences: Arc::default(),
         sender,
