@@ -344,8 +344,12 @@ impl Transport {
     fn move_to(&self, server: &str) {
         self.0.calls.drop_if(|current| current.server() != server);
         let is_left = |other: &str| other != server && !self.choice().is_unconfirmed_suspect(other);
+        let known = self.0.handle.servers().current();
         let stays = |current: &Connection| {
-            current.is_one_of_many && current.age() < MIN_STAY && !self.choice().is_suspect(current.server())
+            current.is_one_of_many
+                && current.age() < MIN_STAY
+                && known.iter().any(|known| known == current.server())
+                && !self.choice().is_suspect(current.server())
         };
         self.0
             .watches
