@@ -155,7 +155,7 @@ mod tests {
             (json!({}), true),
             (json!({"spec": {"priority": 1}}), false),
             (json!({"metadata": {"labels": null}}), false),
-            (json!({"spec": null, "status": null}), false),
+            (json!({"status": {"phase": "Failed"}}), false),
         ] {
             let mut bases = Bases::default();
             let pods = [replica(1, json!({})), replica(2, over)];

@@ -225,12 +225,12 @@ mod tests {
         for number in 50..100 {
             writer.apply(map(number, "c"));
         }
+        assert_eq!(Arc::strong_count(&index.peek("b")[0]), 1);
         for (number, new) in [(0, Some(map(0, "b"))), (1, None)] {
             let change = changes.try_recv().unwrap();
             assert_eq!(change.old.as_deref(), Some(&map(number, "a")));
             assert_eq!(change.new.as_deref(), new.as_ref());
         }
-        assert_eq!(Arc::strong_count(&index.peek("b")[0]), 1);
         assert_eq!(index.get("b"), [Arc::new(map(0, "b"))]);
         assert_eq!(index.get("a").len(), 48);
     }
