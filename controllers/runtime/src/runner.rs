@@ -47,6 +47,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use jiff::Timestamp;
 use kubeclient::RequestError;
+use std::sync::Arc;
 use support::tls::TlsError;
 
 /// What a controller gets for each reconciliation, in addition to its caches.
@@ -75,7 +76,7 @@ impl Context {
 #[derive(Debug, thiserror::Error)]
 pub enum SyncError {
     #[error("failed to read from the API server")]
-    Request(#[source] RequestError),
+    Request(#[from] Arc<RequestError>),
     #[error("failed to build the API request")]
     Build(#[from] kube::core::request::Error),
     #[error(transparent)]
@@ -92,7 +93,7 @@ pub enum SyncError {
 
 impl From<kube::Error> for SyncError {
     fn from(error: kube::Error) -> Self {
-        Self::Request(RequestError(error))
+        Self::Request(Arc::new(RequestError(error)))
     }
 }
 
