@@ -144,26 +144,13 @@ pub fn decode_configuration(body: &[u8], target: Target<'_>) -> Result<Decoded, 
 }
 
 /// Applies a configuration from [`decode_configuration`] to the live object, if there is one. The result is in normal
-/// form; defaulting, admission and validation come afterwards. If it equals `live`, no write is needed.
+/// form; defaulting, admission and validation come afterwards. If it equals `live`, no write is needed. Each invalid
+/// entry of the stored `managedFields` is dropped with a warning.
 ///
 /// # Errors
 /// 400 for a configuration of another kind or with managed fields, and 409 for conflicts. A configuration that doesn't
 /// fit the schema gets upstream's message, but 400 instead of 500.
 pub fn apply(
-    schema: Option<Schema<'_>>,
-    live: Option<&Value>,
-    config: &Value,
-    writer: &Writer<'_>,
-    force: bool,
-) -> Result<Value, ApiError> {
-    apply_request(schema, live, config, writer, force, &mut Vec::new())
-}
-
-/// Like [`apply`], and adds a warning for each invalid entry of the stored `managedFields`, which is dropped.
-///
-/// # Errors
-/// Those of [`apply`].
-pub fn apply_request(
     schema: Option<Schema<'_>>,
     live: Option<&Value>,
     config: &Value,

@@ -68,7 +68,7 @@ pub(crate) fn apply(
         _ => decoded.value,
     };
     with_writer(resource, writer, |who| {
-        apply::apply_request(resource.schema(), current, &config, who, force, warnings)
+        apply::apply(resource.schema(), current, &config, who, force, warnings)
     })
 }
 
@@ -80,7 +80,14 @@ pub(crate) fn force(
     writer: &Writer,
 ) -> Result<Value, ApiError> {
     with_writer(resource, writer, |who| {
-        apply::apply(resource.schema(), Some(current), config, who, true)
+        apply::apply(
+            resource.schema(),
+            Some(current),
+            config,
+            who,
+            true,
+            &mut Vec::new(),
+        )
     })
 }
 

@@ -107,7 +107,7 @@ pub const PATCHES: Target = Target {
             b's' => PatchType::Strategic,
             _ => {
                 let configuration = apply::decode_configuration(body, target).ok()?.value;
-                return apply::apply(schema, Some(&POD), &configuration, &writer, true)
+                return apply::apply(schema, Some(&POD), &configuration, &writer, true, &mut Vec::new())
                     .ok()
                     .map(drop);
             }

@@ -1,5 +1,6 @@
 //! The owners of values that aren't stored as they were sent. The expected values are kube-apiserver's.
 
+use super::tests::unforced;
 use super::*;
 use apiserver_objects_core::GroupVersionKind;
 use apiserver_objects_core::field_validation::normalize;
@@ -40,7 +41,7 @@ fn written(manager: &str, live: Option<&Value>, sent: &Value) -> Value {
 
 fn applied(manager: &str, live: Option<&Value>, config: &Value) -> Value {
     let (schema, api_version) = kind_of(config);
-    apply(schema, live, config, &writer(manager, api_version), false).unwrap()
+    unforced(schema, live, config, &writer(manager, api_version)).unwrap()
 }
 
 fn owners(object: &Value) -> Value {
@@ -154,7 +155,7 @@ fn an_apply_ignores_a_malformed_time_in_the_metadata_of_a_custom_resource() {
     let table = kubeschema::custom::table(kind, Some(&shape));
     let schema = table.schema_for("example.com", "v1", "Toy");
     let toy = json!({"apiVersion": "example.com/v1", "kind": "Toy", "metadata": {"name": "t", "deletionTimestamp": ""}});
-    let out = apply(schema, None, &toy, &writer("a", "example.com/v1"), false).unwrap();
+    let out = unforced(schema, None, &toy, &writer("a", "example.com/v1")).unwrap();
     assert_eq!(out["metadata"].get("deletionTimestamp"), None);
 }
 

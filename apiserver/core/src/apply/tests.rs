@@ -40,8 +40,17 @@ fn updated(manager: &str, live: &Value, change: impl FnOnce(&mut Value)) -> Valu
     new
 }
 
+pub(super) fn unforced(
+    schema: Option<Schema<'_>>,
+    live: Option<&Value>,
+    config: &Value,
+    writer: &Writer<'_>,
+) -> Result<Value, ApiError> {
+    apply(schema, live, config, writer, false, &mut Vec::new())
+}
+
 fn applied(manager: &str, live: Option<&Value>, config: &Value) -> Result<Value, ApiError> {
-    apply(schema(), live, config, &writer(manager, "apps/v1", LATER), false)
+    unforced(schema(), live, config, &writer(manager, "apps/v1", LATER))
 }
 
 fn fields(object: &Value, manager: &str) -> Value {
@@ -181,12 +190,11 @@ fn applying_creates_and_applying_again_removes_what_is_gone() {
         json!({"f:spec": {"f:replicas": {}, "f:template": {"f:spec": {"f:containers": {
             "k:{\"name\":\"a\"}": {".": {}, "f:image": {}, "f:name": {}}}}}}})
     );
-    let again = apply(
+    let again = unforced(
         schema(),
         Some(&out),
         &second,
         &writer("me", "apps/v1", "2030-01-01T00:00:00Z"),
-        false,
     );
     assert_eq!(again.unwrap(), out);
 }
@@ -230,7 +238,8 @@ fn taking_a_field_conflicts_unless_forced() {
         "Apply failed with 2 conflicts: conflicts with \"kubectl-client-side-apply\" using apps/v1:\n- .spec.replicas\n\
          - .spec.template.spec.containers[name=\"c\"].image"
     );
-    let forced = apply(schema(), Some(&live), &one, &writer("me", "apps/v1", LATER), true).unwrap();
+    let me = writer("me", "apps/v1", LATER);
+    let forced = apply(schema(), Some(&live), &one, &me, true, &mut Vec::new()).unwrap();
     assert_eq!(forced["spec"]["replicas"], 2);
     assert_eq!(fields(&forced, "me"), json!({"f:spec": {"f:replicas": {}}}));
     assert!(
@@ -324,24 +333,22 @@ fn old_update_managers_are_folded() {
 #[test]
 fn custom_resources_apply_by_their_schema_or_by_what_they_hold() {
     let toy = |spec: Value| json!({"apiVersion": "example.com/v1", "kind": "Toy", "metadata": {"name": "t"}, "spec": spec});
-    let live = apply(
+    let live = unforced(
         None,
         None,
         &toy(json!({"a": {"b": 1}, "list": [1]})),
         &writer("one", "example.com/v1", NOW),
-        false,
     );
     let live = live.unwrap();
     assert_eq!(
         fields(&live, "one"),
         json!({"f:spec": {".": {}, "f:a": {".": {}, "f:b": {}}, "f:list": {}}})
     );
-    let out = apply(
+    let out = unforced(
         None,
         Some(&live),
         &toy(json!({"a": {"c": 2}})),
         &writer("two", "example.com/v1", NOW),
-        false,
     );
     assert_eq!(out.unwrap()["spec"], json!({"a": {"b": 1, "c": 2}, "list": [1]}));
 
@@ -353,14 +360,13 @@ fn custom_resources_apply_by_their_schema_or_by_what_they_hold() {
     let table = kubeschema::custom::table(kind, Some(&shape));
     let schema = table.schema_for("example.com", "v1", "Toy");
     let first = toy(json!({"parts": [{"name": "x", "n": 1}], "tags": ["p"]}));
-    let live = apply(schema, None, &first, &writer("one", "example.com/v1", NOW), false).unwrap();
+    let live = unforced(schema, None, &first, &writer("one", "example.com/v1", NOW)).unwrap();
     let second = toy(json!({"parts": [{"name": "y", "n": 2}], "tags": ["q"]}));
-    let out = apply(
+    let out = unforced(
         schema,
         Some(&live),
         &second,
         &writer("two", "example.com/v1", NOW),
-        false,
     )
     .unwrap();
     assert_eq!(
@@ -369,12 +375,11 @@ fn custom_resources_apply_by_their_schema_or_by_what_they_hold() {
     );
     assert_eq!(out["spec"]["tags"], json!(["p", "q"]));
     let third = toy(json!({}));
-    let out = apply(
+    let out = unforced(
         schema,
         Some(&out),
         &third,
         &writer("one", "example.com/v1", LATER),
-        false,
     )
     .unwrap();
     assert_eq!(
@@ -493,20 +498,18 @@ fn a_claim_reference_is_granular() {
     let schema = kubeschema::schema_for("", "v1", "PersistentVolume");
     let volume =
         |claim: Value| json!({"apiVersion": "v1", "kind": "PersistentVolume", "spec": {"claimRef": claim}});
-    let first = apply(
+    let first = unforced(
         schema,
         None,
         &volume(json!({"name": "c"})),
         &writer("a", "v1", NOW),
-        false,
     )
     .unwrap();
-    let second = apply(
+    let second = unforced(
         schema,
         Some(&first),
         &volume(json!({"uid": "u"})),
         &writer("b", "v1", NOW),
-        false,
     )
     .unwrap();
     assert_eq!(second["spec"]["claimRef"], json!({"name": "c", "uid": "u"}));
@@ -521,7 +524,7 @@ fn the_data_of_a_revision_is_atomic_also_for_owners_of_its_parts() {
     live["metadata"] = json!({"managedFields": [{"manager": "a", "operation": "Apply", "apiVersion": "apps/v1",
         "fieldsType": "FieldsV1", "fieldsV1": {"f:data": {"f:a": {}}}}]});
     let config = revision(json!({"b": 2}));
-    let conflict = apply(schema, Some(&live), &config, &writer("b", "apps/v1", NOW), false).unwrap_err();
+    let conflict = unforced(schema, Some(&live), &config, &writer("b", "apps/v1", NOW)).unwrap_err();
     assert!(
         conflict.message.ends_with("conflict with \"a\": .data"),
         "{conflict}"
