@@ -20,7 +20,7 @@ use churn::Churn;
 use cluster::Cluster;
 use costs::Meter;
 use options::{Options, Servers, Size};
-use report::Report;
+use report::{Report, note};
 use serde_json::Value;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -94,11 +94,19 @@ impl Stage<'_> {
         workload::create_policies_and_services(self.api, &added, self.options.services)?;
         let (start, nodes) = (Instant::now(), self.size.nodes.to_string());
         self.cluster.run(&["up", "--simulated-nodes", &nodes])?;
-        report.record("nodes_ready_s", start.elapsed().as_secs_f64())?;
+        report.time(
+            "nodes_ready_s",
+            &format!("`up` with {nodes} simulated nodes"),
+            start.elapsed(),
+        )?;
         let start = Instant::now();
         workload::create_deployments(self.api, &added)?;
         self.wait_for_pods()?;
-        report.record("pods_ready_s", start.elapsed().as_secs_f64())
+        report.time(
+            "pods_ready_s",
+            &format!("{} pods created and ready", self.size.pods),
+            start.elapsed(),
+        )
     }
 
     fn measure(&self, report: &mut Report) -> anyhow::Result<()> {
@@ -111,6 +119,7 @@ impl Stage<'_> {
         self.wait_for_pods()?;
         let traffic = self.received_during(|| meter.idle(IDLE, report))?;
         let idle_rate = traffic.bytes / traffic.seconds;
+        note("bytes to an idle agent in a second", format!("{idle_rate:.0}"));
         report.record("agent_idle_bytes_per_second", idle_rate)?;
         self.change_unrelated(&unrelated, idle_rate, report)?;
         self.churn(&meter, idle_rate, report)?;
@@ -128,6 +137,10 @@ impl Stage<'_> {
             Ok(())
         })?;
         let each = traffic.beyond(idle_rate) / f64::from(UNRELATED_CHANGES);
+        note(
+            "bytes to one agent for an unrelated pod change, beyond idle",
+            format!("{each:.1}"),
+        );
         report.record("agent_unrelated_change_bytes", each)
     }
 
@@ -146,15 +159,21 @@ impl Stage<'_> {
                 outcome.record(report).and(sampled)
             })
         })?;
-        report.record("agent_churn_change_bytes", traffic.beyond(idle_rate) / changes)
+        let each = traffic.beyond(idle_rate) / changes;
+        note(
+            "bytes to one agent for a change of the churn, beyond idle",
+            format!("{each:.0}"),
+        );
+        report.record("agent_churn_change_bytes", each)
     }
 
     fn lose_server(&self, report: &mut Report) -> anyhow::Result<()> {
         let before = workload::running_pods(self.api)?;
         self.cluster.run(&["fault", "kill", "server-1"])?;
         sleep(OUTAGE);
-        let after = workload::running_pods(self.api)?;
-        report.count("server_loss_evicted_pods", before.difference(&after).count())?;
+        let evicted = before.difference(&workload::running_pods(self.api)?).count();
+        note("pods evicted after a server is killed", evicted);
+        report.count("server_loss_evicted_pods", evicted)?;
         self.cluster.run(&["fault", "heal"])?;
         self.wait_for_pods()
     }
@@ -166,14 +185,18 @@ impl Stage<'_> {
             let ready = workload::ready_nodes(self.api, &zone)?;
             Ok((ready > 0).then(|| format!("{ready} nodes are ready")))
         })?;
-        report.record("zone_lost_s", start.elapsed().as_secs_f64())?;
+        report.time(
+            "zone_lost_s",
+            "all nodes of a killed zone are not ready after",
+            start.elapsed(),
+        )?;
         self.wait("the zone's pods to be replaced", self.pod_poll(), || {
             match self.missing_pods()? {
                 None => Ok(workload::has_pods_on(self.api, &zone)?.then(|| "it still has pods".to_owned())),
                 missing => Ok(missing),
             }
         })?;
-        report.record("zone_replaced_s", start.elapsed().as_secs_f64())
+        report.time("zone_replaced_s", "its pods are replaced after", start.elapsed())
     }
 
     /// Returns what a node of the second zone receives during `work`.

@@ -2,7 +2,7 @@
 
 use super::api::Api;
 use super::latencies::{self, Timing};
-use super::report::Report;
+use super::report::{Report, note};
 use super::starts::Starts;
 use super::workload;
 use anyhow::Context as _;
@@ -89,18 +89,26 @@ impl Outcome {
     }
 
     pub fn record(&self, report: &mut Report) -> anyhow::Result<()> {
-        report.record(
-            "changes_per_second",
-            self.changes()? / self.duration.as_secs_f64(),
-        )?;
+        let rate = self.changes()? / self.duration.as_secs_f64();
+        let failed = self.writes.len() - self.succeeded;
+        let missing = self.succeeded.saturating_sub(self.starts.ready);
+        note("pod changes in a second", format!("{rate:.1}"));
+        note("writes (deletions of pods)", latencies::text(&self.writes));
+        note("failed writes", failed);
+        note(
+            "pod starts, from creation to Ready as a watch sees them",
+            latencies::text(&self.starts.timings),
+        );
+        note("replacements that weren't seen to start", missing);
+        report.record("changes_per_second", rate)?;
         for (kind, timings) in [("write", &self.writes), ("start", &self.starts.timings)] {
             report.count(&format!("{kind}s"), timings.len())?;
             for (figure, time) in latencies::summary(timings, self.duration).into_iter().flatten() {
                 report.record(&format!("{kind}_{figure}_ms"), time.as_secs_f64() * 1e3)?;
             }
         }
-        report.count("failed_writes", self.writes.len() - self.succeeded)?;
-        report.count("missing_starts", self.succeeded.saturating_sub(self.starts.ready))?;
+        report.count("failed_writes", failed)?;
+        report.count("missing_starts", missing)?;
         report.count("watch_resumptions", self.starts.resumptions)
     }
 }

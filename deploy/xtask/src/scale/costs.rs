@@ -5,7 +5,7 @@
 use super::items;
 use super::metrics::{API_SERVER, Endpoint, Metrics, STORE};
 use super::process::{Process, Usage};
-use super::report::Report;
+use super::report::{Report, note};
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
 use std::path::PathBuf;
@@ -94,11 +94,13 @@ impl Meter {
             let sample = self.sample()?;
             let bytes = self.metric(&STORE, STORE_BYTES).unwrap_or_default();
             let store: Vec<_> = bytes.iter().map(|bytes| bytes / MIB).collect();
-            println!(
-                "MiB after {} s of churn: servers {:.0?}, simulators {:.0?}, store {store:.0?}",
-                first.time.elapsed().as_secs(),
-                resident(&sample.servers),
-                resident(&sample.simulators),
+            note(
+                &format!("MiB after {} s of churn", first.time.elapsed().as_secs()),
+                format!(
+                    "servers {:.0?}, simulators {:.0?}, store {store:.0?}",
+                    resident(&sample.servers),
+                    resident(&sample.simulators)
+                ),
             );
             if let Some((_, moment)) = MOMENTS.iter().find(|(at, _)| *at == number) {
                 sample.record_memory(moment, report)?;

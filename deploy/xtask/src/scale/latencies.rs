@@ -32,6 +32,15 @@ pub fn summary(timings: &[Timing], duration: Duration) -> Option<[(&'static str,
     ])
 }
 
+/// Returns the value of a printed row.
+pub fn text(timings: &[Timing]) -> String {
+    let mut times: Vec<_> = timings.iter().map(|timing| timing.took).collect();
+    let [median, tail, longest] =
+        [50, 99, 100].map(|percent| percentile(&mut times, percent).unwrap_or_default().as_millis());
+    let count = times.len();
+    format!("p50 {median} ms, p99 {tail} ms, longest {longest} ms of {count}")
+}
+
 fn percentile(times: &mut [Duration], percent: usize) -> Option<Duration> {
     times.sort_unstable();
     let rank = (times.len() * percent).div_ceil(100);
@@ -40,7 +49,7 @@ fn percentile(times: &mut [Duration], percent: usize) -> Option<Duration> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Duration, Timing, summary};
+    use super::{Duration, Timing, summary, text};
 
     /// Summarises a churn of two minutes, from the second at which each operation began and its milliseconds.
     fn figures(timings: impl IntoIterator<Item = (u64, u64)>) -> Option<[u128; 4]> {
@@ -59,6 +68,14 @@ mod tests {
             Some([100, 198, 200, 198])
         );
         assert_eq!(figures([]), None);
+    }
+
+    #[test]
+    fn a_row_has_the_released_format() {
+        let timings = [7, 3]
+            .map(Duration::from_millis)
+            .map(|took| Timing { began: took, took });
+        assert_eq!(text(&timings), "p50 3 ms, p99 7 ms, longest 7 ms of 2");
     }
 
     #[test]

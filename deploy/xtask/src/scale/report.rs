@@ -1,9 +1,16 @@
 //! Prints each figure and saves it at once, so that an aborted run keeps what it has measured.
 
 use super::options::{Options, Size};
+use crate::shell;
 use anyhow::Context as _;
 use results::{Figures, Results, Round, Side};
 use std::path::PathBuf;
+use std::time::Duration;
+
+/// Prints a row whose name and format have been released. Programs read these rows, so neither may change.
+pub fn note(name: &str, value: impl std::fmt::Display) {
+    println!("| {name} | {value} |");
+}
 
 pub struct Report {
     results: Results,
@@ -39,6 +46,12 @@ impl Report {
             round.figures.insert(name.to_owned(), value);
         }
         self.save()
+    }
+
+    /// Records a time, and [notes](note) it as `released`.
+    pub fn time(&mut self, name: &str, released: &str, time: Duration) -> anyhow::Result<()> {
+        note(released, shell::seconds(time));
+        self.record(name, time.as_secs_f64())
     }
 
     pub fn count(&mut self, name: &str, count: usize) -> anyhow::Result<()> {
