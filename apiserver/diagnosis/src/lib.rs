@@ -27,4 +27,4 @@ pub use folding::Findings;
 pub use related::related;
 pub use report::{Gap, Log, PATH, Problem, Reference, Report, Scope, Severity, Verdict};
 pub use rules::{ESSENTIAL_PARTS, examine, is_settled};
-pub use source::{Attempt, Failures, Lookup, Source};
+pub use source::{Attempt, Failures, Lookup, Source, is_notable};

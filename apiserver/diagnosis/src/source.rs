@@ -6,6 +6,13 @@ use jiff::Timestamp;
 use jsontree::Value;
 use kuberules::built_in::Disabled;
 use kuberules::selector::Selector;
+use kubeview::{View, core_v1};
+
+/// Whether the rules read this Event: a warning, or why a container was killed. Every pod that ends is "Stopping".
+pub fn is_notable(event: &Value) -> bool {
+    let event = core_v1::Event::new(event);
+    event.type_() == "Warning" || (event.reason() == "Killing" && !event.message().starts_with("Stopping "))
+}
 
 /// A cluster as one reader may see it.
 pub trait Source {
@@ -15,7 +22,7 @@ pub trait Source {
     /// namespace stands for all.
     fn select(&self, kind: Kind<'_>, namespace: &str, selector: &Selector) -> Option<Vec<Reference>>;
 
-    /// Returns the warnings about objects of this name, and their Events with the reason `Killing`.
+    /// Returns the [notable](is_notable) Events about objects of this name.
     fn events(&self, object: &Reference) -> Vec<Value>;
 
     /// Returns what has recently failed for the object, and hasn't worked since.

@@ -192,10 +192,10 @@ impl State {
     pub(crate) fn cache_since(&self, resource: &Resource, revision: i64) -> Arc<WatchCache> {
         let crd = self.current_crd(resource);
         let decoding_id = crd.as_ref().map_or_else(String::new, |crd| crd.spec_id());
-        self.caches
-            .cache(&resource.key_prefix(""), &decoding_id, revision, || {
-                self.decoding_of(resource)
-            })
+        let prefix = resource.key_prefix("");
+        self.caches.cache(&prefix, &prefix, &decoding_id, revision, || {
+            self.decoding_of(resource)
+        })
     }
 
     /// Returns the current CRD of a custom resource, which may have changed since the request looked the resource up.

@@ -58,6 +58,8 @@ const PEER: &[&[&str]] = &[
 pub(crate) struct Decoding {
     /// The CRD of a custom resource. Its current schema is used to prune and default stored objects.
     pub crd: Option<Arc<Crd>>,
+    /// If set, the cache holds only the objects for which this is true.
+    pub only: Option<fn(&Value) -> bool>,
     rule: FieldRule,
     /// The selectable fields, other than `metadata.name` and `metadata.namespace`.
     field_names: Arc<[String]>,
@@ -71,9 +73,16 @@ impl Decoding {
         Self {
             field_names: names.map(str::to_owned).collect(),
             crd,
+            only: None,
             rule,
             pool: Mutex::default(),
         }
+    }
+
+    /// An unreadable value is never left out, because it might be wanted.
+    pub(super) fn leaves_out(&self, stored: &[u8]) -> bool {
+        self.only
+            .is_some_and(|is_wanted| read_object(stored).is_ok_and(|object| !is_wanted(&object)))
     }
 
     /// Adds what a stored object lacks. Returns whether it changed.

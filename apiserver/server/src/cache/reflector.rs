@@ -112,10 +112,11 @@ async fn fill(
                     continue;
                 };
                 match decode(&key, &stored, decoding) {
-                    Ok(entry) => {
+                    Update::Delete => {}
+                    Update::Put(entry) => {
                         objects.insert(entry);
                     }
-                    Err(defect) => {
+                    Update::Unreadable(defect) => {
                         unreadable.insert(key, defect);
                     }
                 }
@@ -256,22 +257,58 @@ fn change(cache: &WatchCache, event: StoreEvent, decoding: &Decoding) -> Option<
     match event {
         StoreEvent::Put { stored } => {
             let key = below(&cache.prefix, &stored.key)?;
-            let update = decode(&key, &stored, decoding).map_or_else(Update::Unreadable, Update::Put);
+            let update = decode(&key, &stored, decoding);
             Some((key, stored.mod_revision, update))
         }
         StoreEvent::Delete { key, revision } => Some((below(&cache.prefix, &key)?, revision, Update::Delete)),
     }
 }
 
-fn decode(key: &str, stored: &Stored, decoding: &Decoding) -> Result<Arc<Entry>, Defect> {
-    let decode = || Entry::decode(key.to_owned(), &stored.value, stored.mod_revision, decoding);
-    let entry = panics::contain("watch cache", decode).unwrap_or(Err(Defect::Malformed));
-    entry
-        .map(Arc::new)
+fn decode(key: &str, stored: &Stored, decoding: &Decoding) -> Update {
+    let decode = || {
+        if decoding.leaves_out(&stored.value) {
+            // The cache may hold an earlier version.
+            return Ok(Update::Delete);
+        }
+        Entry::decode(key.to_owned(), &stored.value, stored.mod_revision, decoding)
+            .map(|entry| Update::Put(Arc::new(entry)))
+    };
+    panics::contain("watch cache", decode)
+        .unwrap_or(Err(Defect::Malformed))
         .inspect_err(|defect| tracing::error!("{}", defect.at(&stored.key)))
+        .unwrap_or_else(Update::Unreadable)
 }
 
 fn below(prefix: &str, key: &[u8]) -> Option<String> {
     let key = std::str::from_utf8(key).ok()?;
     key.strip_prefix(prefix).map(str::to_owned)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Decoding, Stored, Update, decode};
+    use apiserver_core::field_selector::FieldRule;
+
+    #[test]
+    fn an_unwanted_object_counts_as_deleted_but_an_unreadable_one_does_not() {
+        let mut decoding = Decoding::new(FieldRule::built_in("", "events", true), None);
+        decoding.only = Some(diagnosis_core::is_notable);
+        let update = |rest: &str| {
+            let json = format!(r#"{{"kind":"Event","apiVersion":"v1","metadata":{{"name":"a"}},{rest}}}"#);
+            let stored = Stored {
+                key: "a".into(),
+                value: json.into(),
+                mod_revision: 1,
+                lease: 0,
+                is_stale: false,
+            };
+            decode("a", &stored, &decoding)
+        };
+        assert!(matches!(update(r#""type":"Warning""#), Update::Put(_)));
+        assert!(matches!(update(r#""reason":"Killing""#), Update::Put(_)));
+        assert!(matches!(update(r#""type":"Normal""#), Update::Delete));
+        let routine = r#""reason":"Killing","message":"Stopping container a""#;
+        assert!(matches!(update(routine), Update::Delete));
+        assert!(matches!(update("broken"), Update::Unreadable(_)));
+    }
 }

@@ -30,7 +30,7 @@ pub(crate) struct Caches {
     cancel: CancellationToken,
     rewinds: watch::Receiver<u64>,
     tasks: TaskTracker,
-    by_prefix: Mutex<BTreeMap<String, Running>>,
+    by_name: Mutex<BTreeMap<String, Running>>,
     /// The number of built-in resources whose caches are stale.
     stale: watch::Sender<usize>,
     /// Each get in progress holds a clone.
@@ -84,7 +84,7 @@ impl Caches {
             env,
             cancel,
             tasks: TaskTracker::new(),
-            by_prefix: Mutex::default(),
+            by_name: Mutex::default(),
             stale: watch::Sender::new(0),
             gets: Arc::default(),
         }
@@ -93,15 +93,18 @@ impl Caches {
     /// Returns the cache for the keys below `prefix`, which may not be filled yet. If `decoding_id` differs from that
     /// of the running cache, the cache is restarted and its watches end. A new cache starts at the revision `since` if
     /// the store has it, and at the current one if `since` is 0.
+    ///
+    /// `name` is the prefix, unless the cache has [`Decoding::only`]: requests must not find such a cache.
     pub(crate) fn cache(
         &self,
+        name: &str,
         prefix: &str,
         decoding_id: &str,
         since: i64,
         decoding: impl FnOnce() -> Decoding,
     ) -> Arc<WatchCache> {
-        let mut caches = self.by_prefix.lock();
-        match caches.get(prefix) {
+        let mut caches = self.by_name.lock();
+        match caches.get(name) {
             Some(running) if running.decoding == decoding_id => return Arc::clone(&running.cache),
             Some(running) => running.cancel.cancel(),
             None => {}
@@ -129,13 +132,13 @@ impl Caches {
             cache: Arc::clone(&cache),
             cancel,
         };
-        caches.insert(prefix.to_owned(), running);
+        caches.insert(name.to_owned(), running);
         cache
     }
 
     /// Returns the cache for the keys below `prefix`, if it has been started.
     pub(crate) fn running(&self, prefix: &str) -> Option<Arc<WatchCache>> {
-        let caches = self.by_prefix.lock();
+        let caches = self.by_name.lock();
         Some(Arc::clone(&caches.get(prefix)?.cache))
     }
 
@@ -148,7 +151,7 @@ impl Caches {
 
     /// Stops the cache for the keys below `prefix` and ends its watches. Called when a CRD changes or is deleted.
     pub(crate) fn forget(&self, prefix: &str) {
-        let mut caches = self.by_prefix.lock();
+        let mut caches = self.by_name.lock();
         if let Some(running) = caches.remove(prefix) {
             running.cancel.cancel();
         }
@@ -156,11 +159,13 @@ impl Caches {
 
     /// The number of unreadable values in the caches that have been started.
     pub(crate) fn unreadable_count(&self) -> usize {
-        let caches = self.by_prefix.lock();
-        caches
+        let caches = self.by_name.lock();
+        // Two caches of one prefix have the same unreadable values.
+        let counts: BTreeMap<_, _> = caches
             .values()
-            .map(|running| running.cache.unreadable_count())
-            .sum()
+            .map(|running| (&running.cache.prefix, running.cache.unreadable_count()))
+            .collect();
+        counts.values().sum()
     }
 
     pub(crate) fn metrics(&self) -> String {

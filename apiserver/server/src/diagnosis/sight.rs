@@ -72,6 +72,19 @@ pub(super) fn is_namespaces(resource: &Resource) -> bool {
     !resource.custom && resource.kind == kind::NAMESPACE.1
 }
 
+/// A cluster has several times as many Events as pods, so the few that the rules read have a cache of their own.
+fn cache_of(state: &State, resource: &Resource) -> Arc<WatchCache> {
+    if !resource.is_events() {
+        return state.cache_of(resource);
+    }
+    let prefix = resource.key_prefix("");
+    state.caches.cache("notable events", &prefix, "", 0, || {
+        let mut decoding = state.decoding_of(resource);
+        decoding.only = Some(diagnosis_core::is_notable);
+        decoding
+    })
+}
+
 impl<'a> Sight<'a> {
     /// Events have no cache until somebody needs one, so they can be left out.
     pub(super) async fn new(state: &'a State, user: &'a UserInfo, with_events: bool) -> Self {
@@ -90,7 +103,7 @@ impl<'a> Sight<'a> {
             {
                 known.push(Cached {
                     resource: Arc::clone(resource),
-                    cache: state.cache_of(resource),
+                    cache: cache_of(state, resource),
                 });
             }
         }
@@ -205,9 +218,6 @@ impl<'a> Sight<'a> {
                 return Vec::new();
             };
             let mut entries = events.cache.list(&Filter::namespace(home)).0;
-            entries.retain(|event| {
-                event.fields.get("type") == Some("Warning") || event.fields.get("reason") == Some("Killing")
-            });
             entries.sort_by_key(|event| std::cmp::Reverse(event.revision));
             all.insert(
                 home.to_owned(),
@@ -284,6 +294,7 @@ impl Source for Sight<'_> {
         }
         match cached.cache.get(&key(namespace, &object.name)) {
             Some(entry) => self.decode(&entry).map_or(Lookup::Unknown, Lookup::Found),
+            None if cached.resource.is_events() => Lookup::Unknown,
             None => Lookup::Absent,
         }
     }
