@@ -181,7 +181,8 @@ impl Stage<'_> {
     fn lose_zone(&self, report: &mut Report) -> anyhow::Result<()> {
         self.cluster.run(&["fault", "kill", "sim-1"])?;
         let (start, zone) = (Instant::now(), self.cluster.zone(1));
-        self.wait("the zone's nodes to be lost", SHORTEST_POLL, || {
+        let patience = self.options.patience;
+        Self::wait("the zone's nodes to be lost", SHORTEST_POLL, patience, || {
             let ready = workload::ready_nodes(self.api, &zone)?;
             Ok((ready > 0).then(|| format!("{ready} nodes are ready")))
         })?;
@@ -190,12 +191,18 @@ impl Stage<'_> {
             "all nodes of a killed zone are not ready after",
             start.elapsed(),
         )?;
-        self.wait("the zone's pods to be replaced", self.pod_poll(), || {
-            match self.missing_pods()? {
+        // The rate of evictions alone can outlast the patience: 28 minutes for a zone of 1,667 nodes.
+        let evictions = Duration::from_secs(self.size.nodes.div_ceil(3).into()) / self.options.eviction_rate;
+        let patience = patience + evictions;
+        Self::wait(
+            "the zone's pods to be replaced",
+            self.pod_poll(),
+            patience,
+            || match self.missing_pods()? {
                 None => Ok(workload::has_pods_on(self.api, &zone)?.then(|| "it still has pods".to_owned())),
                 missing => Ok(missing),
-            }
-        })?;
+            },
+        )?;
         report.time("zone_replaced_s", "its pods are replaced after", start.elapsed())
     }
 
@@ -219,7 +226,9 @@ impl Stage<'_> {
     }
 
     fn wait_for_pods(&self) -> anyhow::Result<()> {
-        self.wait("all pods", self.pod_poll(), || self.missing_pods())
+        Self::wait("all pods", self.pod_poll(), self.options.patience, || {
+            self.missing_pods()
+        })
     }
 
     fn missing_pods(&self) -> anyhow::Result<Option<String>> {
@@ -233,9 +242,9 @@ impl Stage<'_> {
 
     /// Polls `obstacle` until it returns `None`, and prints it as the progress.
     fn wait(
-        &self,
         what: &str,
         pause: Duration,
+        patience: Duration,
         obstacle: impl Fn() -> anyhow::Result<Option<String>>,
     ) -> anyhow::Result<()> {
         let (start, mut printed) = (Instant::now(), Instant::now());
@@ -249,10 +258,7 @@ impl Stage<'_> {
                 Ok(Some(_)) => {}
                 Err(error) => eprintln!("while waiting for {what}: {error:#}"),
             }
-            ensure!(
-                start.elapsed() < self.options.patience,
-                "timed out waiting for {what}"
-            );
+            ensure!(start.elapsed() < patience, "timed out waiting for {what}");
             sleep(pause);
         }
     }
