@@ -14,5 +14,5 @@ pub use attributes::{Attributes, Decision, Subject};
 pub use claim_status::{ClaimPermission, ClaimStatusChange};
 pub use message::forbidden_reason;
 pub(crate) use node::NODE_LEASE_NAMESPACE;
-pub use node::{NodeAuthorizer, NodeGraph, node_name_of};
+pub use node::{NodeAuthorizer, NodeGraph, UNRELATED, node_name_of};
 pub use rbac::{Escalation, EscalationCheck, RbacIndex, RoleRef, Rule, RuleSet, rules_of};

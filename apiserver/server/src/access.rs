@@ -6,9 +6,10 @@ mod indexers;
 pub(crate) use indexers::start_indexers;
 
 use crate::authz::{AccessDecision, AccessRequest};
+use crate::reachability::node_of;
 use crate::state::State;
 use crate::user::UserInfo;
-use apiserver_core::authorization::forbidden_reason;
+use apiserver_core::authorization::{UNRELATED, forbidden_reason};
 use apiserver_core::{ApiError, GroupResource, Reason, RequestInfo, Resource};
 
 /// Decides whether `user` has the requested access.
@@ -53,7 +54,13 @@ pub(crate) async fn authorize(
     query: &str,
 ) -> Result<(), ApiError> {
     let access = AccessRequest::from_request(info, query);
-    let result = allowed(state, user, &access).await?;
+    let mut result = allowed(state, user, &access).await?;
+    // A node may have got a new pod from another server, and ask for its Secrets before this one has indexed it.
+    if let Some(node) = node_of(user).filter(|_| !result.allowed && result.reason.contains(UNRELATED)) {
+        let indexed = Box::pin(indexers::catch_up(state, node));
+        let _ = tokio::time::timeout(state.caches.wait_timeout(), indexed).await;
+        result = allowed(state, user, &access).await?;
+    }
     if result.allowed {
         return Ok(());
     }

@@ -20,6 +20,9 @@ pub fn node_name_of<'a>(user: Subject<'a>) -> Option<&'a str> {
     user.in_group(NODES_GROUP).then_some(name)
 }
 
+/// How the reason begins if the graph has no path from the node to an object.
+pub const UNRELATED: &str = "no relationship found between node";
+
 /// Authorizes requests from nodes, and has no opinion on other users.
 #[derive(Debug, Clone, Default)]
 pub struct NodeAuthorizer {
@@ -91,9 +94,7 @@ fn related(node: &str, a: &Attributes<'_>, found: bool) -> Result<(), NotAllowed
     if found {
         return Ok(());
     }
-    not_allowed(format!(
-        "no relationship found between node '{node}' and this object"
-    ))
+    not_allowed(format!("{UNRELATED} '{node}' and this object"))
 }
 
 fn readable(node: &str, a: &Attributes<'_>, found: bool) -> Result<(), NotAllowed> {

@@ -23,6 +23,23 @@ pub(crate) fn start_indexers(state: &Arc<State>, background: &Background<'_>) {
     }
 }
 
+/// Waits until the index has all pods that are bound to `node` now. Returns `None` if they are unknown.
+pub(super) async fn catch_up(state: &State, node: &str) -> Option<()> {
+    let pods = state.filled("", "pods").await.ok()?;
+    state.caches.fresh(&pods).await.ok()?;
+    let bound = Filter {
+        node: Some(node.to_owned()),
+        ..Filter::default()
+    };
+    let newest = pods.list(&bound).0.iter().map(|pod| pod.revision).max()?;
+    let mut indexed = state.authorizer.pods_revision.subscribe();
+    indexed
+        .wait_for(|indexed| *indexed >= newest)
+        .await
+        .ok()
+        .map(drop)
+}
+
 /// The state of one indexing task. It outlives a panic of the task, so that objects that are deleted before the task
 /// restarts are still removed from the index.
 #[derive(Default)]
@@ -35,6 +52,8 @@ struct Progress {
 async fn sync_index(state: &State, group: &str, resource: &str, progress: &Mutex<Progress>) {
     let mut progress = progress.lock().await;
     let Progress { known, counted } = &mut *progress;
+    let reach =
+        |revision| (resource == "pods").then(|| state.authorizer.pods_revision.send_replace(revision));
     loop {
         let subscribed = match state.filled(group, resource).await {
             Ok(cache) => cache.subscribe(Start::Snapshot, Filter::default()).ok(),
@@ -70,6 +89,7 @@ async fn sync_index(state: &State, group: &str, resource: &str, progress: &Mutex
         if !std::mem::replace(counted, true) {
             state.authorizer.count_filled();
         }
+        reach(subscription.revision);
         // The queue closes when it overflows or the cache loses its history. The outer loop then subscribes again.
         while let Some((change, event)) = subscription.queue.recv().await {
             match (change, &event.current, &event.previous) {
@@ -85,6 +105,7 @@ async fn sync_index(state: &State, group: &str, resource: &str, progress: &Mutex
                 }
                 _ => {}
             }
+            reach(event.revision);
         }
     }
 }

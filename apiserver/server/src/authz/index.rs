@@ -32,6 +32,8 @@ pub(crate) struct Authorizer {
     node: NodeAuthorizer,
     /// The number of resource types whose initial objects have all been indexed.
     filled: watch::Sender<usize>,
+    /// The revision up to which pods have been indexed.
+    pub pods_revision: watch::Sender<i64>,
 }
 
 impl Authorizer {
@@ -50,6 +52,7 @@ impl Authorizer {
                 rules: rules.unwrap_or_default(),
             },
             filled: watch::Sender::new(0),
+            pods_revision: watch::Sender::new(0),
         }
     }
 

@@ -1,7 +1,7 @@
 //! Admission and gets on a server whose store watches are stalled, while its reads and writes work.
 
 use crate::cluster::Cluster;
-use futures::StreamExt as _;
+use futures::{FutureExt as _, StreamExt as _};
 use http::{Request, Response};
 use http_body_util::{BodyStream, StreamBody};
 use hyper::body::Incoming;
@@ -13,14 +13,16 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
+use support::tls::Usage;
 use support::{BoxedIo, Env, Listener, Network, TokioNetwork};
 use tokio_util::sync::CancellationToken;
 
 /// The delay of a distant store. Concurrent gets overlap during it.
 const READ_DELAY: Duration = Duration::from_millis(20);
 
-/// Relays gRPC, and drops the responses of watches once the flag is set. It also counts and delays reads.
-struct StalledWatches(Arc<AtomicBool>, Arc<AtomicUsize>);
+/// Relays gRPC, and drops the responses of watches once the flag is set. It also counts and delays reads. The
+/// second flag only delays the watches.
+struct StalledWatches(Arc<AtomicBool>, Arc<AtomicUsize>, Arc<AtomicBool>);
 
 #[async_trait::async_trait]
 impl Network for StalledWatches {
@@ -30,9 +32,9 @@ impl Network for StalledWatches {
         let handshake = hyper::client::conn::http2::handshake::<_, _, Incoming>(TokioExecutor::new(), store);
         let (sender, connection) = handshake.await.map_err(io::Error::other)?;
         tokio::spawn(connection);
-        let (stalled, reads) = (Arc::clone(&self.0), Arc::clone(&self.1));
+        let (stalled, reads, slow) = (Arc::clone(&self.0), Arc::clone(&self.1), Arc::clone(&self.2));
         let relay = service_fn(move |request: Request<Incoming>| {
-            let (mut sender, stalled) = (sender.clone(), Arc::clone(&stalled));
+            let (mut sender, stalled, slow) = (sender.clone(), Arc::clone(&stalled), Arc::clone(&slow));
             let reads = request
                 .uri()
                 .path()
@@ -48,6 +50,10 @@ impl Network for StalledWatches {
                     // A broken body repeats its error forever.
                     .take_while(|frame| std::future::ready(frame.is_ok()))
                     .filter(move |_| std::future::ready(!(watches && stalled.load(Ordering::SeqCst))))
+                    .then(move |frame| {
+                        let is_slow = watches && slow.load(Ordering::SeqCst);
+                        tokio::time::sleep(READ_DELAY * 3 * u32::from(is_slow)).map(|()| frame)
+                    })
                     .boxed();
                 hyper::Result::Ok(Response::from_parts(parts, StreamBody::new(frames)))
             }
@@ -67,7 +73,11 @@ impl Network for StalledWatches {
 async fn a_policy_that_the_cache_lacks_is_not_taken_for_absent() {
     let mut cluster = Cluster::start().await;
     let stalled = Arc::new(AtomicBool::new(false));
-    cluster.network = Arc::new(StalledWatches(Arc::clone(&stalled), Arc::default()));
+    cluster.network = Arc::new(StalledWatches(
+        Arc::clone(&stalled),
+        Arc::default(),
+        Arc::default(),
+    ));
     cluster.add_server().await;
     let (current, behind) = (cluster.client(), cluster.client_to(1, Some(&cluster.admin())));
     let path = |namespace: &str, resource: &str| format!("/api/v1/namespaces/{namespace}/{resource}");
@@ -119,6 +129,28 @@ async fn a_policy_that_the_cache_lacks_is_not_taken_for_absent() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_node_may_read_the_secret_of_a_pod_that_the_cache_still_lacks() {
+    let (mut cluster, slow) = (Cluster::start().await, Arc::new(AtomicBool::new(false)));
+    cluster.network = Arc::new(StalledWatches(Arc::default(), Arc::default(), Arc::clone(&slow)));
+    cluster.add_server().await;
+    let node = cluster.client_to(
+        1,
+        Some(&cluster.issue("system:node:n", "system:nodes", Usage::Client)),
+    );
+    let path = |rest: &str| format!("/api/v1/namespaces/default/{rest}");
+    let (admin, account) = (cluster.client(), json!({"metadata": {"name": "a"}}));
+    admin.create(&path("serviceaccounts"), account).await;
+    assert_eq!(node.get(&path("secrets/s")).await.0, 403);
+    slow.store(true, Ordering::SeqCst);
+    let spec = json!({"nodeName": "n", "serviceAccountName": "a", "imagePullSecrets": [{"name": "s"}],
+        "containers": [{"name": "c", "image": "i"}]});
+    admin
+        .create(&path("pods"), json!({"metadata": {"name": "p"}, "spec": spec}))
+        .await;
+    assert_eq!(node.get(&path("secrets/s")).await.0, 404);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn concurrent_gets_share_reads_and_see_every_acknowledged_write() {
     const ALL: &str = "/api/v1/namespaces/default/configmaps";
     const ROUNDS: usize = 6;
@@ -137,7 +169,11 @@ async fn concurrent_gets_share_reads_and_see_every_acknowledged_write() {
     cluster.stores = Some(vec![store]);
     cluster.add_server().await;
     let (stalled, reads) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
-    cluster.network = Arc::new(StalledWatches(Arc::clone(&stalled), Arc::clone(&reads)));
+    cluster.network = Arc::new(StalledWatches(
+        Arc::clone(&stalled),
+        Arc::clone(&reads),
+        Arc::default(),
+    ));
     cluster.add_server().await;
     let (writer, reader) = (cluster.client(), cluster.client_to(1, Some(&cluster.admin())));
     assert_eq!(reader.get(ALL).await.0, 200, "the list fills the cache");
