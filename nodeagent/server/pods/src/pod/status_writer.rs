@@ -1,10 +1,15 @@
 //! Writes a pod's status to the API server.
 
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
-use kube::api::{Api, PostParams};
+use kube::Resource as _;
+use kube::api::{Api, Patch, PatchParams};
+use kube::core::Request;
+use kubeclient::is_unreadable;
 use kuberules::status::is_terminal;
 use nodeagent_core::is_own_condition;
 use nodeagent_server_runtime::context::Context;
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
 use std::error::Error;
 use std::sync::Arc;
 
@@ -18,19 +23,43 @@ pub(super) enum StatusWrite {
     Failed,
 }
 
+/// The parts of a pod that a write of its status changes.
+#[derive(Deserialize)]
+struct Patched {
+    metadata: Version,
+    status: Option<PodStatus>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Version {
+    resource_version: Option<String>,
+}
+
 /// Updates the pod's status with optimistic concurrency. On a conflict, reads the pod again and keeps what others
 /// wrote.
 pub(super) async fn write(context: &Context, pod: &Pod, status: &PodStatus) -> StatusWrite {
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     let name = pod.metadata.name.as_deref().unwrap_or_default();
-    let pods: Api<Pod> = Api::namespaced(context.client.clone(), namespace);
+    // A patch replaces whole lists, so it could delete the value that wasn't read.
+    if is_unreadable(&pod.metadata) {
+        log_limit::warn!(
+            pod = name,
+            namespace,
+            "failed to update the status of an unreadable pod"
+        );
+        return StatusWrite::Failed;
+    }
     let mut base = pod.clone();
     for _ in 0..ATTEMPTS {
         let mut next = status.clone();
         keep_foreign(base.status.as_ref(), &mut next);
-        base.status = Some(next);
-        match pods.replace_status(name, &PostParams::default(), &base).await {
-            Ok(written) => return StatusWrite::Written(Arc::new(written)),
+        match send(context, namespace, name, patch(&base, &next)).await {
+            Ok(patched) => {
+                base.metadata.resource_version = patched.metadata.resource_version;
+                base.status = patched.status;
+                return StatusWrite::Written(Arc::new(base));
+            }
             Err(kube::Error::Api(response)) if response.is_not_found() => return StatusWrite::Gone,
             Err(kube::Error::Api(response)) if response.is_conflict() => {}
             Err(error) => {
@@ -43,6 +72,7 @@ pub(super) async fn write(context: &Context, pod: &Pod, status: &PodStatus) -> S
                 return StatusWrite::Failed;
             }
         }
+        let pods: Api<Pod> = Api::namespaced(context.client.clone(), namespace);
         match pods.get_opt(name).await {
             Ok(Some(fresh)) if fresh.metadata.uid == pod.metadata.uid => {
                 if undoes_end(&fresh, status) {
@@ -64,6 +94,38 @@ pub(super) async fn write(context: &Context, pod: &Pod, status: &PodStatus) -> S
         }
     }
     StatusWrite::Failed
+}
+
+async fn send(context: &Context, namespace: &str, name: &str, patch: Value) -> kube::Result<Patched> {
+    let request = Request::new(Pod::url_path(&(), Some(namespace)))
+        .patch_subresource("status", name, &PatchParams::default(), &Patch::Merge(patch))
+        .map_err(kube::Error::BuildRequest)?;
+    context.client.request(request).await
+}
+
+/// Returns a JSON merge patch that applies only to this version of the pod.
+fn patch(base: &Pod, next: &PodStatus) -> Value {
+    let meta = &base.metadata;
+    let mut patch = json!({"metadata": {"uid": meta.uid, "resourceVersion": meta.resource_version}});
+    patch["status"] = difference(json!(base.status), json!(next));
+    patch
+}
+
+fn difference(old: Value, new: Value) -> Value {
+    match (old, new) {
+        (Value::Object(mut old), Value::Object(new)) => {
+            let mut changed = Map::new();
+            for (key, value) in new {
+                let before = old.remove(&key).unwrap_or_default();
+                if before != value {
+                    changed.insert(key, difference(before, value));
+                }
+            }
+            changed.extend(old.into_iter().map(|(key, _)| (key, Value::Null)));
+            Value::Object(changed)
+        }
+        (_, new) => new,
+    }
 }
 
 /// Whether `next` would take a pod out of its terminal phase. The pod garbage collector may have set that.
@@ -97,9 +159,26 @@ fn keep_foreign(base: Option<&PodStatus>, next: &mut PodStatus) {
 
 #[cfg(test)]
 mod tests {
-    use super::{keep_foreign, undoes_end};
+    use super::{keep_foreign, patch, undoes_end};
     use k8s_openapi::api::core::v1::PodStatus;
     use serde_json::json;
+
+    #[test]
+    fn a_patch_has_the_preconditions_and_only_what_changes() {
+        let metadata = json!({"uid": "u", "resourceVersion": "7"});
+        let pod = json!({"metadata": metadata, "status": {"phase": "Pending", "podIP": "a", "reason": "r",
+            "podIPs": [{"ip": "a"}], "allocatedResources": {"cpu": "1", "memory": "1"}}});
+        let next = json!({"phase": "Running", "podIP": "a", "hostIP": "h",
+            "podIPs": [{"ip": "a"}, {"ip": "b"}], "allocatedResources": {"cpu": "1"}});
+        let changed = json!({"phase": "Running", "reason": null, "hostIP": "h",
+            "podIPs": [{"ip": "a"}, {"ip": "b"}], "allocatedResources": {"memory": null}});
+        let pod = serde_json::from_value(pod).expect("a pod");
+        let next = serde_json::from_value(next).expect("a status");
+        assert_eq!(
+            patch(&pod, &next),
+            json!({"metadata": metadata, "status": changed})
+        );
+    }
 
     #[test]
     fn only_a_terminal_phase_is_final() {

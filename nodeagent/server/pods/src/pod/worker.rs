@@ -516,7 +516,10 @@ impl Worker {
                 match result {
                     StatusWrite::Written(pod) => {
                         self.sent = Some(*status);
-                        self.set_pod(pod);
+                        // The watch's copy of this version also has what a webhook has done to the metadata.
+                        if pod.metadata.resource_version != self.model.pod.metadata.resource_version {
+                            self.set_pod(pod);
+                        }
                     }
                     StatusWrite::Gone => self.sent = Some(*status),
                     StatusWrite::Failed => self.write_after = Some(Instant::now() + RETRY),

@@ -194,7 +194,7 @@ async fn a_pod_that_starts_within_a_second_has_no_status_written_before_its_cont
     world.run_pod(json!([])).await;
     if began.elapsed() < Duration::from_secs(1) {
         assert_eq!(world.api.violation(), None);
-        assert!(world.requests("PUT pods/status") <= 2);
+        assert!(world.requests("PATCH pods/status") <= 2);
     }
     assert_eq!(world.requests("LIST pods"), 1, "only the node's own");
 }
