@@ -128,6 +128,19 @@ fn difference(old: Value, new: Value) -> Value {
     }
 }
 
+/// Whether `next` says nothing new except for the generation that it has observed.
+pub(super) fn only_acknowledges(stored: &PodStatus, next: &PodStatus) -> bool {
+    let content = |status: &PodStatus| {
+        let mut status = status.clone();
+        status.observed_generation = None;
+        for condition in status.conditions.iter_mut().flatten() {
+            condition.observed_generation = None;
+        }
+        status
+    };
+    stored.phase == next.phase && content(stored) == content(next)
+}
+
 /// Whether `next` would take a pod out of its terminal phase. The pod garbage collector may have set that.
 fn undoes_end(stored: &Pod, next: &PodStatus) -> bool {
     let status = stored.status.as_ref();
@@ -159,7 +172,7 @@ fn keep_foreign(base: Option<&PodStatus>, next: &mut PodStatus) {
 
 #[cfg(test)]
 mod tests {
-    use super::{keep_foreign, patch, undoes_end};
+    use super::{keep_foreign, only_acknowledges, patch, undoes_end};
     use k8s_openapi::api::core::v1::PodStatus;
     use serde_json::json;
 
@@ -178,6 +191,17 @@ mod tests {
             patch(&pod, &next),
             json!({"metadata": metadata, "status": changed})
         );
+    }
+
+    #[test]
+    fn a_change_of_readiness_is_more_than_an_acknowledgement() {
+        let status = |generation: i64, ready: &str| -> PodStatus {
+            let condition = json!({"type": "Ready", "status": ready, "observedGeneration": generation});
+            let status = json!({"observedGeneration": generation, "conditions": [condition]});
+            serde_json::from_value(status).expect("a status")
+        };
+        assert!(only_acknowledges(&status(1, "True"), &status(2, "True")));
+        assert!(!only_acknowledges(&status(1, "True"), &status(2, "False")));
     }
 
     #[test]

@@ -551,9 +551,23 @@ pub(super) async fn finalize(
     if removed {
         return Ok(());
     }
-    // Write the final status before the pod is deleted.
-    let last = status_writer::write(context, &model.pod, status).await;
-    if matches!(last, StatusWrite::Failed) || !delete_now(context, &model.pod.metadata).await {
+    // Write the final status before the pod is deleted. A pod with finalizers stays, so there the write also makes sure
+    // that nobody has overwritten its end since the plan.
+    let stays = model
+        .pod
+        .metadata
+        .finalizers
+        .as_ref()
+        .is_some_and(|all| !all.is_empty());
+    if (stays || model.pod.status.as_ref() != Some(status))
+        && matches!(
+            status_writer::write(context, &model.pod, status).await,
+            StatusWrite::Failed
+        )
+    {
+        return Err(RETRY);
+    }
+    if !delete_now(context, &model.pod.metadata).await {
         return Err(RETRY);
     }
     Ok(())

@@ -34,8 +34,9 @@ use tracing::Instrument as _;
 const RETRY: Duration = Duration::from_secs(1);
 /// How often to plan without any event, because a lost notification must not block a pod.
 const RESYNC: Duration = Duration::from_secs(60);
-/// How long the status of a new pod may stay unwritten while it only says that containers are being created.
-const FIRST_STATUS_DELAY: Duration = Duration::from_secs(1);
+/// How long a status may stay unwritten while it only says that containers are being created, or that the agent has seen
+/// the pod's deletion.
+const STATUS_DELAY: Duration = Duration::from_secs(1);
 /// The exit code after SIGKILL.
 const KILLED: i32 = 137;
 /// The label under which panics of a worker and its actions are counted.
@@ -125,6 +126,8 @@ pub(crate) struct Worker {
     plan_after: Option<Instant>,
     /// When the worker got the pod, if that was pending and hasn't run yet.
     pending_since: Option<Instant>,
+    /// When the worker first had a status to write for the deleted pod.
+    deleted_since: Option<Instant>,
     /// Set until the pod has finished.
     pins: Option<Pins>,
 }
@@ -143,6 +146,7 @@ impl Worker {
             commands,
             granted: Arc::clone(&pod),
             model: Arc::new(PodModel::new(pod)),
+            deleted_since: None,
             pins: None,
             observed: PodObservation::default(),
             state: PodState::default(),
@@ -406,8 +410,12 @@ impl Worker {
         if is_static(&self.model.pod) {
             return;
         }
-        let last = self.sent.as_ref().or(self.model.pod.status.as_ref());
-        if last == Some(&plan.status) {
+        if self.sent.as_ref() == Some(&plan.status) {
+            return;
+        }
+        if self.model.pod.status.as_ref() == Some(&plan.status) {
+            // What was sent is no longer stored, so it may have to be sent again.
+            self.sent = None;
             return;
         }
         if let Some(until) = self.status_delay(&plan.status) {
@@ -435,10 +443,17 @@ impl Worker {
         });
     }
 
-    /// Returns the time until which a new pod's status may wait for its first container. A pod that starts quickly then
-    /// needs one write, and not one for each step.
-    fn status_delay(&self, status: &PodStatus) -> Option<Instant> {
-        let until = self.pending_since? + FIRST_STATUS_DELAY;
+    /// Returns the time until which a status may wait for the next one. A pod that starts or stops quickly then needs
+    /// one write for that, and not one for each step.
+    fn status_delay(&mut self, status: &PodStatus) -> Option<Instant> {
+        if self.model.is_deleted()
+            && let Some(stored) = &self.model.pod.status
+            && status_writer::only_acknowledges(stored, status)
+        {
+            let until = *self.deleted_since.get_or_insert_with(Instant::now) + STATUS_DELAY;
+            return (until > Instant::now()).then_some(until);
+        }
+        let until = self.pending_since? + STATUS_DELAY;
         let mut containers = self.observed.containers.iter();
         let is_creating = status.phase.as_deref() == Some("Pending")
             && containers

@@ -200,6 +200,25 @@ async fn a_pod_that_starts_within_a_second_has_no_status_written_before_its_cont
 }
 
 #[tokio::test]
+async fn a_pod_that_stops_within_a_second_has_only_its_end_written() {
+    let mut world = World::new().await;
+    let _agent = world.start();
+    world.run_pod(json!([])).await;
+    world.ready("True").await;
+    let (before, began) = (world.requests("PATCH pods/status"), Instant::now());
+    let deleted = json!({"metadata": {"generation": 2,
+        "deletionTimestamp": "2100-01-01T00:00:00Z", "deletionGracePeriodSeconds": 30}});
+    world.api.change("pods", "default", "p", deleted);
+    eventually("the pod's removal", || {
+        world.api.get("pods", "default", "p").is_none()
+    })
+    .await;
+    if began.elapsed() < Duration::from_secs(1) {
+        assert_eq!(world.requests("PATCH pods/status") - before, 1);
+    }
+}
+
+#[tokio::test]
 async fn routes_follow_the_nodes_and_leave_out_simulated_ones() {
     let world = World::new().await;
     let node = |name: &str, number: u8, labels: Value| {
