@@ -1,5 +1,6 @@
 //! The agent's view of a pod: all its containers in one list, with their restart rules.
 
+use crate::container::pod_resources;
 use crate::limits::MAX_GRACE_SECONDS;
 use fnv::FnvHasher;
 use k8s_openapi::api::core::v1::{
@@ -9,7 +10,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kuberules::status::is_terminal_phase;
 use std::collections::BTreeMap;
 use std::hash::Hasher as _;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// The priority of `system-cluster-critical`. Pods at or above it are critical.
 const CRITICAL_PRIORITY: i32 = 2_000_000_000;
@@ -59,6 +60,7 @@ pub struct PodModel {
     pub restart_policy: RestartPolicy,
     /// Init containers and sidecars in order, then regular, then ephemeral ones.
     pub containers: Vec<PodContainer>,
+    totals: OnceLock<ResourceRequirements>,
 }
 
 impl PodContainer {
@@ -131,6 +133,9 @@ impl PodModel {
     /// Creates the model of a pod with the resources of its version `granted`, which differ while a resize is pending
     /// (`UpdatePodFromAllocation` in `pkg/kubelet/allocation`).
     pub fn with_resources_of(pod: Arc<Pod>, granted: &Pod) -> Self {
+        if pod.spec == granted.spec {
+            return Self::new(pod);
+        }
         let mut allocated = Pod::clone(&pod);
         if let (Some(spec), Some(granted)) = (&mut allocated.spec, &granted.spec) {
             spec.resources.clone_from(&granted.resources);
@@ -191,7 +196,13 @@ impl PodModel {
             containers,
             pod,
             allocated,
+            totals: OnceLock::new(),
         }
+    }
+
+    /// Returns the requests and limits that the node has granted to the whole pod.
+    pub(crate) fn totals(&self) -> &ResourceRequirements {
+        self.totals.get_or_init(|| pod_resources(&self.allocated))
     }
 
     /// Returns the pod-level resources (`spec.resources`).

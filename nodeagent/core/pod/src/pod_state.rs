@@ -340,8 +340,7 @@ impl PodState {
             .retain(|id| observed.sandboxes.iter().any(|s| s.id == *id));
         self.hooks.retain(|id, _| alive.contains(id.as_str()));
         if observed.containers.iter().any(ObservedContainer::is_running) {
-            self.pod_resources
-                .get_or_insert_with(|| pod_resources(&model.allocated));
+            self.pod_resources.get_or_insert_with(|| model.totals().clone());
         } else if self.resize_report.started.is_none() || self.terminating_since.is_some() {
             // No container runs. The pod's cgroup gets the current resources when a sandbox or container next starts.
             self.pod_resources = None;

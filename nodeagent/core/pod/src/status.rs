@@ -10,7 +10,7 @@ mod phase;
 pub(crate) use conditions::RESIZING;
 pub use conditions::is_own_condition;
 
-use crate::container::{has_cgroup_limit, pod_resources, qos_class};
+use crate::container::{has_cgroup_limit, qos_class};
 use crate::observation::PodObservation;
 use crate::pod_model::{ContainerKind, PodModel};
 use crate::pod_state::{PodState, SHUT_DOWN, restart_all_triggers};
@@ -118,8 +118,8 @@ pub(crate) fn pod_status(
     for list in [&mut regular, &mut ephemeral] {
         list.sort_by(|a, b| a.name.cmp(&b.name));
     }
-    let wanted = pod_resources(&model.allocated);
-    let actual = state.pod_resources.as_ref().unwrap_or(&wanted);
+    let wanted = model.totals();
+    let actual = state.pod_resources.as_ref().unwrap_or(wanted);
     PodStatus {
         phase: Some(phase.to_owned()),
         reason: cause.map(|c| c.reason.clone()).or(api.reason),
@@ -196,7 +196,7 @@ pub(crate) fn resizing(
     let is_pod_behind = state
         .pod_resources
         .as_ref()
-        .is_some_and(|has| *has != pod_resources(&model.allocated));
+        .is_some_and(|has| has != model.totals());
     (is_behind || is_pod_behind).then(|| {
         state
             .resize_waiting

@@ -5,7 +5,7 @@
 
 use super::starting::stop;
 use super::{Action, StopCause, Wake};
-use crate::container::{limited, pod_resources, requested};
+use crate::container::{limited, requested};
 use crate::observation::{ObservedContainer, PodObservation};
 use crate::pod_model::{PodContainer, PodModel};
 use crate::pod_state::PodState;
@@ -94,6 +94,10 @@ pub(super) fn plan(
         return;
     }
     let behind = behind(model, observed, state);
+    if behind.is_empty() && state.pod_resources.as_ref() == Some(model.totals()) {
+        state.resize_waiting = None;
+        return;
+    }
     for one in behind.iter().filter(|one| one.needs_restart()) {
         stop(model, state, one.running, StopCause::Resized, now, actions);
     }
@@ -108,7 +112,7 @@ pub(super) fn plan(
     };
     let pod = ResizeStep {
         from,
-        to: pod_resources(&model.allocated),
+        to: model.totals().clone(),
     };
     match (
         next("memory", &pod, &behind).or_else(|| next("cpu", &pod, &behind)),

@@ -178,12 +178,15 @@ impl PodManager {
                     // Admission must count all pods that already run.
                     _ = async { (services.synced().await, pods.synced().await) }, if !knows_cluster => knows_cluster = true,
                     change = changes.recv(), if knows_cluster => {
+                        let mut has_ended = shows_end(&change);
                         self.apply(change).await;
                         while let Some(change) = changes.try_recv() {
+                            has_ended |= shows_end(&change);
                             self.apply(change).await;
                         }
-                        self.allocate(&mut tasks).await;
-                        self.set_cpu_shares(&mut shares).await;
+                        if self.allocate(&mut tasks).await || has_ended || shares.is_none() {
+                            self.set_cpu_shares(&mut shares).await;
+                        }
                     }
                     change = static_changes.recv() => {
                         self.apply(change).await;
@@ -193,6 +196,7 @@ impl PodManager {
                     Some(ended) = tasks.join_next(), if !tasks.is_empty() => {
                         if let Ok(uid) = ended {
                             self.forget(&uid);
+                            self.set_cpu_shares(&mut shares).await;
                         }
                     }
                     _ = ticks.tick() => {
@@ -271,7 +275,10 @@ impl PodManager {
             .await
         {
             Ok(()) => *given = Some(wanted),
-            Err(error) => tracing::warn!(%error, "failed to set the CPU shares of the QoS classes"),
+            Err(error) => {
+                *given = None;
+                tracing::warn!(%error, "failed to set the CPU shares of the QoS classes");
+            }
         }
     }
 
@@ -365,17 +372,20 @@ impl PodManager {
                 return;
             }
         };
-        for (uid, summary) in &present {
-            if overview.get(uid) == Some(summary) {
-                continue;
+        if present != *overview {
+            for (uid, summary) in &present {
+                if overview.get(uid) == Some(summary) {
+                    continue;
+                }
+                if !self.send(uid, Command::Observe).await && complete && !self.arrivals.lock().contains(uid)
+                {
+                    tracing::info!(pod = %summary.name, namespace = %summary.namespace, %uid, "removing a pod that no longer exists");
+                    self.remove_orphan(uid, summary, tasks);
+                }
             }
-            if !self.send(uid, Command::Observe).await && complete && !self.arrivals.lock().contains(uid) {
-                tracing::info!(pod = %summary.name, namespace = %summary.namespace, %uid, "removing a pod that no longer exists");
-                self.remove_orphan(uid, summary, tasks);
+            for uid in overview.keys().filter(|uid| !present.contains_key(*uid)) {
+                self.send(uid, Command::Observe).await;
             }
-        }
-        for uid in overview.keys().filter(|uid| !present.contains_key(*uid)) {
-            self.send(uid, Command::Observe).await;
         }
         for uid in self.context.device_plugins.take_affected() {
             self.send(&uid, Command::Observe).await;
@@ -435,6 +445,11 @@ impl PodManager {
             }
         }
     }
+}
+
+fn shows_end(change: &Change<Pod>) -> bool {
+    let status = change.new.as_ref().and_then(|pod| pod.status.as_ref());
+    status.is_some_and(is_terminal)
 }
 
 fn uid(pod: &Pod) -> &str {
