@@ -21,7 +21,7 @@ pub fn rotate_logs(context: Arc<Context>, pods: Arc<PodManager>) -> BoxFuture<'s
             ticks.tick().await;
             let (mut ids, mut paths) = (Vec::new(), Vec::new());
             for view in pods.views() {
-                let containers = view.observed.containers.into_iter();
+                let containers = view.observed.containers.iter();
                 for container in containers.filter(|c| c.state == ContainerState::Running) {
                     paths.push(super::log_files::file(
                         &context,
@@ -29,7 +29,7 @@ pub fn rotate_logs(context: Arc<Context>, pods: Arc<PodManager>) -> BoxFuture<'s
                         &container.name,
                         container.attempt,
                     ));
-                    ids.push(container.id);
+                    ids.push(container.id.clone());
                 }
             }
             let sizes = context.host.sizes(&paths).await;

@@ -75,7 +75,7 @@ impl Handle {
         let view = self.view.borrow();
         let status = view
             .as_ref()
-            .map(|view| &view.status)
+            .map(|view| &*view.status)
             .or(self.pod.status.as_ref());
         // A pod that is gone from the API gets no final status.
         let has_stopped = |view: &PodView| view.observed.is_empty();

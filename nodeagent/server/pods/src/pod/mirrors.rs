@@ -40,7 +40,7 @@ pub fn sync_mirror_pods(
         statics.synced().await;
         pods.synced().await;
         // The status that was last written to each mirror pod, by the mirror's UID.
-        let mut reported: BTreeMap<String, PodStatus> = BTreeMap::new();
+        let mut reported: BTreeMap<String, Arc<PodStatus>> = BTreeMap::new();
         let mut ticks = interval(CHECK * context.config.recheck_slowdown);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {

@@ -16,8 +16,8 @@ use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use kubeclient::EventKind;
 use kuberules::status::is_terminal;
 use nodeagent_core::{
-    Action, ContainerKind, ContainerState, ObservedContainer, Plan, PodEvent, PodModel, PodObservation,
-    PodState, ProbeKind, ResizePending, Shutdown, TerminationCause, is_static, plan,
+    Action, ContainerKind, ContainerState, ObservedContainer, PodEvent, PodModel, PodObservation, PodState,
+    ProbeKind, ResizePending, Shutdown, TerminationCause, is_static, plan,
 };
 use nodeagent_server_host::metrics::METRICS;
 use nodeagent_server_runtime::context::Context;
@@ -82,8 +82,8 @@ impl Command {
 #[derive(Debug, Clone)]
 pub struct PodView {
     pub model: Arc<PodModel>,
-    pub observed: PodObservation,
-    pub status: PodStatus,
+    pub observed: Arc<PodObservation>,
+    pub status: Arc<PodStatus>,
     /// Whether the pod has stopped and its volumes are gone.
     pub is_released: bool,
     /// Whether the attempt to unmount its claims for a shutdown is over.
@@ -102,7 +102,7 @@ pub(crate) struct Worker {
     /// The version of the pod whose resources apply. The response to a status write may have a resize that the manager
     /// hasn't seen yet.
     granted: Arc<Pod>,
-    observed: PodObservation,
+    observed: Arc<PodObservation>,
     state: PodState,
     shared: Arc<ActionState>,
     probers: Probers,
@@ -148,7 +148,7 @@ impl Worker {
             model: Arc::new(PodModel::new(pod)),
             deleted_since: None,
             pins: None,
-            observed: PodObservation::default(),
+            observed: Arc::default(),
             state: PodState::default(),
             shared: Arc::new(ActionState::default()),
             tasks: JoinSet::new(),
@@ -299,7 +299,7 @@ impl Worker {
         }
         match self.context.runtime.observe(&self.model.uid).await {
             Ok(observed) => {
-                self.observed = observed;
+                self.observed = Arc::new(observed);
                 self.stale = false;
                 self.recall_interruptions().await;
                 self.read_termination_messages().await;
@@ -361,10 +361,11 @@ impl Worker {
         {
             METRICS.pod_start.observe(since.elapsed().as_secs_f64());
         }
+        let status = Arc::new(plan.status);
         self.view.send_replace(Some(PodView {
             model: Arc::clone(&self.model),
-            observed: self.observed.clone(),
-            status: plan.status.clone(),
+            observed: Arc::clone(&self.observed),
+            status: Arc::clone(&status),
             is_released: self.is_released,
             is_unmounted: self.is_unmounted,
         }));
@@ -375,11 +376,11 @@ impl Worker {
         } else if self.pins.is_none() {
             self.pins = Some(self.context.objects.pin(&self.model));
         }
-        self.write_status(&plan);
+        self.write_status(&status);
         for event in plan.events {
             self.record(event);
         }
-        self.start(plan.actions, plan.status);
+        self.start(plan.actions, &status);
         plan.wake_after
     }
 
@@ -398,7 +399,7 @@ impl Worker {
         );
     }
 
-    fn write_status(&mut self, plan: &Plan) {
+    fn write_status(&mut self, status: &PodStatus) {
         if self.write_after.is_some_and(|at| at > Instant::now()) {
             return;
         }
@@ -410,24 +411,20 @@ impl Worker {
         if is_static(&self.model.pod) {
             return;
         }
-        if self.sent.as_ref() == Some(&plan.status) {
+        if self.sent.as_ref() == Some(status) {
             return;
         }
-        if self.model.pod.status.as_ref() == Some(&plan.status) {
+        if self.model.pod.status.as_ref() == Some(status) {
             // What was sent is no longer stored, so it may have to be sent again.
             self.sent = None;
             return;
         }
-        if let Some(until) = self.status_delay(&plan.status) {
+        if let Some(until) = self.status_delay(status) {
             self.retry_at = Some(until);
             return;
         }
         self.writing = true;
-        let (context, model, status) = (
-            Arc::clone(&self.context),
-            Arc::clone(&self.model),
-            plan.status.clone(),
-        );
+        let (context, model, status) = (Arc::clone(&self.context), Arc::clone(&self.model), status.clone());
         self.spawn(async move {
             // A terminal phase lets the pod's devices be allocated to others, so their drivers must release them first.
             let has_ended = is_terminal(&status);
@@ -465,18 +462,15 @@ impl Worker {
         (is_creating && !is_awaited && until > Instant::now()).then_some(until)
     }
 
-    fn start(&mut self, actions: Vec<Action>, status: PodStatus) {
-        // Let the actions share the observation and the status. A copy for each action would need memory that is
-        // quadratic in the number of containers.
-        let (observed, status) = (Arc::new(self.observed.clone()), Arc::new(status));
+    fn start(&mut self, actions: Vec<Action>, status: &Arc<PodStatus>) {
         for action in actions {
             let step = Step {
                 context: Arc::clone(&self.context),
                 model: Arc::clone(&self.model),
                 shared: Arc::clone(&self.shared),
-                observed: Arc::clone(&observed),
+                observed: Arc::clone(&self.observed),
                 removed: self.state.removed,
-                status: Arc::clone(&status),
+                status: Arc::clone(status),
             };
             self.spawn(step.perform(action));
         }
