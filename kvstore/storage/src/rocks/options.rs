@@ -13,6 +13,8 @@ const MAX_TABLE: u64 = 64 << 20;
 /// The size of a table file in the first level, which holds four of them. That level is rewritten after every fourth
 /// flush, and Kubernetes' objects compress so well that RocksDB's default of 256 MiB would hold a whole cluster.
 const FIRST_TABLE: u64 = 4 << 20;
+/// The size of a memtable's Bloom filter, as a part of the memtable: ten bits for a record of 250 bytes.
+const MEMTABLE_FILTER: f64 = 0.005;
 
 /// Limits of the memory that RocksDB uses.
 #[derive(Debug, Clone, Copy)]
@@ -102,6 +104,11 @@ fn family_options(space: Space, cache: &Cache, sizes: Sizes) -> Options {
         family.set_compression_type(DBCompressionType::Lz4);
     }
     family.set_write_buffer_size(sizes.write_buffers / 2);
+    if space == Space::Live {
+        // Each write looks up its key, which is often new or was last written before the latest flush.
+        family.set_memtable_whole_key_filtering(true);
+        family.set_memtable_prefix_bloom_ratio(MEMTABLE_FILTER);
+    }
     let first = sizes.table.min(FIRST_TABLE);
     family.set_target_file_size_base(first);
     family.set_max_bytes_for_level_base(first * 4);
