@@ -26,8 +26,10 @@ fn holds(view: &dyn Read, compare: &Compare) -> Result<bool, ReadError> {
         Vec::new()
     } else if range_of.is_single() {
         // Unlike a range, this doesn't copy the value.
-        let record = view.get(Space::Live, &range_of.start)?;
-        Vec::from_iter(record.map(|record| parse_kv(Space::Live, record)).transpose()?)
+        if let Some(record) = view.get(Space::Live, &range_of.start)? {
+            return Ok(holds_for(compare, &parse_kv(Space::Live, record)?));
+        }
+        Vec::new()
     } else {
         let request = RangeRequest {
             key: compare.key.clone(),

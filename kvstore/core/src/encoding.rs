@@ -98,7 +98,8 @@ pub fn key_versions(key: &[u8]) -> (Vec<u8>, Vec<u8>) {
 
 /// The encoded key to seek to in order to find the newest entry of `key` at or before `revision`.
 pub fn version_key(key: &[u8], revision: Revision) -> Vec<u8> {
-    let (mut out, _) = key_versions(key);
+    let mut out = escape(key);
+    out.extend([0, 1]);
     out.extend((!revision.0).to_be_bytes());
     out
 }
@@ -106,6 +107,10 @@ pub fn version_key(key: &[u8], revision: Revision) -> Vec<u8> {
 /// Escapes `key` for the `Keys` space. Seeking to the result finds the first key at or after `key`.
 pub fn escape(key: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(key.len() + 10);
+    if !key.contains(&0) {
+        out.extend_from_slice(key);
+        return out;
+    }
     for byte in key {
         out.push(*byte);
         if *byte == 0 {
@@ -117,6 +122,11 @@ pub fn escape(key: &[u8]) -> Vec<u8> {
 
 /// The key and revision of an entry of `Keys`.
 pub fn parse_version_key(encoded: &[u8]) -> Result<(Vec<u8>, Revision), ReadError> {
+    if let Some(([key @ .., 0, 1], revision)) = encoded.split_last_chunk::<8>()
+        && !key.contains(&0)
+    {
+        return Ok((key.to_vec(), Revision(!i64::from_be_bytes(*revision))));
+    }
     let bad = || ReadError::corrupt(Space::Keys, "unterminated key");
     let mut key = Vec::with_capacity(encoded.len());
     let mut bytes = encoded.iter().enumerate();

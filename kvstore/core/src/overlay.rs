@@ -40,7 +40,7 @@ impl<'a> Overlay<'a> {
 
     /// Returns all writes. Each key occurs once, with its last value.
     pub fn into_batch(self) -> Batch {
-        let mut writes = Vec::new();
+        let mut writes = Vec::with_capacity(self.pending.iter().map(Pending::len).sum());
         for (space, pending) in Space::ALL.into_iter().zip(self.pending) {
             writes.extend(
                 pending

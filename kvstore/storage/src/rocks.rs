@@ -48,6 +48,9 @@ const SCAN_READAHEAD: usize = 1 << 20;
 /// The end of a range deletion. It sorts after nearly all keys.
 const LATE: &[u8] = &[0xff; 64];
 
+/// The most bytes that RocksDB adds to a batch, and to each of its records.
+const FRAMING: usize = 12;
+
 const TABLE_BYTES: &str = "rocksdb.total-sst-files-size";
 const MEMTABLE_BYTES: &str = "rocksdb.cur-size-all-mem-tables";
 
@@ -157,7 +160,11 @@ impl RocksEngine {
     }
 
     fn encode(&self, side: Side, batch: &Batch) -> Result<WriteBatch, StorageError> {
-        let mut writes = WriteBatch::default();
+        let sizes = batch
+            .0
+            .iter()
+            .map(|write| FRAMING + write.key.len() + write.value.as_ref().map_or(0, Bytes::len));
+        let mut writes = WriteBatch::with_capacity_bytes(FRAMING + sizes.sum::<usize>());
         // Writes in a batch are grouped by space, so each column family is looked up once.
         let mut at: Option<(Space, &ColumnFamily)> = None;
         for write in &batch.0 {

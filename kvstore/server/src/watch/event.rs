@@ -66,6 +66,8 @@ impl Interest {
 
 /// The tag of field 11, `events`, of an `etcdserverpb.WatchResponse`.
 const EVENTS_TAG: u8 = 11 << 3 | 2;
+/// The most bytes that an event takes besides its two values: its type, and three tags with lengths.
+const EVENT_FRAMING: usize = 2 + 3 * 6;
 
 /// Events encoded as fields of a `WatchResponse`, shared by all watchers that receive them.
 #[derive(Debug, Clone)]
@@ -77,8 +79,13 @@ pub struct EncodedEvents {
 
 impl EncodedEvents {
     /// Encodes `events`. Their previous values are included only if `previous` is set.
-    pub fn new<'a>(events: impl IntoIterator<Item = &'a Event>, previous: bool) -> Self {
-        let (mut bytes, mut ends) = (BytesMut::new(), Vec::new());
+    pub fn new<'a>(events: impl IntoIterator<Item = &'a Event> + Clone, previous: bool) -> Self {
+        let size = |event: &Event| {
+            let shown = event.kv.iter().chain(event.prev_kv.as_ref().filter(|_| previous));
+            EVENT_FRAMING + shown.map(KeyValue::encoded_len).sum::<usize>()
+        };
+        let mut bytes = BytesMut::with_capacity(events.clone().into_iter().map(size).sum());
+        let mut ends = Vec::new();
         for event in events {
             let shown;
             let event = if previous || event.prev_kv.is_none() {
@@ -91,7 +98,6 @@ impl EncodedEvents {
                 &shown
             };
             let length = event.encoded_len();
-            bytes.reserve(length + 11);
             bytes.put_u8(EVENTS_TAG);
             prost::encoding::encode_varint(length as u64, &mut bytes);
             event.encode_raw(&mut bytes);
