@@ -133,13 +133,12 @@ impl Store {
         let begun = Instant::now();
         let view = self.view();
         let mut state = Overlay::new(&*view);
-        let mut progress = applied_state::read(&*view)?;
+        let records_progress = !self.injected_bug.is(Bug::AppliedIndexLost);
         let mut replies = Vec::with_capacity(entries.len());
         let mut published = Vec::new();
         let mut lease_changes = Vec::new();
         let (mut compactions, mut alarmed, mut checkpoint) = (Vec::new(), false, None);
         let mut bytes_added = self.maintenance.added();
-        progress.log_id = Some(last);
         let mut gate = self.auth.gate();
         for (id, entry) in entries {
             let command = match entry {
@@ -152,8 +151,12 @@ impl Store {
                     command
                 }
                 Committed::Membership(membership) => {
+                    let mut progress = applied_state::read(&state)?;
                     applied_state::record_removals(&mut state, progress.membership.as_ref(), &membership);
                     progress.membership = Some(membership);
+                    if records_progress {
+                        applied_state::write(&mut state, &progress);
+                    }
                     replies.push(Ok(Response::Done));
                     continue;
                 }
@@ -197,8 +200,8 @@ impl Store {
             }
             replies.push(reply);
         }
-        if !self.injected_bug.is(Bug::AppliedIndexLost) {
-            applied_state::write(&mut state, &progress);
+        if records_progress {
+            applied_state::advance(&mut state, last)?;
         }
         write_added(&mut state, bytes_added);
         let batch = state.into_batch();
