@@ -12,6 +12,7 @@ use crate::read::{Batch, Cursor, Read, ReadError, Space};
 use crate::rejection::{Error, Rejection};
 use crate::revision::Revision;
 use crate::usage;
+use std::collections::BTreeMap;
 
 /// Sets the compacted revision. Reads before `revision` are rejected from now on.
 pub fn compact(state: &mut Overlay<'_>, revision: Revision) -> Result<(), Error> {
@@ -59,6 +60,8 @@ pub fn compaction_step(view: &dyn Read, max_events: usize) -> Result<CompactionS
         batch: Batch::default(),
         bytes: bytes_removed,
     };
+    // The position and size of each key's last put in this step. The next event of that key needs no lookups.
+    let mut puts: BTreeMap<Vec<u8>, (Position, u64)> = BTreeMap::new();
     let mut visited = 0;
     let mut cursor = view.cursor(Space::History);
     // Start at `done` itself, because the previous compaction kept the tombstones of that revision.
@@ -83,9 +86,19 @@ pub fn compaction_step(view: &dyn Read, max_events: usize) -> Result<CompactionS
         if kind == Kind::Tombstone && position.revision < bound {
             removal.tombstone(position, &kv.key, value);
         }
+        let previous = match kind {
+            Kind::Put => {
+                let bytes = usage::record_bytes(value, &encoding::version_key(&kv.key, position.revision));
+                puts.insert(kv.key.to_vec(), (position, bytes))
+            }
+            Kind::Tombstone => puts.remove(&kv.key[..]),
+        };
         // Skip a put that created its key: the only earlier version can be a tombstone, which this loop removes anyway.
         if kind == Kind::Tombstone || Revision(kv.create_revision) < position.revision {
-            removal.versions_before(&kv.key, position.revision)?;
+            match previous {
+                Some((old, bytes)) if old.revision < position.revision => removal.put(old, &kv.key, bytes),
+                _ => removal.versions_before(&kv.key, position.revision)?,
+            }
         }
         cursor.advance()?;
     }
@@ -109,6 +122,13 @@ impl Removal<'_> {
         self.bytes += usage::record_bytes(value, &version);
         self.batch.delete(Space::History, encoding::history_key(position));
         self.batch.delete(Space::Keys, version);
+    }
+
+    fn put(&mut self, position: Position, key: &[u8], bytes: u64) {
+        self.bytes += bytes;
+        self.batch.delete(Space::History, encoding::history_key(position));
+        self.batch
+            .delete(Space::Keys, encoding::version_key(key, position.revision));
     }
 
     /// Deletes the remaining versions of `key` before `revision`.
@@ -138,6 +158,10 @@ impl Removal<'_> {
     }
 
     fn finish(mut self, reached: Revision, finished: bool) -> CompactionStep {
+        // Neighbouring keys are inserted faster, and other writes wait meanwhile.
+        self.batch
+            .0
+            .sort_unstable_by(|a, b| (a.space, &a.key).cmp(&(b.space, &b.key)));
         meta::write_compaction_done(&mut self.batch, reached, self.bytes);
         CompactionStep {
             batch: self.batch,

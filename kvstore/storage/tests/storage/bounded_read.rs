@@ -1,10 +1,11 @@
 //! What reads and writes of many keys cost, counted in records instead of time.
 
-use kvstore_core::{BoundedRead, Command, Overlay, Read, ReadError, Space, apply, range};
+use kvstore_core::{BoundedRead, Command, Overlay, Read, ReadError, Space, apply, compaction_step, range};
 use kvstore_storage::{Engine, MemoryDisk};
 use proptest::prelude::*;
 use proto::etcdserverpb::{
-    DeleteRangeRequest, LeaseRevokeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, request_op,
+    CompactionRequest, DeleteRangeRequest, LeaseRevokeRequest, PutRequest, RangeRequest, RequestOp,
+    TxnRequest, request_op,
 };
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -137,4 +138,31 @@ proptest! {
         let expected: Vec<_> = expected.range(..=from).rev().map(|(key, value)| (*key, *value)).collect();
         prop_assert_eq!(found, expected);
     }
+}
+
+#[test]
+fn a_compaction_step_reads_each_version_once() {
+    let engine = MemoryDisk::new().open(Duration::ZERO);
+    let put = Command {
+        put: Some(PutRequest {
+            key: "key".into(),
+            ..PutRequest::default()
+        }),
+        ..Command::default()
+    };
+    for _ in 0..100 {
+        write(&engine, &put);
+    }
+    let compact = Command {
+        compaction: Some(CompactionRequest {
+            revision: 101,
+            physical: false,
+        }),
+        ..Command::default()
+    };
+    write(&engine, &compact);
+    let view = engine.view();
+    let step = compaction_step(&BoundedRead::new(&*view, 150 * 512), 1000).expect("within the budget");
+    let removed = step.batch.0.iter().filter(|write| write.space == Space::History);
+    assert_eq!(removed.count(), 99);
 }
