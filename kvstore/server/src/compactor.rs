@@ -5,6 +5,7 @@ use crate::store::Store;
 use kvstore_core::{Space, compaction_step};
 use kvstore_storage::{StorageError, SyncStyle};
 use std::sync::Arc;
+use std::time::Duration;
 use support::WallClock;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -12,6 +13,18 @@ use tokio_util::sync::CancellationToken;
 /// The minimum pause between two steps, as a multiple of the last step's duration. Compaction therefore uses at most
 /// a quarter of the disk's time.
 const PAUSE_FACTOR: u32 = 3;
+/// All members compact at the same moment, so they start with a tenth of the time.
+const GENTLE_PAUSE_FACTOR: u32 = 9;
+/// A compaction that isn't finished after this time speeds up, so that it keeps up with the writes.
+const GENTLE_FOR: Duration = Duration::from_secs(60);
+
+fn pause_factor(running_for: Duration, is_awaited: bool) -> u32 {
+    if is_awaited || running_for >= GENTLE_FOR {
+        PAUSE_FACTOR
+    } else {
+        GENTLE_PAUSE_FACTOR
+    }
+}
 
 /// Processes each compaction in steps, until `cancel` is cancelled.
 ///
@@ -24,7 +37,7 @@ pub async fn run(
     cancel: CancellationToken,
 ) -> Result<(), StorageError> {
     let metrics = &store.metrics.compaction;
-    let mut first = None;
+    let mut first: Option<Instant> = None;
     loop {
         let began = Instant::now();
         let Step { worked, finished } = step(&store, pace.batch.max(1)).await?;
@@ -35,7 +48,9 @@ pub async fn run(
         if finished && let Some(first) = first.take() {
             metrics.finished(first.elapsed(), clock.now().as_second());
         }
-        let rest = pace.pause.max(began.elapsed() * PAUSE_FACTOR);
+        let running_for = first.unwrap_or(began).elapsed();
+        let factor = pause_factor(running_for, store.maintenance.is_compaction_awaited());
+        let rest = pace.pause.max(began.elapsed() * factor);
         tokio::select! {
             biased;
             () = cancel.cancelled() => return Ok(()),
@@ -83,4 +98,16 @@ fn take(store: &Store, events: usize) -> Result<Step, StorageError> {
         worked: !step.batch.is_empty(),
         finished: step.finished,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Duration, GENTLE_FOR, pause_factor};
+
+    #[test]
+    fn a_compaction_speeds_up_if_it_is_late_or_awaited() {
+        let gentle = pause_factor(Duration::ZERO, false);
+        assert!(pause_factor(GENTLE_FOR, false) < gentle);
+        assert!(pause_factor(Duration::ZERO, true) < gentle);
+    }
 }

@@ -124,6 +124,11 @@ impl MaintenanceState {
         self.compacted.subscribe()
     }
 
+    /// Whether anybody waits for versions to be removed.
+    pub fn is_compaction_awaited(&self) -> bool {
+        self.compacted.receiver_count() > 0
+    }
+
     pub fn added(&self) -> u64 {
         self.added.load(Ordering::Acquire)
     }
