@@ -34,7 +34,7 @@ const ROUTES: &[&[&str]] = &[
     &["status", "addresses"],
 ];
 
-/// What other nodes need to know of a Pod that their NetworkPolicies select as a peer.
+/// What other nodes need to know of a Pod that their NetworkPolicies select as a peer. The last path only matters at its end.
 const PEER: &[&[&str]] = &[
     &["kind"],
     &["apiVersion"],
@@ -49,9 +49,9 @@ const PEER: &[&[&str]] = &[
     &["spec", "initContainers", "name"],
     &["spec", "initContainers", "ports"],
     &["spec", "initContainers", "restartPolicy"],
-    &["status", "phase"],
     &["status", "podIP"],
     &["status", "podIPs"],
+    &["status", "phase"],
 ];
 
 /// Decodes the stored objects of one resource.
@@ -240,7 +240,11 @@ impl Entry {
 
     fn reduction(&self) -> &Json {
         let reduction = self.reduction.get_or_init(|| {
-            let paths = if self.namespace.is_empty() { ROUTES } else { PEER };
+            let paths = match self.fields.get("status.phase") {
+                _ if self.namespace.is_empty() => ROUTES,
+                Some("Pending" | "Running") => &PEER[..PEER.len() - 1],
+                _ => PEER,
+            };
             let reduced = read_object(&stored_bytes(&tree::pick(&self.value(), paths))).ok()?;
             let json = Json::new(&reduced, self.revision, &mut Pool::default())?;
             Some(Box::new(json))

@@ -177,7 +177,7 @@ async fn the_view_of_peers_has_only_what_policies_read_and_skips_other_changes()
         peer["spec"],
         json!({"containers": [{"name": "c", "ports": ports}]})
     );
-    assert_eq!(peer["status"], json!({"phase": "Pending"}));
+    assert_eq!(peer["status"]["phase"], Value::Null);
 }
 
 #[tokio::test(flavor = "multi_thread")]

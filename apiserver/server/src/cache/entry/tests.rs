@@ -155,3 +155,16 @@ fn the_node_authorizer_skips_a_version_of_a_pod_only_if_it_grants_the_same() {
         assert_eq!(before.grants_the_same_as(&after), is_same, "{path:?}");
     }
 }
+
+#[test]
+fn a_peer_changes_with_its_phase_only_when_it_ends() {
+    let [pending, others @ ..] = ["Pending", "Running", "Failed", "Succeeded"].map(|phase| {
+        let mut pod = pod("a");
+        pod["status"]["phase"] = json!(phase);
+        decode(&pod, &pods())
+    });
+    assert_eq!(
+        others.map(|other| other.has_reduction_of(&pending)),
+        [true, false, false]
+    );
+}

@@ -19,6 +19,9 @@ const DELIVERY: Delivery = Delivery {
     has_deltas: false,
 };
 
+/// Selects the pods that can be peers. A pod that has ended still reports the address that it has given up.
+const HAS_ADDRESS: &str = "status.podIP!=,status.phase!=Succeeded,status.phase!=Failed";
+
 #[derive(Default)]
 pub(super) struct Peers {
     pods: BTreeMap<PeerWatch, (Watch<Peer>, WatchSlot)>,
@@ -93,8 +96,8 @@ impl Peers {
             Some(namespace) => Api::namespaced(slot.client(), namespace),
             None => Api::all(slot.client()),
         };
-        // The addresses of this node's pods come from the runtime, and a pod without an address is nobody's peer.
-        let fields = format!("spec.nodeName!={},status.podIP!=", context.config.node_name);
+        // The addresses of this node's pods come from the runtime.
+        let fields = format!("spec.nodeName!={},{HAS_ADDRESS}", context.config.node_name);
         let mut selection = watcher::Config::default().fields(&fields);
         selection.label_selector = Some(wanted.label_selector()).filter(|labels| !labels.is_empty());
         let informer = Informer::with_delivery(api, selection, DELIVERY, &context.env, |pod: Pod| {

@@ -116,6 +116,32 @@ async fn a_change_of_an_unrelated_pod_sends_nothing_at_any_size() {
 }
 
 #[tokio::test]
+async fn a_peer_is_removed_when_it_ends_and_sends_nothing_afterwards() {
+    let world = World::new().await;
+    world.allow_from(app("friend"));
+    world.remote_pod("default", "old", "friend", "10.244.2.7");
+    let kernel = world.start_with_kernel();
+    world.run_pod(json!([])).await;
+    eventually("the peer", || kernel.allows("10.244.2.7")).await;
+    world
+        .api
+        .change("pods", "default", "old", json!({"status": {"phase": "Failed"}}));
+    eventually("no peer", || !kernel.allows("10.244.2.7")).await;
+
+    world.api.change(
+        "pods",
+        "default",
+        "old",
+        json!({"metadata": {"labels": {"x": "y"}}}),
+    );
+    let old = world.api.get("pods", "default", "old").expect("a pod");
+    let revision = old["metadata"]["resourceVersion"].as_str().expect("a revision");
+    world.remote_pod("default", "new", "friend", "10.244.2.8");
+    eventually("a later peer", || kernel.allows("10.244.2.8")).await;
+    assert_eq!(world.api.sent_bytes(revision.parse().expect("a number")), 0);
+}
+
+#[tokio::test]
 async fn peers_follow_the_labels_of_pods_and_namespaces() {
     let world = World::new().await;
     let namespace = |name: &str, team: &str| {
