@@ -3,6 +3,7 @@
 use super::RETRY_MAX;
 use super::source::{NamespaceList, Source};
 use futures::future::try_join_all;
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use tokio::sync::watch;
 
@@ -16,7 +17,7 @@ pub enum Namespaces {
 }
 
 impl Namespaces {
-    pub(super) fn contains(&self, namespace: &str) -> bool {
+    pub fn contains(&self, namespace: &str) -> bool {
         match self {
             Self::All => true,
             Self::Only(names) => names.contains(namespace),
@@ -28,6 +29,8 @@ pub(super) struct Narrowing {
     pub(super) wanted: watch::Sender<Namespaces>,
     /// The namespaces whose objects are complete. A namespace enters or leaves the store only under this value's lock.
     pub(super) held: watch::Sender<Namespaces>,
+    /// The namespaces of the latest lists, set before they are requested. Earlier lists are in `held` or abandoned.
+    pub(super) requested: Mutex<Namespaces>,
 }
 
 impl Narrowing {
@@ -58,7 +61,9 @@ impl Narrowing {
     pub(super) async fn list_missing(&self, source: &Source) -> Vec<NamespaceList> {
         loop {
             let mut lists = Vec::new();
-            for namespace in self.missing() {
+            let missing = self.missing();
+            *self.requested.lock() = Namespaces::Only(missing.iter().cloned().collect());
+            for namespace in missing {
                 lists.push(source.list_namespace(namespace));
             }
             match try_join_all(lists).await {

@@ -7,6 +7,7 @@ use super::table::Table;
 use super::{Store, Task};
 use kube::Api;
 use kube::runtime::watcher;
+use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -33,6 +34,7 @@ impl<K: kube::Resource + DeserializeOwned + Send + Sync + 'static> NarrowInforme
         let narrowing = Arc::new(Narrowing {
             wanted: watch::Sender::new(Namespaces::All),
             held: watch::Sender::new(Namespaces::Only(BTreeSet::new())),
+            requested: Mutex::new(Namespaces::All),
         });
         let (table, shared) = (Table::new(), Some(Arc::clone(&narrowing)));
         Self {
@@ -62,7 +64,10 @@ impl<K: kube::Resource + DeserializeOwned + Send + Sync + 'static> NarrowInforme
 
     /// Replaces the wanted namespaces. The cache follows in the background.
     pub fn want(&self, namespaces: Namespaces) {
-        self.narrowing.wanted.send_replace(namespaces);
+        self.narrowing.wanted.send_if_modified(|wanted| {
+            let before = std::mem::replace(wanted, namespaces);
+            before != *wanted
+        });
     }
 
     /// Adds a wanted namespace.
@@ -71,6 +76,17 @@ impl<K: kube::Resource + DeserializeOwned + Send + Sync + 'static> NarrowInforme
             Namespaces::All => false,
             Namespaces::Only(names) => names.insert(namespace.to_owned()),
         });
+    }
+
+    /// Adds a namespace, and waits until it has every write made before this call. Returns `false` at once if it is
+    /// held or being listed already, because that list may be older.
+    pub async fn add_fresh(&self, namespace: &str) -> bool {
+        let mut held = self.held();
+        // A namespace moves from `requested` to `held`, so they are read in this order.
+        let is_requested = self.narrowing.requested.lock().contains(namespace);
+        let is_new = !is_requested && !held.borrow().contains(namespace);
+        self.want_also(namespace);
+        is_new && held.wait_for(|held| held.contains(namespace)).await.is_ok()
     }
 
     /// The namespaces whose objects are known. Don't call other methods while the value is borrowed.

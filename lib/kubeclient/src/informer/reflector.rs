@@ -158,6 +158,9 @@ impl Reflector {
     async fn list(&self, position: &mut Position, number: u64) -> Result<(), Error> {
         let narrowing = self.narrowing.as_deref();
         let namespaces = narrowing.map_or(Namespaces::All, Narrowing::held_or_wanted);
+        if let Some(narrowing) = narrowing {
+            narrowing.requested.lock().clone_from(&namespaces);
+        }
         let reader = self.source.list(&namespaces).await?;
         let mut listing = self.table.begin_list();
         if let Some(texts) = &mut position.texts {

@@ -64,10 +64,15 @@ fn a_namespace_is_unknown_until_it_is_listed_and_holds_up_no_other() {
         }
         sleep(SETTLE).await;
         assert_eq!(counts(), [Some(1), None]);
+        assert!(!informer.add_fresh("b").await, "its list is older");
         sleep(SETTLE).await;
         assert_eq!(counts(), [Some(1), Some(2)]);
         assert_eq!(informer.store().len(), 3);
         assert_eq!(*header.lock(), Some(http::HeaderValue::from_static("a,b")));
+
+        assert!(!informer.add_fresh("a").await, "its watch may be late");
+        assert!(informer.add_fresh("c").await);
+        assert_eq!(informer.list_namespace("c").map(|all| all.len()), Some(1));
     });
 }
 

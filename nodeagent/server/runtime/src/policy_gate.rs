@@ -1,7 +1,8 @@
 //! Delays the start of each container until its pod's NetworkPolicy rules are in the kernel.
 //!
 //! Policies and pods arrive through separate watches, so the agent can see a pod before a policy that was created
-//! earlier. It therefore lists the policies of the pod's namespace, and waits until the watch has delivered them.
+//! earlier. It therefore lists the policies of the pod's namespace, and waits until the watch has delivered them. For a
+//! namespace that is new to the node, the informer's own list is enough.
 
 use crate::runtime::RuntimeError;
 use k8s_openapi::api::core::v1::Pod;
@@ -125,6 +126,9 @@ impl Gate {
 
     /// Waits until the informer cache has every change that was made to the namespace's policies before this call.
     async fn catch_up(&self, namespace: &str) -> kube::Result<()> {
+        if timeout(WATCH_TIMEOUT, self.policies.add_fresh(namespace)).await == Ok(true) {
+            return Ok(());
+        }
         let api: Api<NetworkPolicy> = Api::namespaced(self.client.clone(), namespace);
         let store = self.policies.store();
         loop {

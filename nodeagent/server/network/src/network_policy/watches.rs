@@ -15,6 +15,8 @@ use tokio::sync::watch;
 
 /// Bounds the wait for static pods, so that an unreadable manifest directory doesn't block other pods.
 const MANIFEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// How many namespaces stay watched without need. Dropping them restarts the watch, so they are dropped together.
+const SPARE_NAMESPACES: usize = 8;
 
 pub(super) struct Watches {
     pub policies: NarrowInformer<NetworkPolicy>,
@@ -78,7 +80,8 @@ impl Watches {
         names.extend(local.iter().map(|pod| pod.namespace.clone()));
         let bound = self.own.bound.list();
         names.extend(bound.iter().filter_map(|pod| pod.metadata.namespace.clone()));
-        self.policies.want(Namespaces::Only(names));
+        let wanted = with_spare(names, &self.held.borrow());
+        self.policies.want(wanted);
     }
 
     /// Returns the objects for the rules of the `local` pods, and whether their peers are complete. Adapts the watches
@@ -127,6 +130,18 @@ impl Watches {
     }
 }
 
+/// Returns `held` if it has the `needed` namespaces and few others.
+fn with_spare(needed: BTreeSet<String>, held: &Namespaces) -> Namespaces {
+    match held {
+        Namespaces::Only(names)
+            if needed.is_subset(names) && names.len() <= needed.len() + SPARE_NAMESPACES =>
+        {
+            held.clone()
+        }
+        _ => Namespaces::Only(needed),
+    }
+}
+
 /// Returns the policies of a namespace, or one that denies all traffic while they are unknown.
 fn closed_if_unknown(namespace: &str, known: Option<Vec<Arc<NetworkPolicy>>>) -> Vec<Arc<NetworkPolicy>> {
     known.unwrap_or_else(|| {
@@ -157,4 +172,19 @@ fn closed(policy: &NetworkPolicy) -> Arc<NetworkPolicy> {
             ..NetworkPolicySpec::default()
         }),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{BTreeSet, Namespaces, SPARE_NAMESPACES, with_spare};
+
+    #[test]
+    fn unneeded_namespaces_are_dropped_together() {
+        let names = |count: usize| BTreeSet::from_iter((0..count).map(|number| number.to_string()));
+        let most = 2 + SPARE_NAMESPACES;
+        for (held, wanted) in [(1, 2), (most, most), (most + 1, 2)] {
+            let held = Namespaces::Only(names(held));
+            assert_eq!(with_spare(names(2), &held), Namespaces::Only(names(wanted)));
+        }
+    }
 }
