@@ -1,12 +1,15 @@
 //! Watches the pods and Namespaces that the policies of this node's pods refer to.
 
+use super::sandboxes::have_same_pods;
 use futures::FutureExt as _;
 use futures::future::select_all;
 use k8s_openapi::api::core::v1::{Namespace, Pod};
 use kube::runtime::watcher;
 use kube::{Api, ResourceExt as _};
 use kubeclient::{Changes, Delivery, Informer};
-use nodeagent_core::{MAX_PEER_WATCHES, PeerWatch, PolicyInput, peer_interest, trim_namespace, trim_peer};
+use nodeagent_core::{
+    MAX_PEER_WATCHES, PeerInterest, PeerWatch, PolicyInput, peer_interest, trim_namespace, trim_peer,
+};
 use nodeagent_server_runtime::connections::WatchSlot;
 use nodeagent_server_runtime::context::Context;
 use std::collections::BTreeMap;
@@ -26,6 +29,9 @@ const HAS_ADDRESS: &str = "status.podIP!=,status.phase!=Succeeded,status.phase!=
 pub(super) struct Peers {
     pods: BTreeMap<PeerWatch, (Watch<Peer>, WatchSlot)>,
     namespaces: Option<Watch<Namespace>>,
+    interest: PeerInterest,
+    /// The input from which `interest` was computed.
+    interest_of: PolicyInput,
 }
 
 /// A trimmed pod. Its version decides between the copies that several watches have.
@@ -46,7 +52,15 @@ impl Peers {
     /// whether those are complete.
     pub fn fill(&mut self, context: &Context, input: &mut PolicyInput) -> bool {
         input.namespaces = self.namespaces.as_mut().map(Watch::take).unwrap_or_default();
-        let interest = peer_interest(input);
+        let is_known = have_same_pods(&self.interest_of.local, &input.local)
+            && are_shared(&self.interest_of.policies, &input.policies)
+            && are_shared(&self.interest_of.namespaces, &input.namespaces);
+        let interest = if is_known {
+            std::mem::take(&mut self.interest)
+        } else {
+            self.interest_of.clone_from(input);
+            peer_interest(input)
+        };
         if !interest.reads_namespaces {
             self.namespaces = None;
         } else if self.namespaces.is_none() {
@@ -75,6 +89,7 @@ impl Peers {
         peers.sort_by(|one, other| (one.key(), other.version).cmp(&(other.key(), one.version)));
         peers.dedup_by(|older, newest| older.key() == newest.key());
         input.pods = peers.iter().map(|peer| Arc::clone(&peer.pod)).collect();
+        self.interest = interest;
         is_complete
     }
 
@@ -109,6 +124,10 @@ impl Peers {
         });
         self.pods.insert(wanted.clone(), (Watch::new(informer), slot));
     }
+}
+
+fn are_shared<K>(one: &[Arc<K>], other: &[Arc<K>]) -> bool {
+    one.iter().map(Arc::as_ptr).eq(other.iter().map(Arc::as_ptr))
 }
 
 impl Peer {

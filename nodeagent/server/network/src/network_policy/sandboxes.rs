@@ -69,7 +69,14 @@ impl Sandboxes {
                 && !std::ptr::eq(sandbox.trimmed_from.as_ptr(), Arc::as_ptr(pod))
             {
                 sandbox.trimmed_from = Arc::downgrade(pod);
-                sandbox.local.pod = Some(Arc::new(trim_peer(pod)));
+                // Rules don't read a local pod's status. Keep an equal pod, because results are reused by its identity.
+                let trimmed = Pod {
+                    status: None,
+                    ..trim_peer(pod)
+                };
+                if sandbox.local.pod.as_deref() != Some(&trimmed) {
+                    sandbox.local.pod = Some(Arc::new(trimmed));
+                }
             }
         }
         let listed = listed.unwrap_or(Err(runtime::RuntimeError::TimedOut));
@@ -158,6 +165,12 @@ impl Sandboxes {
         self.were_listed = true;
         Ok(())
     }
+}
+
+/// Whether two lists of sandboxes share their Pod objects, so that the same policies select them.
+pub(super) fn have_same_pods(one: &[LocalPod], other: &[LocalPod]) -> bool {
+    let identity = |local: &LocalPod| local.pod.as_ref().map(Arc::as_ptr);
+    one.iter().map(identity).eq(other.iter().map(identity))
 }
 
 pub(super) fn addresses(sandbox: &ObservedSandbox) -> Vec<IpAddr> {

@@ -2,6 +2,7 @@
 
 use super::OwnPods;
 use super::peers::Peers;
+use super::sandboxes::have_same_pods;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::networking::v1::{NetworkPolicy, NetworkPolicySpec};
 use kube::core::ObjectMeta;
@@ -9,6 +10,7 @@ use kubeclient::{Changes, Namespaces, NarrowInformer, is_unreadable};
 use nodeagent_core::{LocalPod, PolicyInput, trim_peer};
 use nodeagent_server_runtime::context::Context;
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -27,18 +29,29 @@ pub(super) struct Watches {
     witness: Option<String>,
     own_changes: Changes<Pod>,
     peers: Peers,
+    /// The namespaces with sandboxes, as of the last snapshot.
+    tenants: BTreeMap<String, Tenant>,
+}
+
+/// The sandboxes of one namespace.
+#[derive(Default)]
+struct Tenant {
+    pods: Vec<LocalPod>,
+    /// The policies that isolate any of them. `None` if the namespace's policies are unknown or have changed.
+    isolating: Option<Vec<Arc<NetworkPolicy>>>,
 }
 
 impl Watches {
     pub fn new(policies: NarrowInformer<NetworkPolicy>, own: OwnPods) -> Self {
         Self {
-            policy_changes: policies.store().subscribe(),
+            policy_changes: policies.store().subscribe().with_unseen_deletions(),
             held: policies.held(),
             witness: None,
             own_changes: own.bound.subscribe(),
             policies,
             own,
             peers: Peers::default(),
+            tenants: BTreeMap::new(),
         }
     }
 
@@ -50,7 +63,11 @@ impl Watches {
     /// Marks the changes of policies and own pods as seen. Returns whether the cluster may have a policy, or `None` until
     /// it is known which pods are isolated.
     pub fn begin_round(&mut self) -> Option<bool> {
-        while self.policy_changes.try_recv().is_some() {}
+        while let Some(change) = self.policy_changes.try_recv() {
+            if let Some(tenant) = self.tenants.get_mut(namespace_of(&change.key)) {
+                tenant.isolating = None;
+            }
+        }
         while self.own_changes.try_recv().is_some() {}
         self.held.mark_unchanged();
         let is_synced = self.policies.store().is_synced();
@@ -92,15 +109,28 @@ impl Watches {
         has_policies: bool,
         local: Vec<LocalPod>,
     ) -> (PolicyInput, bool) {
-        let mut by_namespace: BTreeMap<&str, Vec<&LocalPod>> = BTreeMap::new();
+        let mut by_namespace: BTreeMap<&str, Vec<LocalPod>> = BTreeMap::new();
         for pod in &local {
-            by_namespace.entry(&pod.namespace).or_default().push(pod);
+            by_namespace.entry(&pod.namespace).or_default().push(pod.clone());
         }
+        self.tenants
+            .retain(|name, _| by_namespace.contains_key(name.as_str()));
         let mut policies = Vec::new();
         for (name, pods) in by_namespace {
-            let all = closed_if_unknown(name, self.policies.list_namespace(name)).into_iter();
-            let isolating = all.filter(|policy| pods.iter().any(|pod| pod.is_isolated_by(policy)));
-            policies.extend(isolating.map(closed_if_unreadable));
+            let tenant = self.tenants.entry(name.to_owned()).or_default();
+            let is_same = have_same_pods(&tenant.pods, &pods) && self.held.borrow().contains(name);
+            if let Some(isolating) = tenant.isolating.as_ref().filter(|_| is_same) {
+                policies.extend_from_slice(isolating);
+            } else {
+                let known = self.policies.list_namespace(name);
+                let is_known = known.is_some();
+                let all = closed_if_unknown(name, known).into_iter();
+                let isolating = all.filter(|policy| pods.iter().any(|pod| pod.is_isolated_by(policy)));
+                let isolating = Vec::from_iter(isolating.map(closed_if_unreadable));
+                policies.extend_from_slice(&isolating);
+                tenant.isolating = is_known.then_some(isolating);
+            }
+            tenant.pods = pods;
         }
         let mut input = PolicyInput {
             policies,
@@ -123,11 +153,45 @@ impl Watches {
                 change = self.own_changes.recv() => change,
             };
             let [old, new] = [change.old, change.new].map(|pod| pod.as_deref().map(trim_peer));
-            if old != new && !self.policies.store().is_empty() {
+            let tenant = self.tenants.get(namespace_of(&change.key));
+            let local = tenant.map(|tenant| tenant.pods.as_slice()).unwrap_or_default();
+            if may_change_rules(old, new, local) && !self.policies.store().is_empty() {
                 return;
             }
         }
     }
+}
+
+fn namespace_of(key: &str) -> &str {
+    key.split('/').next().unwrap_or_default()
+}
+
+/// Whether a change of one of the node's pods calls for a round. The pods are trimmed, and `local` has the known
+/// sandboxes of their namespace.
+fn may_change_rules(old: Option<Pod>, new: Option<Pod>, local: &[LocalPod]) -> bool {
+    let Some(new) = new else {
+        return true;
+    };
+    let mut own = local.iter().filter(|local| {
+        local
+            .pod
+            .as_ref()
+            .is_none_or(|pod| pod.metadata.name == new.metadata.name)
+    });
+    let Some(mut old) = old else {
+        // A new pod has no rules before it has a sandbox, and its first container asks for them.
+        return own.next().is_some();
+    };
+    // The first address in the status is no news if the runtime has reported it.
+    if let (Some(before), Some(now)) = (&mut old.status, &new.status)
+        && before.pod_ip.is_none()
+        && let Some(address) = now.pod_ip.as_ref().and_then(|ip| ip.parse::<IpAddr>().ok())
+        && own.any(|local| local.pod.is_some() && local.addresses.contains(&address))
+    {
+        before.pod_ip.clone_from(&now.pod_ip);
+        before.pod_ips.clone_from(&now.pod_ips);
+    }
+    old != new
 }
 
 /// Returns `held` if it has the `needed` namespaces and few others.
@@ -176,7 +240,34 @@ fn closed(policy: &NetworkPolicy) -> Arc<NetworkPolicy> {
 
 #[cfg(test)]
 mod tests {
-    use super::{BTreeSet, Namespaces, SPARE_NAMESPACES, with_spare};
+    use super::{Arc, BTreeSet, LocalPod, Namespaces, Pod, SPARE_NAMESPACES, may_change_rules, with_spare};
+    use serde_json::{Value, json};
+
+    #[test]
+    fn neither_a_new_pod_nor_its_known_address_causes_a_round() {
+        let pod = |app: &str, status: Value| -> Option<Pod> {
+            let pod = json!({"metadata": {"name": "p", "labels": {"app": app}}, "status": status});
+            Some(serde_json::from_value(pod).expect("a pod"))
+        };
+        let bound = pod("a", json!({}));
+        let local = [LocalPod {
+            namespace: String::new(),
+            pod: bound.clone().map(Arc::new),
+            addresses: vec![[10_u8, 0, 0, 1].into()],
+            port: None,
+        }];
+        assert!(!may_change_rules(None, bound.clone(), &[]));
+        assert!(may_change_rules(None, bound.clone(), &local));
+        for (new, matters) in [
+            (pod("a", json!({"podIP": "10.0.0.1"})), false),
+            (pod("a", json!({"podIP": "10.0.0.2"})), true),
+            (pod("b", json!({"podIP": "10.0.0.1"})), true),
+            (pod("a", json!({"podIP": "10.0.0.1", "phase": "Failed"})), true),
+            (None, true),
+        ] {
+            assert_eq!(may_change_rules(bound.clone(), new, &local), matters);
+        }
+    }
 
     #[test]
     fn unneeded_namespaces_are_dropped_together() {

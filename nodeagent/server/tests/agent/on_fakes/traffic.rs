@@ -142,6 +142,33 @@ async fn a_peer_is_removed_when_it_ends_and_sends_nothing_afterwards() {
 }
 
 #[tokio::test]
+async fn peers_follow_the_policies_and_the_labels_of_a_running_pod() {
+    let world = World::new().await;
+    let peers = [("a", "10.244.2.7"), ("b", "10.244.2.8"), ("c", "10.244.2.9")];
+    for (name, address) in peers {
+        world.remote_pod("default", name, name, address);
+    }
+    world.allow_from(app("a"));
+    let mut spec = app("later");
+    spec["ingress"] = json!([{"from": [app("c")]}]);
+    world
+        .api
+        .put("networkpolicies", "default", "later", json!({"spec": spec}));
+    let kernel = world.start_with_kernel();
+    world.run_pod(json!([])).await;
+    let allowed = || peers.map(|(_, address)| kernel.allows(address));
+    world.allow_from(app("b"));
+    eventually("the new policy", || allowed() == [false, true, false]).await;
+    world.api.change(
+        "pods",
+        "default",
+        "p",
+        json!({"metadata": {"labels": {"app": "later"}}}),
+    );
+    eventually("both policies", || allowed() == [false, true, true]).await;
+}
+
+#[tokio::test]
 async fn peers_follow_the_labels_of_pods_and_namespaces() {
     let world = World::new().await;
     let namespace = |name: &str, team: &str| {
