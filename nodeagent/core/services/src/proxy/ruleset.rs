@@ -387,7 +387,7 @@ impl Ruleset {
             if is_gone {
                 self.services.remove(&service);
             }
-            let new = now.part(&self.settings);
+            let mut new = now.part(&self.settings);
             for structure in old.structures {
                 self.structures
                     .entry(structure)
@@ -397,7 +397,14 @@ impl Ruleset {
                 *self.structures.entry(structure).or_default() += 1;
             }
             for (map, elements) in old.elements {
-                for key in elements.into_keys() {
+                for (key, value) in elements {
+                    // An element that stays as it is keeps its claim.
+                    if let Some(wanted) = new.elements.get_mut(&map)
+                        && wanted.get(&key) == Some(&value)
+                    {
+                        wanted.remove(&key);
+                        continue;
+                    }
                     self.touch(&mut touched, &map, &key, |claims| {
                         claims.retain(|(claimant, _)| *claimant != service);
                     });
