@@ -128,7 +128,7 @@ fn pods(endpoints: &Endpoints, running: bool) -> Response {
         .filter(|v| !running || v.observed.containers.iter().any(|c| c.is_running()));
     let items: Vec<Pod> = views
         .map(|view| Pod {
-            status: Some(view.status),
+            status: Some(view.status.as_ref().clone()),
             ..view.model.pod.as_ref().clone()
         })
         .collect();
