@@ -22,16 +22,44 @@ use k8s_openapi::api::core::v1::{Pod, Service};
 use kubeclient::Change;
 
 /// Requeues the Services that selected a pod before its change, and those that select it now.
-fn watch_pods(watches: &mut Watches<'_>, pods: &Cache<Pod>, services: &Cache<Service>) {
+/// `is_bypassed` says whether a Service's traffic avoids a terminating pod, even if that is published as serving.
+fn watch_pods(
+    watches: &mut Watches<'_>,
+    pods: &Cache<Pod>,
+    services: &Cache<Service>,
+    is_bypassed: impl Fn(&Service, &Pod) -> bool + Send + Sync + 'static,
+) {
     let services = Selectors::new(services);
-    watches.paced(pods, urgency, move |change| {
+    watches.paced_by_key(pods, move |change| {
+        let urgency = urgency(change);
+        if urgency == Urgency::Never {
+            return Vec::new();
+        }
         let mut states: Vec<_> = [&change.old, &change.new].into_iter().flatten().collect();
         states.dedup_by(|a, b| a.metadata.labels == b.metadata.labels);
-        states
-            .into_iter()
-            .flat_map(|pod| services_of(&services, pod))
-            .collect()
+        let mut keys = Vec::new();
+        for pod in states {
+            let candidates = services.candidates(&pod.metadata);
+            for service in candidates.iter().filter(|service| selects(service, pod)) {
+                let waits = moves_no_traffic(change, service, || is_bypassed(service, pod));
+                keys.push((
+                    Key::of(&service.metadata),
+                    if waits { Urgency::Later } else { urgency },
+                ));
+            }
+        }
+        keys
     });
+}
+
+/// Whether the pod gets none of the Service's traffic, both before and after the change.
+fn moves_no_traffic(change: &Change<Pod>, service: &Service, is_bypassed: impl FnOnce() -> bool) -> bool {
+    let (old, new) = (change.old.as_deref(), change.new.as_deref());
+    let spec = service.spec.as_ref();
+    let was_unused = || !old.is_some_and(pod_state::is_ready) && !new.is_some_and(pod_state::is_ready);
+    spec.and_then(|spec| spec.publish_not_ready_addresses) != Some(true)
+        && (pod_state::is_starting(old, new)
+            || (pod_state::was_terminating(old, new) && (was_unused() || is_bypassed())))
 }
 
 fn services_of(services: &Selectors<Service>, pod: &Pod) -> Vec<Key> {

@@ -58,6 +58,19 @@ pub fn is_active(pod: &Pod) -> bool {
     !is_finished(pod) && !pod.metadata.is_terminating()
 }
 
+/// Whether a change concerns only a pod that was already being deleted.
+pub fn was_terminating(old: Option<&Pod>, new: Option<&Pod>) -> bool {
+    old.is_some_and(|old| {
+        old.metadata.is_terminating() && new.is_none_or(|new| new.metadata.uid == old.metadata.uid)
+    })
+}
+
+/// Whether a change leaves a new or pending pod active, but not yet ready.
+pub fn is_starting(old: Option<&Pod>, new: Option<&Pod>) -> bool {
+    new.is_some_and(|new| is_active(new) && !is_ready(new))
+        && old.is_none_or(|old| phase(old) == "Pending" && !is_ready(old))
+}
+
 /// When the pod became ready, or `None` if it isn't ready.
 pub fn ready_since(pod: &Pod) -> Option<Timestamp> {
     let ready = condition(pod, "Ready").filter(|ready| ready.status == "True")?;

@@ -136,8 +136,8 @@ impl Controller for ReplicaSetController {
     }
 
     fn watch(&self, watches: &mut Watches<'_>) {
-        watches.objects_paced(&self.sets, Urgency::of_object);
-        watches.children_paced(&self.pods, &self.sets, Urgency::of_pod, |set, pod| {
+        watches.objects_paced(&self.sets, Urgency::of_replica_owner);
+        watches.children_paced(&self.pods, &self.sets, Urgency::of_replica, |set, pod| {
             let spec = set.spec.as_ref();
             spec.is_some_and(|spec| adoption::selects(&spec.selector, &pod.metadata))
         });

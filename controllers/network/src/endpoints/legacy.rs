@@ -205,7 +205,8 @@ impl Controller for EndpointsController {
     fn watch(&self, watches: &mut Watches<'_>) {
         watches.objects(&self.services);
         watches.objects_paced(&self.endpoints, Urgency::of_output);
-        watch_pods(watches, &self.pods, &self.services);
+        // Endpoints don't list terminating pods.
+        watch_pods(watches, &self.pods, &self.services, |_, _| true);
     }
 
     fn plan(&self, key: &Key, _context: &Context) -> Plan {

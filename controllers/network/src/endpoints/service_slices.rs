@@ -267,6 +267,46 @@ impl EndpointSliceController {
     }
 }
 
+/// Whether proxies send nothing to a terminating pod, whatever its `serving` condition says. They fall back to such a
+/// pod if no endpoint is ready, or none on their node under a local policy. UDP flows stay with it while it serves.
+pub(super) fn is_bypassed(
+    service: &Service,
+    pod: &Pod,
+    slices: &[Arc<EndpointSlice>],
+    cached_pod: impl Fn(&str) -> Option<Arc<Pod>>,
+) -> bool {
+    let Some(spec) = &service.spec else { return false };
+    let policies = [
+        spec.internal_traffic_policy.as_deref(),
+        spec.external_traffic_policy.as_deref(),
+    ];
+    let mut protocols = spec
+        .ports
+        .iter()
+        .flatten()
+        .filter_map(|port| port.protocol.as_deref());
+    if policies.contains(&Some("Local")) || protocols.any(|protocol| protocol != "TCP") {
+        return false;
+    }
+    // The endpoints of one slice have the same ports. The cached pods are newer than the slice's conditions, and one
+    // that stops being ready afterwards causes a plan at once.
+    let takes_traffic = |other: Arc<Pod>| {
+        pod_state::is_active(&other) && pod_state::is_ready(&other) && selects(service, &other)
+    };
+    let mut listing = slices
+        .iter()
+        .filter(|slice| pod_names(slice).any(|name| name == pod.metadata.name()))
+        .peekable();
+    let has_ready = |slice: &Arc<EndpointSlice>| pod_names(slice).filter_map(&cached_pod).any(takes_traffic);
+    // A pod that no cached slice lists may be part of a write that is under way.
+    listing.peek().is_some() && listing.all(has_ready)
+}
+
+fn pod_names(slice: &EndpointSlice) -> impl Iterator<Item = &str> {
+    let endpoints = slice.endpoints.iter().flatten();
+    endpoints.filter_map(|endpoint| endpoint.target_ref.as_ref()?.name.as_deref())
+}
+
 impl Controller for EndpointSliceController {
     fn name(&self) -> &'static str {
         "endpointslice-controller"
@@ -274,7 +314,12 @@ impl Controller for EndpointSliceController {
 
     fn watch(&self, watches: &mut Watches<'_>) {
         watches.objects(&self.services);
-        watch_pods(watches, &self.pods, &self.services);
+        let (slices, pods) = (self.labeled_slices.clone(), self.pods.clone());
+        watch_pods(watches, &self.pods, &self.services, move |service, pod| {
+            let namespace = service.metadata.namespace();
+            let slices = slices.with_label(namespace, SERVICE_NAME, service.metadata.name());
+            is_bypassed(service, pod, &slices, |name| pods.get(&Key::new(namespace, name)))
+        });
         // Every endpoint names the zone of its node.
         let services = Selectors::new(&self.services);
         let pods = self.pods.index("node", |pod| {

@@ -332,3 +332,37 @@ fn endpoints_tell_the_time_of_the_change_that_caused_their_write() {
         legacy::plan(&observed).actions.to_vec()
     });
 }
+
+#[test]
+fn the_end_of_a_terminating_pod_waits_only_if_it_gets_no_traffic() {
+    let deleted = || json!({"metadata": {"deletionTimestamp": ago(0)}});
+    let listed = ["a", "b"].map(|name| json!({"addresses": [], "targetRef": {"name": name}}));
+    let slices: [Arc<EndpointSlice>; 1] = [object(
+        json!({"metadata": {}, "addressType": "IPv4", "endpoints": listed}),
+    )];
+    let waits = |spec: Value, gone: Value, other: Value| {
+        let (service, gone) = (service(json!({"spec": spec})), pod("a", None, gone));
+        let cached = |name: &str| (name == "b").then(|| pod("b", None, other.clone()));
+        let change = kubeclient::Change {
+            key: String::new(),
+            old: Some(Arc::clone(&gone)),
+            new: None,
+        };
+        super::moves_no_traffic(&change, &service, || {
+            service_slices::is_bypassed(&service, &gone, &slices, cached)
+        })
+    };
+    assert!(waits(json!({}), deleted(), json!({})));
+    assert!(!waits(json!({}), json!({}), json!({})));
+    for other in [deleted(), json!({"status": {"conditions": []}})] {
+        assert!(!waits(json!({}), deleted(), other));
+    }
+    for spec in [
+        json!({"publishNotReadyAddresses": true}),
+        json!({"internalTrafficPolicy": "Local"}),
+        json!({"externalTrafficPolicy": "Local"}),
+        json!({"ports": [{"port": 53, "protocol": "UDP"}]}),
+    ] {
+        assert!(!waits(spec.clone(), deleted(), json!({})), "{spec}");
+    }
+}

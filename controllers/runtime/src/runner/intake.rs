@@ -73,6 +73,7 @@ impl Intake {
                 state.backlog.remove(&key);
                 drop(state);
                 return match urgency {
+                    Urgency::Later => self.queue.add_after(key, self.writes.long_delay()),
                     Urgency::Soon => self.queue.add_after(key, self.writes.delay()),
                     _ => self.queue.add(key),
                 };
@@ -179,13 +180,15 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn progress_waits_only_under_load_and_at_most_a_second() {
+    async fn progress_waits_only_under_load_and_for_a_bounded_time() {
         let intake = intake(0);
         let _leading = intake.lead();
         let add = |urgency| intake.add(Key::cluster("web"), urgency, Origin::Watch);
         for (writes, urgency, wait) in [
             (0, Urgency::Soon, Duration::ZERO),
             (1000, Urgency::Soon, SECOND),
+            (0, Urgency::Later, Duration::ZERO),
+            (1000, Urgency::Later, 3 * SECOND),
             (1000, Urgency::Now, Duration::ZERO),
             (0, Urgency::Soon, Duration::ZERO),
         ] {

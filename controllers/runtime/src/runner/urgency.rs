@@ -10,6 +10,8 @@ use kubeclient::Change;
 pub enum Urgency {
     /// The controller doesn't read what has changed.
     Never,
+    /// An intermediate step that nothing waits for. Under load, it usually shares the plan of the next change.
+    Later,
     /// The change only reports progress. Under load, its plan may wait for further changes.
     Soon,
     Now,
@@ -29,10 +31,18 @@ impl Urgency {
         }
     }
 
+    /// For a set of replicas, whose own status never leads to a further step.
+    pub fn of_replica_owner<K: Object>(change: &Change<K>) -> Self {
+        match Self::of_object(change) {
+            Self::Soon => Self::Later,
+            other => other,
+        }
+    }
+
     /// For an object that the controller writes itself: only its deletion is urgent.
     pub fn of_output<K>(change: &Change<K>) -> Self {
         if change.new.is_some() {
-            Self::Soon
+            Self::Later
         } else {
             Self::Now
         }
@@ -67,10 +77,36 @@ impl Urgency {
         }
     }
 
+    /// For controllers that replace a pod as soon as it terminates. Between that loss and the readiness of the
+    /// replacement, all steps are intermediate.
+    pub fn of_replica(change: &Change<Pod>) -> Self {
+        let (old, new) = (change.old.as_deref(), change.new.as_deref());
+        match Self::of_pod(change) {
+            // The removal of a rejected pod ends its owner's backoff.
+            _ if pod_state::was_terminating(old, new) && !old.is_some_and(pod_state::is_rejected) => {
+                Self::Later
+            }
+            Self::Soon if pod_state::is_starting(old, new) => Self::Later,
+            Self::Now if pod_state::is_starting(old, new) && old.zip(new).is_some_and(is_binding) => {
+                Self::Later
+            }
+            other => other,
+        }
+    }
+
     /// For a controller whose next step waits for this progress.
     pub fn undelayed(self) -> Self {
         if self == Self::Soon { Self::Now } else { self }
     }
+}
+
+/// Whether the pod got a node. That may add the node's topology labels.
+fn is_binding((old, new): (&Pod, &Pod)) -> bool {
+    let keeps = |labels| kuberules::selector::includes(new.metadata.labels.as_ref(), labels);
+    pod_state::node(old).is_empty()
+        && !pod_state::node(new).is_empty()
+        && old.metadata.owner_references == new.metadata.owner_references
+        && old.metadata.labels.as_ref().is_none_or(keeps)
 }
 
 fn ready_changed_at(pod: &Pod) -> Option<jiff::Timestamp> {
@@ -93,10 +129,44 @@ fn has_same_metadata(old: &ObjectMeta, new: &ObjectMeta) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::Urgency::{self, Never, Now, Soon};
-    use crate::testing::{owned_by, pod};
+    use super::Urgency::{self, Later, Never, Now, Soon};
+    use crate::testing::{ago, merged, owned_by, pod};
     use kubeclient::Change;
     use serde_json::{Value, json};
+
+    #[test]
+    fn the_steps_between_the_loss_of_a_replica_and_its_ready_replacement_wait_longest() {
+        let state = |over: &Value| pod("p", Some(owned_by("apps/v1", "ReplicaSet", "web")), over.clone());
+        let ready = json!({});
+        let leaving = json!({"metadata": {"deletionTimestamp": ago(0)}});
+        let ended = merged(leaving.clone(), json!({"status": {"phase": "Failed"}}));
+        let rejected = merged(ended.clone(), json!({"status": {"message": "Pod was rejected"}}));
+        let namesake = json!({"metadata": {"uid": "other"}});
+        let pending = json!({"status": {"phase": "Pending", "conditions": []}});
+        let unbound = merged(pending.clone(), json!({"spec": {"nodeName": ""}}));
+        let bound = merged(pending.clone(), json!({"metadata": {"labels": {"zone": "a"}}}));
+        let relabeled = merged(pending, json!({"metadata": {"labels": {"app": "db"}}}));
+        for (old, new, expected) in [
+            (Some(&ready), Some(&leaving), Now),
+            (Some(&ready), None, Now),
+            (Some(&leaving), Some(&ended), Later),
+            (Some(&ended), None, Later),
+            (Some(&ended), Some(&namesake), Now),
+            (Some(&rejected), None, Now),
+            (None, Some(&unbound), Later),
+            (Some(&unbound), Some(&bound), Later),
+            (Some(&unbound), Some(&relabeled), Now),
+            (Some(&unbound), Some(&ended), Now),
+            (Some(&unbound), Some(&ready), Soon),
+        ] {
+            let change = Change {
+                key: String::new(),
+                old: old.map(state),
+                new: new.map(state),
+            };
+            assert_eq!(Urgency::of_replica(&change), expected, "{old:?} to {new:?}");
+        }
+    }
 
     #[test]
     fn the_start_of_a_pod_may_wait_but_its_loss_may_not() {

@@ -9,7 +9,7 @@ use kubeclient::{Change, Queue};
 use std::sync::Arc;
 use support::panics;
 
-type Map<K> = Box<dyn Fn(&Change<K>) -> Vec<Key> + Send + Sync>;
+type Map<K> = Box<dyn Fn(&Change<K>) -> Vec<(Key, Urgency)> + Send + Sync>;
 
 /// Collects the watches of a controller.
 pub struct Watches<'a> {
@@ -111,17 +111,28 @@ impl<'a> Watches<'a> {
         urgency: fn(&Change<K>) -> Urgency,
         map: impl Fn(&Change<K>) -> Vec<Key> + Send + Sync + 'static,
     ) {
-        self.register(cache, urgency, Box::new(map));
+        self.paced_by_key(cache, move |change| match urgency(change) {
+            Urgency::Never => Vec::new(),
+            urgency => with_urgency(map(change), urgency),
+        });
+    }
+
+    /// Like [`Watches::on`], with an urgency for each key.
+    pub fn paced_by_key<K: Object>(
+        &mut self,
+        cache: &Cache<K>,
+        map: impl Fn(&Change<K>) -> Vec<(Key, Urgency)> + Send + Sync + 'static,
+    ) {
+        self.register(cache, Box::new(map));
     }
 
     /// `map` is boxed so that this is compiled once for each kind, not for each watch.
-    fn register<K: Object>(&mut self, cache: &Cache<K>, urgency: fn(&Change<K>) -> Urgency, map: Map<K>) {
+    fn register<K: Object>(&mut self, cache: &Cache<K>, map: Map<K>) {
         let intake = Arc::clone(self.intake);
         cache.handle(move |change, origin| {
             let handled = panics::contain("event handler", || {
-                let urgency = urgency(change);
-                if urgency != Urgency::Never {
-                    for key in map(change) {
+                for (key, urgency) in map(change) {
+                    if urgency != Urgency::Never {
                         intake.add(key, urgency, origin);
                     }
                 }
@@ -141,6 +152,10 @@ impl<'a> Watches<'a> {
     pub fn once(&mut self, key: Key) {
         self.intake.queue.add(key);
     }
+}
+
+fn with_urgency(keys: Vec<Key>, urgency: Urgency) -> Vec<(Key, Urgency)> {
+    keys.into_iter().map(|key| (key, urgency)).collect()
 }
 
 fn log_panic(kind: &str, key: &str, error: panics::Panicked) {

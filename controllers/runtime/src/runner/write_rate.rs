@@ -10,6 +10,9 @@ const QUIET_WRITES: u32 = 20;
 /// Each further write adds this much, up to `MAX_DELAY`.
 const DELAY_PER_WRITE: Duration = Duration::from_millis(5);
 const MAX_DELAY: Duration = Duration::from_secs(1);
+/// An intermediate step waits this many times as long, so that a pod has time to start.
+const LONG_DELAY_FACTOR: u32 = 10;
+const MAX_LONG_DELAY: Duration = Duration::from_secs(3);
 
 /// The recent writes of all controllers.
 pub(super) struct WriteRate(Mutex<Windows>);
@@ -40,6 +43,10 @@ impl WriteRate {
         windows.advance();
         let excess = windows.current.max(windows.previous).saturating_sub(QUIET_WRITES);
         (DELAY_PER_WRITE * excess).min(MAX_DELAY)
+    }
+
+    pub(super) fn long_delay(&self) -> Duration {
+        (self.delay() * LONG_DELAY_FACTOR).min(MAX_LONG_DELAY)
     }
 }
 

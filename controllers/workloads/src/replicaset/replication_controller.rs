@@ -98,11 +98,11 @@ impl Controller for ReplicationControllerController {
     }
 
     fn watch(&self, watches: &mut Watches<'_>) {
-        watches.objects_paced(&self.controllers, Urgency::of_object);
+        watches.objects_paced(&self.controllers, Urgency::of_replica_owner);
         watches.children_paced(
             &self.pods,
             &self.controllers,
-            Urgency::of_pod,
+            Urgency::of_replica,
             |controller, pod| {
                 let wanted = controller.spec.as_ref().and_then(|spec| spec.selector.as_ref());
                 wanted.is_some_and(|wanted| {
