@@ -224,14 +224,15 @@ impl Cluster {
         self.vacate(slot)
     }
 
-    /// Builds an index for each topology key in the pod's affinity terms and spread constraints.
+    /// Builds an index for each node label in the pod's affinity terms, spread constraints and node selector.
     pub fn index_topologies_of(&mut self, pod: &PodInfo) {
         let keys = pod.affinity.topology_keys().chain(
             pod.spread
                 .iter()
                 .map(|constraint| constraint.topology_key.as_str()),
         );
-        for key in keys {
+        let selected = pod.node_selector.requirements.iter();
+        for key in keys.chain(selected.map(|requirement| requirement.key.as_str())) {
             self.index_topology(key);
         }
     }

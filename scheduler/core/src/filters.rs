@@ -4,7 +4,7 @@ mod inter_pod_affinity;
 mod resources;
 mod topology_spread;
 
-use crate::cluster::{Cluster, NodeSlot};
+use crate::cluster::{Cluster, NodeSlot, Topology};
 use crate::devices::DeviceNeeds;
 use crate::diagnosis::{Diagnosis, Plugins, Reason};
 use crate::node_info::NodeInfo;
@@ -20,6 +20,8 @@ pub(crate) struct PreFiltered<'a> {
     pod: &'a PodInfo,
     /// The only nodes that can match, if the pod's node affinity lists nodes by name.
     pub(crate) only: Option<Vec<NodeSlot>>,
+    /// The node selector as ids of label values, which spares a search in each node's labels. `None` if one has no id.
+    selected: Option<Vec<(&'a Topology, u32)>>,
     spread: SpreadState,
     affinity: AffinityState,
     volumes: VolumeNeeds<'a>,
@@ -71,9 +73,15 @@ impl<'a> PreFiltered<'a> {
             slots.dedup();
             slots
         });
+        // Each requirement of a node selector demands one value.
+        let selected = pod.node_selector.requirements.iter().map(|requirement| {
+            let topology = cluster.topology(&requirement.key)?;
+            Some((topology, topology.id(requirement.values.first()?)?))
+        });
         Ok(Self {
             pod,
             only,
+            selected: selected.collect(),
             spread: SpreadState::new(cluster, pod),
             affinity: AffinityState::new(cluster, pod),
             volumes,
@@ -103,7 +111,11 @@ impl<'a> PreFiltered<'a> {
                 value: taint.value.clone().unwrap_or_default(),
             });
         }
-        if !pod.selects_node(name, &node.labels) {
+        let is_selected = match &self.selected {
+            Some(ids) => ids.iter().all(|(topology, id)| topology.of(slot) == *id),
+            None => pod.node_selector.matches(&node.labels),
+        };
+        if !is_selected || !pod.has_affinity_for(name, &node.labels) {
             return Err(Reason::NodeAffinity);
         }
         if !pod.host_ports.is_empty() && !ports_are_free(cluster, slot, pod) {

@@ -207,11 +207,14 @@ impl PodInfo {
 
     /// Whether the pod may run on a node with this name and these labels.
     pub fn selects_node(&self, name: &str, labels: &Labels) -> bool {
-        self.node_selector.matches(labels)
-            && self
-                .required_nodes
-                .as_ref()
-                .is_none_or(|terms| terms.matches(name, labels))
+        self.node_selector.matches(labels) && self.has_affinity_for(name, labels)
+    }
+
+    /// Whether such a node meets the pod's required node affinity.
+    pub(crate) fn has_affinity_for(&self, name: &str, labels: &Labels) -> bool {
+        self.required_nodes
+            .as_ref()
+            .is_none_or(|terms| terms.matches(name, labels))
     }
 
     /// Whether the pod is bound and hasn't finished, so that it uses resources on its node.

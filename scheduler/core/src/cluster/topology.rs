@@ -18,6 +18,11 @@ impl Topology {
         self.of_node.get(node).copied().unwrap_or(NO_VALUE)
     }
 
+    /// The id of a label value that some node has or had.
+    pub(crate) fn id(&self, value: &str) -> Option<u32> {
+        self.ids.get(value).copied()
+    }
+
     /// The number of distinct values. All ids are less than this.
     #[allow(clippy::len_without_is_empty, reason = "no caller needs it")]
     pub fn len(&self) -> usize {

@@ -305,3 +305,25 @@ fn anti_affinity_applies_once_a_node_gets_its_topology_label() {
         );
     }
 }
+
+#[test]
+fn a_node_selector_follows_the_labels_of_nodes() {
+    let mut cluster = cluster(vec![node("plain", json!({}))], vec![]);
+    for (name, labels, expected) in [
+        ("a", json!({"disk": "hdd", "os": "linux"}), None),
+        ("b", json!({"disk": "ssd"}), None),
+        ("a", json!({"disk": "ssd", "os": "linux"}), Some("a")),
+        ("a", json!({"disk": "hdd", "os": "linux"}), None),
+        ("a", json!({}), None),
+        ("b", json!({"disk": "ssd", "os": "linux"}), Some("b")),
+    ] {
+        let labeled = node(name, json!({"metadata": {"labels": labels}}));
+        cluster.set_node(name, NodeInfo::new(&serde_json::from_value(labeled).unwrap()));
+        let selecting = pod("p", json!({"nodeSelector": {"disk": "ssd", "os": "linux"}}));
+        assert_eq!(
+            decide(&mut cluster, selecting).ok().as_deref(),
+            expected,
+            "{name}: {labels}"
+        );
+    }
+}
