@@ -107,9 +107,7 @@ fn siblings(observed: &Observed) -> Vec<Arc<Pod>> {
 fn status_update(set: &ReplicaSet, observed: &Status, now: Timestamp) -> Option<Action> {
     let before = set.status.clone().unwrap_or_default();
     let after = status::next(&before, observed, now)?;
-    let mut updated = set.clone();
-    updated.status = Some(after);
-    Some(Action::update_status(&updated))
+    Some(Action::replace_status(set, &before, &after))
 }
 
 pub struct ReplicaSetController {

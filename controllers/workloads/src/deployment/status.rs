@@ -30,14 +30,14 @@ pub fn write(
     if let Some(wait) = until_deadline(desired, &after, observed.now) {
         plan.schedule_requeue(wait);
     }
-    if new_revision.is_some() || normalized(&before) != normalized(&after) {
+    if let Some(number) = new_revision {
         let mut updated = deployment.clone();
-        if let Some(number) = new_revision {
-            let annotations = updated.metadata.annotations.get_or_insert_default();
-            annotations.insert(revision::REVISION.to_owned(), number);
-        }
+        let annotations = updated.metadata.annotations.get_or_insert_default();
+        annotations.insert(revision::REVISION.to_owned(), number);
         updated.status = Some(after);
         plan.push(Action::update_status(&updated));
+    } else if normalized(&before) != normalized(&after) {
+        plan.push(Action::replace_status(deployment, &before, &after));
     }
 }
 

@@ -66,7 +66,7 @@ fn the_status_tells_what_was_observed_before_pods_are_touched() {
         story(&plan),
         ["status ReplicaSet default/web", "create Pod default/web-*"]
     );
-    let Action::UpdateStatus(body) = &plan.actions[0] else {
+    let Action::ReplaceStatus(body) = &plan.actions[0] else {
         panic!("a status")
     };
     assert_eq!(
@@ -175,7 +175,7 @@ fn a_terminating_set_neither_creates_nor_adopts() {
 fn a_pod_counts_as_available_only_after_min_ready_seconds_and_is_looked_at_then() {
     let patient = set(1, json!({"spec": {"minReadySeconds": 90}}));
     let plan = plan(&observed(patient, vec![mine("a", json!({}))]));
-    let Action::UpdateStatus(body) = &plan.actions[0] else {
+    let Action::ReplaceStatus(body) = &plan.actions[0] else {
         panic!("a status")
     };
     assert_eq!(body.value["status"]["readyReplicas"], 1);
@@ -188,7 +188,7 @@ fn a_failure_becomes_a_condition_and_leaves_with_its_cause() {
     let mut failing = observed(set(2, settled(1)), vec![mine("a", json!({}))]);
     failing.failed = Some("quota exceeded".into());
     let told = plan(&failing);
-    let Action::UpdateStatus(body) = &told.actions[0] else {
+    let Action::ReplaceStatus(body) = &told.actions[0] else {
         panic!("a status")
     };
     let condition = &body.value["status"]["conditions"][0];
@@ -196,12 +196,12 @@ fn a_failure_becomes_a_condition_and_leaves_with_its_cause() {
         (&condition["type"], &condition["reason"]),
         (&json!("ReplicaFailure"), &json!("FailedCreate"))
     );
-    let told_set: ReplicaSet = serde_json::from_value(body.value.clone()).unwrap();
+    let told_set = set(2, body.value.clone());
     let healed = plan(&observed(
-        Arc::new(told_set),
+        told_set,
         vec![mine("a", json!({})), mine("b", json!({}))],
     ));
-    let Action::UpdateStatus(body) = &healed.actions[0] else {
+    let Action::ReplaceStatus(body) = &healed.actions[0] else {
         panic!("a status")
     };
     assert_eq!(body.value["status"]["conditions"], Value::Null);
@@ -290,4 +290,19 @@ fn rejected_pods_are_replaced_ever_more_slowly() {
         assert_eq!(plan.requeue_after, seconds.map(Duration::from_secs), "{ages:?}");
         assert_eq!(story(&plan).concat().contains("create Pod"), seconds.is_none());
     }
+}
+
+#[test]
+fn a_status_write_is_conditional_and_removes_what_is_gone() {
+    let metadata = json!({"uid": "u", "resourceVersion": "7"});
+    let stored = json!({"metadata": metadata, "status": {"replicas": 1, "readyReplicas": 1}});
+    let stored = serde_json::from_value(stored).unwrap();
+    let Some(Action::ReplaceStatus(body)) = super::status_update(&stored, &super::Status::default(), now())
+    else {
+        panic!("a status")
+    };
+    assert_eq!(
+        body.value,
+        json!({"metadata": metadata, "status": {"replicas": 0, "readyReplicas": null}})
+    );
 }
