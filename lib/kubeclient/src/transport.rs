@@ -14,6 +14,7 @@
 mod channel;
 mod choice;
 mod connection;
+mod driver;
 mod metrics;
 mod outage;
 mod prober;

@@ -4,6 +4,7 @@
 mod tests;
 
 use super::ExchangeError;
+use super::driver::Driver;
 use crate::credentials::{ActiveCredentials, Settings};
 use crate::term::FENCE;
 use bytes::Bytes;
@@ -16,9 +17,9 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use support::Env;
 use support::panics::{self, Panicked};
 use support::shortcut::{self, Body, SendError, Shortcut, Shortcuts};
+use support::{BoxedIo, CoalescedStream, Env};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -145,7 +146,6 @@ impl Connection {
     }
 }
 
-#[allow(clippy::disallowed_methods, reason = "this is the Kubernetes client")]
 pub(super) async fn connect_http2(env: &Env, server: &str, settings: &Settings) -> io::Result<Connection> {
     let credentials = &settings.credentials;
     let began = Instant::now();
@@ -154,26 +154,9 @@ pub(super) async fn connect_http2(env: &Env, server: &str, settings: &Settings) 
         true => RARE_KEEPALIVE,
         false => (KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT),
     };
-    let (sender, driver) = http2::Builder::new(panics::Executor(UNIT))
-        .timer(TokioTimer::new())
-        .keep_alive_interval(interval)
-        .keep_alive_timeout(timeout + began.elapsed() * 2)
-        .keep_alive_while_idle(true)
-        .initial_stream_window_size(STREAM_WINDOW)
-        .initial_connection_window_size(CONNECTION_WINDOW)
-        .handshake(TokioIo::new(stream))
-        .await
-        .map_err(io::Error::other)?;
-    let server: Arc<str> = Arc::from(server);
-    let name = Arc::clone(&server);
-    panics::spawn(UNIT, async move {
-        if let Err(error) = driver.await {
-            let error = &error as &dyn std::error::Error;
-            tracing::debug!(server = %name, error, "a connection to an API server ended with an error");
-        }
-    });
+    let sender = start_http2(stream, server, interval, timeout + began.elapsed() * 2).await?;
     Ok(Connection {
-        server,
+        server: Arc::from(server),
         tls: credentials.http2_tls.is_some(),
         generation: settings.generation,
         is_one_of_many: settings.is_one_of_many,
@@ -183,6 +166,36 @@ pub(super) async fn connect_http2(env: &Env, server: &str, settings: &Settings) 
         shortcut: Arc::default(),
         _search: None,
     })
+}
+
+#[allow(clippy::disallowed_methods, reason = "this is the Kubernetes client")]
+async fn start_http2(
+    stream: BoxedIo,
+    server: &str,
+    ping_interval: Duration,
+    ping_timeout: Duration,
+) -> io::Result<http2::SendRequest<Full<Bytes>>> {
+    let output = CoalescedStream::new(stream);
+    let (driver, executor) = Driver::with_executor();
+    let (sender, dispatcher) = http2::Builder::new(executor)
+        .timer(TokioTimer::new())
+        .keep_alive_interval(ping_interval)
+        .keep_alive_timeout(ping_timeout)
+        .keep_alive_while_idle(true)
+        .initial_stream_window_size(STREAM_WINDOW)
+        .initial_connection_window_size(CONNECTION_WINDOW)
+        .handshake(TokioIo::new(output.clone()))
+        .await
+        .map_err(io::Error::other)?;
+    let server = server.to_owned();
+    let dispatcher = async move {
+        if let Err(error) = dispatcher.await {
+            let error = &error as &dyn std::error::Error;
+            tracing::debug!(%server, error, "a connection to an API server ended with an error");
+        }
+    };
+    panics::spawn(UNIT, driver.run(Box::pin(dispatcher), output));
+    Ok(sender)
 }
 
 #[allow(clippy::disallowed_methods, reason = "this is the Kubernetes client")]

@@ -1,16 +1,18 @@
-use super::Connection;
+use super::{Connection, start_http2};
 use bytes::Bytes;
 use http::{HeaderMap, Request, Response};
-use http_body_util::Full;
+use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
 use hyper::{client, server};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use support::shortcut::{ASK, HEADER, Offer, Shortcuts};
 use support::{Env, Random};
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::io::InspectWriter;
 
 /// Time is paused, so this only passes once nothing else can happen.
 const FOREVER: Duration = Duration::from_secs(3600);
@@ -87,4 +89,52 @@ async fn a_dropped_connection_stops_asking() {
     let (connection, mut asks) = timed_out(Shortcuts::new(Random::from_os())).await;
     drop(connection);
     assert!(next(&mut asks).await.is_none());
+}
+
+/// Posts bodies of these sizes together through a pipe of 4 KiB, and closes it. Returns the requests' number of writes.
+async fn writes_for(sizes: &[usize]) -> usize {
+    let (near, far) = tokio::io::duplex(4096);
+    let service = hyper::service::service_fn(|request: Request<Incoming>| async move {
+        let body = request.into_body().collect().await;
+        body.map(|_| Response::new(Full::<Bytes>::default()))
+    });
+    let builder = server::conn::http2::Builder::new(TokioExecutor::new());
+    let served = tokio::spawn(builder.serve_connection(TokioIo::new(far), service));
+    let writes = Arc::new(AtomicUsize::new(0));
+    let counter = Arc::clone(&writes);
+    let near = InspectWriter::new(near, move |_: &[u8]| {
+        counter.fetch_add(1, Ordering::Relaxed);
+    });
+    let mut sender = start_http2(Box::new(near), "pipe", FOREVER * 9, FOREVER)
+        .await
+        .unwrap();
+    sleep(FOREVER).await;
+    writes.store(0, Ordering::Relaxed);
+    let mut responses = Vec::new();
+    for size in sizes {
+        let request = Request::post("http://pipe/").body(Full::new(Bytes::from(vec![0_u8; *size])));
+        responses.push(sender.send_request(request.unwrap()));
+    }
+    for response in responses {
+        timeout(FOREVER, response).await.expect("no stall").unwrap();
+    }
+    let count = writes.load(Ordering::Relaxed);
+    drop(sender);
+    assert!(
+        timeout(FOREVER, served).await.is_ok(),
+        "the connection stays open"
+    );
+    count
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_headers_and_bodies_of_concurrent_requests_share_one_write() {
+    assert_eq!(writes_for(&[600]).await, 1);
+    assert_eq!(writes_for(&[600; 4]).await, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn requests_go_on_after_the_socket_was_full() {
+    assert!(writes_for(&[6000; 40]).await > 1);
+    assert!(writes_for(&[600, 3 << 20, 600]).await > 1);
 }
