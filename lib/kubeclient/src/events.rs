@@ -7,12 +7,13 @@
 mod backlog;
 mod limit;
 
+use crate::adapter::Unadapted;
 use backlog::Backlog;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Event, EventSource, ObjectReference};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use kube::api::{Patch, PatchParams, PostParams};
-use kube::{Api, Client};
+use kube::{Client, Resource as _};
 use limit::Limit;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -71,6 +72,7 @@ impl EventRecorder {
             series: BTreeMap::new(),
             oldest: BTreeMap::new(),
             uses: 0,
+            suffix: 0,
         };
         let task = support::spawn(writer.run(Arc::clone(&backlog)));
         Self {
@@ -119,6 +121,8 @@ struct Writer {
     oldest: BTreeMap<u64, SeriesKey>,
     /// The number of events recorded so far. It provides the keys of `oldest`.
     uses: u64,
+    /// The suffix for the name of the latest event.
+    suffix: u64,
 }
 
 impl Writer {
@@ -173,8 +177,9 @@ impl Writer {
         if let Some(series) = self.series.get(&key) {
             self.oldest.remove(&series.last_use);
         }
+        self.suffix = next_suffix(self.suffix, self.env.clock.now(), self.env.random.u64());
         let fresh = || Series {
-            name: format!("{name}.{:016x}", self.env.random.u64()),
+            name: format!("{name}.{:016x}", self.suffix),
             count: 0,
             last: now,
             last_use: 0,
@@ -221,24 +226,51 @@ impl Writer {
 async fn write(client: Client, event: Event, count: i32) -> Result<(), kube::Error> {
     let namespace = event.metadata.namespace.clone().unwrap_or_default();
     let name = event.metadata.name.clone().unwrap_or_default();
-    let api: Api<Event> = Api::namespaced(client, &namespace);
+    let requests = kube::core::Request::new(Event::url_path(&(), Some(&namespace)));
     if count > 1 {
         let patch = serde_json::json!({
             "count": count,
             "lastTimestamp": event.last_timestamp,
         });
-        match api
-            .patch(&name, &PatchParams::default(), &Patch::Merge(patch))
-            .await
-        {
+        let request = requests.patch(&name, &PatchParams::default(), &Patch::Merge(patch));
+        match send(&client, request.map_err(kube::Error::BuildRequest)?).await {
             // The Event has expired, or its first write failed, so it is created below.
             Err(kube::Error::Api(status)) if status.code == 404 => {}
-            other => return other.map(drop),
+            other => return other,
         }
     }
-    api.create(&PostParams::default(), &event).await.map(drop)
+    let body = serde_json::to_vec(&event).map_err(kube::Error::SerdeError)?;
+    let request = requests.create(&PostParams::default(), body);
+    send(&client, request.map_err(kube::Error::BuildRequest)?).await
+}
+
+/// Sends a request without decoding the response.
+async fn send(client: &Client, mut request: http::Request<Vec<u8>>) -> Result<(), kube::Error> {
+    request.extensions_mut().insert(Unadapted);
+    client.request_text(request).await.map(drop)
+}
+
+/// Names end with the time, as in client-go, because kubectl shows the events of one second in the order of their names.
+/// A few random microseconds keep recorders with a coarse clock apart.
+fn next_suffix(last: u64, now: Timestamp, random: u64) -> u64 {
+    let nanoseconds = u64::try_from(now.as_nanosecond()).unwrap_or(0);
+    nanoseconds.max(last).wrapping_add(1 + random % 65_536)
 }
 
 fn whole_seconds(at: Timestamp) -> Timestamp {
     Timestamp::from_second(at.as_second()).unwrap_or(at)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Timestamp, next_suffix};
+
+    #[test]
+    fn names_sort_in_the_order_of_their_events() {
+        let at = |millis| Timestamp::from_millisecond(millis).unwrap();
+        let first = next_suffix(0, at(1000), u64::MAX);
+        let second = next_suffix(first, at(1000), 0);
+        let of_another_recorder = next_suffix(0, at(1001), 0);
+        assert!(first < second && second < of_another_recorder);
+    }
 }
