@@ -4,7 +4,7 @@
 //! Invariants:
 //! - A request is retried only if no server can have seen it, or if it only reads.
 //! - A connection gets no further requests once it fails, misses a ping, or is so slow that a caller gives up. The next
-//!   request goes to the next server ([`choice`]).
+//!   request goes to the next server ([`choice`]). While all servers are slow, a slow one is kept ([`congestion`]).
 //! - Watches have their own connection, so that a burst of events doesn't delay other responses. If their server is
 //!   unready or has high latency and another server is ready, the watches are ended ([`prober`]). Their callers then
 //!   resume them on the other server.
@@ -13,6 +13,7 @@
 
 mod channel;
 mod choice;
+mod congestion;
 mod connection;
 mod driver;
 mod metrics;
@@ -26,6 +27,7 @@ use crate::term::Term;
 use bytes::Bytes;
 use channel::Channel;
 use choice::Choice;
+use congestion::Congestion;
 use connection::{Connection, connect_http1, connect_http2};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
@@ -44,6 +46,7 @@ use std::time::Duration;
 use support::Env;
 use support::panics::{self, Panicked};
 use support::shortcut::Body;
+use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -53,6 +56,10 @@ use tower::BoxError;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(65);
 /// If a caller drops its request after waiting this long, the connection is no longer used.
 const SUSPECT_AFTER: Duration = Duration::from_millis(400);
+/// While all servers are slow, a slow connection is kept until it has this age. Both are below the time after which a
+/// node is lost. Even an only server isn't kept forever, because its address may be that of a load balancer.
+const PATIENCE: Duration = Duration::from_secs(10);
+const PATIENCE_OF_MANY: Duration = Duration::from_secs(30);
 /// If connecting takes longer than this and a few round trips, the next server is tried at the same time.
 const HEAD_START: Duration = Duration::from_millis(500);
 /// The minimum time between switches to another API server while all servers reject requests.
@@ -98,6 +105,9 @@ struct Inner {
     calls: Channel,
     watches: Channel,
     choice: Mutex<Choice>,
+    congestion: Mutex<Congestion>,
+    /// Wakes a resting prober when a server has failed.
+    suspected: Arc<Notify>,
     /// The tokens that end watches, by their server and by whether their connection has rare pings.
     watched: Mutex<BTreeMap<(String, bool), CancellationToken>>,
     outage: Outage,
@@ -117,7 +127,7 @@ struct AbandonGuard<'a> {
 impl Drop for AbandonGuard<'_> {
     fn drop(&mut self) {
         if self.is_armed && self.since.elapsed() >= SUSPECT_AFTER {
-            self.transport.leave(self.channel, self.connection);
+            self.transport.give_up(self.channel, self.connection);
         }
     }
 }
@@ -145,6 +155,8 @@ impl Transport {
             calls: Channel::default(),
             watches: Channel::default(),
             choice: Mutex::new(Choice::new(env.random.u64())),
+            congestion: Mutex::default(),
+            suspected: Arc::default(),
             watched: Mutex::default(),
             outage: Outage::default(),
             prober: OnceLock::new(),
@@ -201,6 +213,9 @@ impl Transport {
             let result = exchange.await;
             let status = result.as_ref().ok().map(Response::status);
             metrics::record(connection.server(), &parts.method, status, began.elapsed());
+            if !reads && status.is_some_and(|status| status.is_success()) {
+                self.0.congestion.lock().wrote(began.elapsed());
+            }
             let error = match result {
                 Ok(response) => return Ok(self.responded(channel, &connection, &parts.uri, response)),
                 Err(error) => error,
@@ -336,8 +351,34 @@ impl Transport {
     /// Stops using `connection`, and marks its server as failed so that other servers are tried first.
     fn leave(&self, channel: &Channel, connection: &Connection) {
         if channel.drop_if(|current| current.is_same(connection)) {
-            self.choice().suspect(connection.server());
+            self.suspect(connection.server());
         }
+    }
+
+    fn suspect(&self, server: &str) {
+        self.choice().suspect(server);
+        self.0.suspected.notify_one();
+    }
+
+    /// Leaves a connection that was too slow for a caller, unless all servers have been tried and were no better.
+    fn give_up(&self, channel: &Channel, connection: &Connection) {
+        let patience = match connection.is_one_of_many {
+            true => PATIENCE_OF_MANY,
+            false => PATIENCE,
+        };
+        if connection.age() >= patience || !self.are_all_late() {
+            self.leave(channel, connection);
+        }
+        self.0.congestion.lock().gave_up(connection.server());
+    }
+
+    fn are_all_late(&self) -> bool {
+        let servers = self.0.handle.servers().current();
+        self.0.congestion.lock().are_all_late(&servers)
+    }
+
+    fn slow_handshake(&self) -> Option<Duration> {
+        self.0.congestion.lock().slow_handshake()
     }
 
     /// Sends further requests to `server`, and ends the watches on other servers. Watches stay on a server whose
@@ -394,34 +435,36 @@ impl Transport {
     }
 
     /// Connects to the first server that responds. Attempts overlap: a silent server delays the next attempt only by
-    /// `HEAD_START`, so each attempt can have a long timeout.
+    /// `HEAD_START`, so each attempt can have a long timeout. The head start grows while all servers are slow.
     async fn connect_any<T, F: Future<Output = io::Result<T>>>(
         &self,
         connect: impl Fn(String) -> F,
     ) -> Result<(String, T), TransportError> {
         let order = self.order();
+        let head_start = HEAD_START + self.slow_handshake().unwrap_or_default();
         let mut attempts = FuturesUnordered::new();
         let mut last = io::Error::other("no server");
         for index in 0.. {
             let next = order.get(index);
             if let Some(server) = next {
-                let attempt = connect(server.clone());
-                attempts.push(async move { (index, attempt.await) });
+                let (began, attempt) = (Instant::now(), connect(server.clone()));
+                attempts.push(async move { (index, began, attempt.await) });
             }
             let round_trip = next.and_then(|server| self.choice().round_trip(server));
             let ended = tokio::select! {
                 biased;
                 ended = attempts.next() => ended,
-                () = sleep(HEAD_START + round_trip.unwrap_or_default() * 4), if next.is_some() => continue,
+                () = sleep(head_start + round_trip.unwrap_or_default() * 4), if next.is_some() => continue,
             };
             match ended {
-                Some((winner, Ok(connection))) => {
+                Some((winner, began, Ok(connection))) => {
+                    self.0.congestion.lock().connected(began.elapsed());
                     for server in &order[..winner] {
-                        self.choice().suspect(server);
+                        self.suspect(server);
                     }
                     return Ok((order[winner].clone(), connection));
                 }
-                Some((loser, Err(error))) => {
+                Some((loser, _, Err(error))) => {
                     let cause = &error as &dyn std::error::Error;
                     tracing::debug!(
                         server = order[loser],

@@ -1,13 +1,14 @@
 //! Probes the API servers in the background, and moves a client to the nearest one that is ready.
 //!
 //! Each probe costs the server a TLS handshake, and a cluster has thousands of clients. So a healthy server is probed
-//! rarely, and a failed server is probed with exponential backoff.
+//! rarely, and a failed server is probed with exponential backoff. A client that is one of many sends no probes while
+//! all servers are slow.
 
 use super::connection::connect_http2;
 use super::{Inner, PING, Transport};
 use futures::future::join_all;
 use std::collections::BTreeMap;
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -15,6 +16,8 @@ use tokio::time::{Instant, sleep, timeout};
 const FIRST: Duration = Duration::from_secs(5);
 /// The interval between rounds of probing, and the shortest interval between probes of a failed server.
 const ROUND: Duration = Duration::from_secs(2);
+/// The interval between rounds for a client that is one of many, until a server fails.
+const REST: Duration = Duration::from_secs(30);
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 /// How often the round trip to a working server is measured. Each client adds up to as much again, so that clients
 /// that have started together don't probe together.
@@ -31,13 +34,19 @@ pub(super) async fn run(transport: Weak<Inner>) {
     // For each server, the time of its last probe and the delay between probes while it is marked as failed.
     let mut probes: BTreeMap<String, (Instant, Duration)> = BTreeMap::new();
     let mut remeasure_interval = None;
+    let mut is_first = true;
     sleep(FIRST).await;
     while let Some(transport) = transport.upgrade().map(Transport) {
         let remeasure_interval =
             *remeasure_interval.get_or_insert_with(|| transport.0.env.random.jitter(REMEASURE_INTERVAL, 1.0));
         transport.end_outdated_watches();
         let servers = transport.0.handle.servers().current();
-        if servers.len() > 1 {
+        let is_one_of_many = transport.0.handle.active().is_one_of_many;
+        // Clients that have started or suffered together probe after a random time.
+        let defers =
+            is_one_of_many && (is_first || transport.are_all_late() || transport.slow_handshake().is_some());
+        is_first = false;
+        if servers.len() > 1 && !defers {
             probes.retain(|server, _| servers.contains(server));
             let due = servers.iter().filter(|server| {
                 probes.get(*server).is_none_or(|(at, pause)| {
@@ -69,8 +78,18 @@ pub(super) async fn run(transport: Weak<Inner>) {
                 transport.move_to(&preferred);
             }
         }
+        let has_suspect =
+            servers.len() > 1 && servers.iter().any(|server| transport.choice().is_suspect(server));
+        let rest = match defers {
+            true => Some(transport.0.env.random.jitter(REST / 10, 9.0)),
+            false => (is_one_of_many && !has_suspect).then_some(REST),
+        };
+        let suspected = Arc::clone(&transport.0.suspected);
         drop(transport);
-        sleep(ROUND).await;
+        match rest {
+            Some(rest) => timeout(rest, suspected.notified()).await.unwrap_or(()),
+            None => sleep(ROUND).await,
+        }
     }
 }
 

@@ -155,6 +155,32 @@ fn watches_leave_a_connection_with_frequent_pings_when_the_client_becomes_one_of
 }
 
 #[test]
+fn a_client_tries_each_slow_server_and_then_stays_on_one() {
+    simulate_as(1, true, async |client, servers, _| {
+        called(&client).await;
+        sleep(SETTLE).await;
+        for server in servers.lock().expect("no panic").values() {
+            server.set_faults(Faults {
+                admission: SETTLE,
+                ..Faults::NONE
+            });
+        }
+        let mut used = Vec::new();
+        for _ in 0..20 {
+            used.push(called(&client).await.expect("a response"));
+            let write = http::Request::delete("/api/v1/namespaces/default/configmaps/none").body(Vec::new());
+            let write = client.request_text(write.expect("a request"));
+            assert!(timeout(Duration::from_millis(500), write).await.is_err());
+        }
+        assert!(
+            SERVERS.iter().all(|(name, _)| used.contains(&(*name).to_owned())),
+            "{used:?}"
+        );
+        assert!(used[14..].iter().all(|name| *name == used[14]), "{used:?}");
+    });
+}
+
+#[test]
 fn a_watch_of_a_silent_server_fails_after_a_ping_however_rare() {
     for (is_one_of_many, seconds) in [(false, 3..5), (true, 25..32)] {
         simulate_as(1, is_one_of_many, async move |client, _, _| {

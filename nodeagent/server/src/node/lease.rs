@@ -40,7 +40,8 @@ pub(crate) async fn renew_lease(context: Arc<Context>) {
 
 async fn keep_renewing(context: &Context, wanted: &watch::Sender<Duration>) {
     let shortest = context.config.lease_renewal;
-    let (mut held, mut every, mut limit) = (None, shortest, shortest);
+    let (mut held, mut every) = (None, shortest);
+    let mut limit = first_limit(shortest, context.own_node.started.elapsed());
     loop {
         let (began, was_held, wanted) = (Instant::now(), held.is_some(), *wanted.borrow());
         let before = every;
@@ -51,7 +52,7 @@ async fn keep_renewing(context: &Context, wanted: &watch::Sender<Duration>) {
             }
             Err(_) => tracing::warn!(?limit, "failed to renew the node's lease in time"),
         }
-        limit = next_limit(every, began.elapsed());
+        limit = next_limit(every.max(wanted), began.elapsed());
         let random = &context.env.random;
         let wait = match (was_held, held.is_some()) {
             // Retry once soon. Later attempts keep the usual pace, to spare a server that is overloaded.
@@ -76,8 +77,9 @@ async fn follow_size(context: &Context, wanted: &watch::Sender<Duration>) {
     let mut intervals = RECOUNT_SOON / 2;
     loop {
         intervals = (intervals * 2).min(RECOUNT_RARELY);
-        match timeout(MAX_INTERVAL, nodes.list_metadata(&one)).await {
-            Ok(Ok(page)) => {
+        // The count matters most when the servers are slow, so only the client's own timeout applies.
+        match nodes.list_metadata(&one).await {
+            Ok(page) => {
                 let others = page.metadata.remaining_item_count.unwrap_or(0);
                 let interval = interval_for(u32::try_from(others).unwrap_or(0).saturating_add(1), shortest);
                 context.connections.set_one_of_many(interval > shortest);
@@ -85,8 +87,10 @@ async fn follow_size(context: &Context, wanted: &watch::Sender<Duration>) {
                     intervals = RECOUNT_SOON;
                 }
             }
-            Ok(Err(error)) => tracing::debug!(error = &error as &dyn Error, "failed to count the nodes"),
-            Err(_) => tracing::debug!("failed to count the nodes in time"),
+            Err(error) => {
+                tracing::debug!(error = &error as &dyn Error, "failed to count the nodes");
+                intervals = RECOUNT_SOON;
+            }
         }
         let pause = *wanted.borrow() * intervals;
         sleep(context.env.random.jitter(pause, 0.25)).await;
@@ -106,6 +110,11 @@ fn interval_for(nodes: u32, shortest: Duration) -> Duration {
 fn next_interval(wanted: Duration, stored: i32) -> Duration {
     let stored = Duration::from_secs(stored.try_into().unwrap_or(0)) / RENEWALS;
     wanted.max(stored.min(MAX_INTERVAL).saturating_sub(MAX_STEP))
+}
+
+/// Returns the timeout for the first renewal. The time that the `registration` took shows how slow the servers are.
+fn first_limit(every: Duration, registration: Duration) -> Duration {
+    (registration * 2).min(MAX_INTERVAL).max(every)
 }
 
 /// Returns the timeout for the next renewal, given that the previous one took `last`.
@@ -167,7 +176,7 @@ fn spec(context: &Context, interval: Duration) -> LeaseSpec {
 
 #[cfg(test)]
 mod tests {
-    use super::{interval_for, next_interval, next_limit};
+    use super::{first_limit, interval_for, next_interval, next_limit};
     use std::time::Duration;
 
     #[test]
@@ -188,6 +197,12 @@ mod tests {
             [10, 9, 3, 3]
         );
         assert_eq!([next(3, 3600), next(3, -1)], [9, 3]);
+    }
+
+    #[test]
+    fn the_first_limit_follows_the_registration() {
+        let after = |seconds| first_limit(Duration::from_secs(3), Duration::from_secs(seconds)).as_secs();
+        assert_eq!([0, 4, 600].map(after), [3, 8, 10]);
     }
 
     #[test]

@@ -1,0 +1,75 @@
+//! Tells a slow control plane from a slow server. When all servers are slow, another connection only adds a handshake
+//! to their work.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How long an observation counts.
+const MEMORY: Duration = Duration::from_secs(60);
+/// A write or a handshake that takes longer than this is slow.
+const SLOW: Duration = Duration::from_secs(1);
+
+#[derive(Default)]
+pub(super) struct Congestion {
+    /// When a caller last gave up waiting for each server.
+    late: BTreeMap<String, Instant>,
+    /// When a connection was last opened, and how long the server that won took for it.
+    handshake: Option<(Instant, Duration)>,
+}
+
+impl Congestion {
+    pub(super) fn gave_up(&mut self, server: &str) {
+        self.late.retain(|_, at| at.elapsed() < MEMORY);
+        self.late.insert(server.to_owned(), Instant::now());
+    }
+
+    pub(super) fn connected(&mut self, took: Duration) {
+        self.handshake = Some((Instant::now(), took));
+    }
+
+    /// Records a successful write. A prompt one ends the congestion, so the next failover is as fast as ever.
+    pub(super) fn wrote(&mut self, took: Duration) {
+        if took <= SLOW {
+            *self = Self::default();
+        }
+    }
+
+    pub(super) fn are_all_late(&self, servers: &[String]) -> bool {
+        let is_late = |server: &String| self.late.get(server).is_some_and(|at| at.elapsed() < MEMORY);
+        servers.iter().all(is_late)
+    }
+
+    /// How long connecting took, if it was recently slow even with the server that won.
+    pub(super) fn slow_handshake(&self) -> Option<Duration> {
+        let (at, took) = self.handshake?;
+        (took > SLOW && at.elapsed() < MEMORY).then_some(took)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Congestion, MEMORY, SLOW};
+
+    #[tokio::test(start_paused = true)]
+    async fn congestion_takes_all_servers_and_ends_with_a_prompt_write_or_with_time() {
+        let servers = ["a", "b"].map(str::to_owned);
+        let state = |seen: &Congestion| (seen.are_all_late(&servers), seen.slow_handshake());
+        for writes in [true, false] {
+            let mut seen = Congestion::default();
+            seen.gave_up("a");
+            seen.gave_up("a");
+            seen.connected(SLOW / 2);
+            assert_eq!(state(&seen), (false, None));
+            seen.gave_up("b");
+            seen.connected(SLOW * 2);
+            seen.wrote(SLOW * 2);
+            assert_eq!(state(&seen), (true, Some(SLOW * 2)));
+            match writes {
+                true => seen.wrote(SLOW / 2),
+                false => tokio::time::sleep(MEMORY).await,
+            }
+            assert_eq!(state(&seen), (false, None));
+        }
+    }
+}
