@@ -39,7 +39,7 @@ use std::error::Error;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use support::{Env, TaskSet};
-use tokio::sync::{Notify, Semaphore, watch};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
@@ -61,6 +61,7 @@ pub struct NodeAgent {
     images: watch::Receiver<Preload>,
     registries: watch::Receiver<Registries>,
     client_layer: ClientLayer,
+    start_permit: Option<OwnedSemaphorePermit>,
 }
 
 impl NodeAgent {
@@ -80,6 +81,7 @@ impl NodeAgent {
             images: watch::channel(Preload::Complete).1,
             registries: watch::channel(Registries::default()).1,
             client_layer: Box::new(|client| client),
+            start_permit: None,
         }
     }
 
@@ -104,6 +106,13 @@ impl NodeAgent {
         layer: impl Fn(kube::Client) -> kube::Client + Send + Sync + 'static,
     ) -> Self {
         self.client_layer = Box::new(layer);
+        self
+    }
+
+    /// Makes the agent hold `permit` until it has registered its Node and read it back.
+    #[must_use]
+    pub(crate) fn with_start_permit(mut self, permit: OwnedSemaphorePermit) -> Self {
+        self.start_permit = Some(permit);
         self
     }
 
@@ -165,6 +174,7 @@ impl NodeAgent {
             images,
             registries,
             client_layer,
+            start_permit,
         } = self;
         host.prepare()
             .await
@@ -371,6 +381,10 @@ impl NodeAgent {
             running(),
             move |(context, pods)| pod::sync_mirror_pods(context, pods, statics.clone(), mirrors.clone()),
         ));
+        if let Some(permit) = start_permit {
+            nodes.synced().await;
+            drop(permit);
+        }
         match tasks.join_next().await {
             Some(Ok(result)) => result,
             Some(Err(error)) => Err(error).context("a task of the node agent ended unexpectedly"),

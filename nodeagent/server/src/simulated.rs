@@ -31,11 +31,14 @@ const CPUS: u32 = 32;
 const MEMORY_BYTES: i64 = 128 << 30;
 /// How many lists of a whole collection the nodes of one process may receive at a time.
 const PARALLEL_LISTS: usize = 8;
+/// How many nodes of one process may be starting at a time, so that they start no faster than the servers can follow.
+const PARALLEL_STARTS: usize = 8;
 
 /// What the simulated nodes of one process share.
 pub struct Simulation {
     env: Env,
     lists: Arc<Semaphore>,
+    starts: Arc<Semaphore>,
     is_tainted: bool,
 }
 
@@ -44,6 +47,7 @@ impl Simulation {
         Self {
             env,
             lists: Arc::new(Semaphore::new(PARALLEL_LISTS)),
+            starts: Arc::new(Semaphore::new(PARALLEL_STARTS)),
             is_tainted: true,
         }
     }
@@ -97,10 +101,17 @@ impl Simulation {
         ));
         let runtime = FakeRuntime::of_simulated_node(Arc::clone(&env.clock), Arc::clone(&host));
         let (name, lists) = (config.node_name.clone(), Arc::clone(&self.lists));
-        NodeAgent::new(config, env, Arc::new(runtime), host)
+        let agent = NodeAgent::new(config, env, Arc::new(runtime), host)
             .with_service_rules(Arc::new(NoKernel))
-            .with_client_layer(move |client| narrowing::client(client, name.clone(), Arc::clone(&lists)))
-            .run(CancellationToken::new())
+            .with_client_layer(move |client| narrowing::client(client, name.clone(), Arc::clone(&lists)));
+        let starts = Arc::clone(&self.starts);
+        Box::pin(async move {
+            let permit = starts.acquire_owned().await?;
+            agent
+                .with_start_permit(permit)
+                .run(CancellationToken::new())
+                .await
+        })
     }
 }
 

@@ -22,7 +22,7 @@ pub(crate) async fn report_host_ports(context: Arc<Context>) {
     let nodes: Api<Node> = Api::all(context.client.clone());
     let mut reported = None;
     let mut before = open_ports(&context).await;
-    let mut ticks = interval(context.config.status_interval);
+    let mut ticks = interval(context.config.status_interval * context.config.recheck_slowdown);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;

@@ -245,20 +245,18 @@ fn is_contradicted(node: &Node, status: &NodeStatus) -> bool {
 
 /// Whether two statuses differ in more than their heartbeat times.
 fn differs(old: &NodeStatus, new: &NodeStatus) -> bool {
-    let conditions = |s: &NodeStatus| -> Vec<_> {
-        let own = s.conditions.iter().flatten();
-        own.filter(|c| OWNED.contains(&c.type_.as_str()))
-            .map(|c| {
-                (
-                    c.type_.clone(),
-                    c.status.clone(),
-                    c.reason.clone(),
-                    c.message.clone(),
-                )
-            })
-            .collect()
-    };
-    conditions(old) != conditions(new)
+    fn conditions(status: &NodeStatus) -> impl Iterator<Item = [Option<&String>; 4]> {
+        let own = status.conditions.iter().flatten();
+        own.filter(|c| OWNED.contains(&c.type_.as_str())).map(|c| {
+            [
+                Some(&c.type_),
+                Some(&c.status),
+                c.reason.as_ref(),
+                c.message.as_ref(),
+            ]
+        })
+    }
+    !conditions(old).eq(conditions(new))
         || old.addresses != new.addresses
         || old.capacity != new.capacity
         || old.allocatable != new.allocatable
