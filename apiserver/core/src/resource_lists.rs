@@ -18,7 +18,7 @@ pub fn round(new: &mut Value, old: Option<&Value>, resource: &Resource) {
     };
     let mut owners = Object::new(new).metadata().owner_references().iter();
     let is_copy = resource.kind == "ReplicaSet" && owners.any(|owner| owner.kind() == "Deployment");
-    if is_copy || !has_fine_text(new, old.unwrap_or_default()) {
+    if is_copy || !has_fine_text(new, &|| old.unwrap_or_default()) {
         return;
     }
     if !old.is_some_and(|old| round_below(&mut old.clone(), schema, false)) {
@@ -27,18 +27,22 @@ pub fn round(new: &mut Value, old: Option<&Value>, resource: &Resource) {
 }
 
 /// Whether any string that `value` doesn't share with `old` looks like a canonical quantity that is finer than
-/// thousandths. This is cheap and rarely true.
-fn has_fine_text(value: &Value, old: &Value) -> bool {
+/// thousandths. This is cheap and rarely true. `old` is read, and so parsed, only where `value` has a stored part.
+fn has_fine_text<'a>(value: &Value, old: &dyn Fn() -> &'a Value) -> bool {
     match value {
-        _ if value.shares(old) => false,
+        Value::Object(map) if map.text().is_some() && value.shares(old()) => false,
         Value::String(text) => {
             text.starts_with(|c: char| c.is_ascii_digit() || c == '-')
                 && ["u", "n", "e-6", "e-9"]
                     .iter()
                     .any(|suffix| text.ends_with(suffix))
         }
-        Value::Array(list) => (list.iter().enumerate()).any(|(index, item)| has_fine_text(item, &old[index])),
-        Value::Object(map) => map.iter().any(|(name, below)| has_fine_text(below, &old[name])),
+        Value::Array(list) => {
+            (list.iter().enumerate()).any(|(index, item)| has_fine_text(item, &|| &old()[index]))
+        }
+        Value::Object(map) => map
+            .iter()
+            .any(|(name, below)| has_fine_text(below, &|| &old()[name])),
         _ => false,
     }
 }

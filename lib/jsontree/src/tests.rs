@@ -136,6 +136,9 @@ fn the_scanner_and_the_parser_agree_on_every_change_of_one_byte() {
             text[at] = byte;
             let (shown, parsed) = (String::from_utf8_lossy(&text), parse(&text).ok());
             assert_eq!(parse_lazily(&text).ok(), parsed, "{shown}");
+            // A comparison alone may not parse the text.
+            let rewritten = parse_lazily(&text).ok().map(|value| value.to_string());
+            assert_eq!(rewritten, parsed.as_ref().map(Value::to_string), "{shown}");
             if parsed.is_some() && !byte.is_ascii_whitespace() {
                 assert!(document::root(&shown).is_some(), "{shown}");
             }
@@ -239,5 +242,32 @@ fn every_character_is_escaped_as_serde_json_does() {
         let (expected, value) = (serde_json::to_string(&text).unwrap(), Value::from(text));
         assert_eq!(value.size().bytes, expected.len());
         assert_eq!(written(&value), expected);
+    }
+}
+
+#[test]
+fn a_comparison_with_an_equal_tree_parses_nothing() {
+    let built = parse(TEXT.as_bytes()).unwrap();
+    let [stored, again] = [(); 2].map(|()| parse_lazily(built.to_string().as_bytes()).unwrap());
+    assert_eq!([&built, &stored, &stored], [&stored, &built, &again]);
+    assert!(stored.as_object().unwrap().unparsed_text().is_some());
+}
+
+#[test]
+fn a_text_equals_only_its_own_tree() {
+    let values = r#"1 10 1.0 null true "1" "" "\\n" "\n" "a\",\"b" ["a","b"] ["a\",\"b"] [] [1] [1,1] [11]
+        [[1],1] [[1,1]] {} {"a":1} {"b":1} {"a":1,"b":1} {"a":1,"a":2} {"a":{}}"#;
+    let texts = Vec::from_iter(
+        values
+            .split_whitespace()
+            .map(|value| format!(r#"{{"a":{value}}}"#)),
+    );
+    for a in &texts {
+        for b in &texts {
+            for read in [parse, parse_lazily] {
+                let is_equal = read(a.as_bytes()).unwrap() == parse_lazily(b.as_bytes()).unwrap();
+                assert_eq!(is_equal, a == b, "{a} {b}");
+            }
+        }
     }
 }

@@ -6,6 +6,7 @@ pub(crate) use members::Members;
 pub use members::{IntoIter, Iter, IterMut};
 
 use crate::value::document::Source;
+use crate::value::write::after_map;
 use crate::{Size, Value};
 use std::ops::{self, Range};
 use std::sync::OnceLock;
@@ -113,6 +114,14 @@ impl Map {
         self.source().map(Source::text)
     }
 
+    /// Like [`Self::text`], until the members are first read.
+    pub(crate) fn unparsed_text(&self) -> Option<&str> {
+        match self.0.as_deref()? {
+            Node::Lazy(source, members) if members.get().is_none() => Some(source.text()),
+            _ => None,
+        }
+    }
+
     /// The position of [`Self::text`] in the whole document.
     pub fn span(&self) -> Option<Range<usize>> {
         self.source().map(Source::span)
@@ -213,7 +222,12 @@ impl<'a, K: AsRef<str> + Into<String>> Entry<'a, K> {
 
 impl PartialEq for Map {
     fn eq(&self, other: &Self) -> bool {
-        self.shares(other) || (self.len() == other.len() && self.iter().eq(other))
+        // Another text proves nothing, because it may differ only in order or escapes.
+        let spells = |a: &Self, b: &Self| a.unparsed_text().is_some_and(|text| after_map(b, text).is_some());
+        self.shares(other)
+            || spells(self, other)
+            || spells(other, self)
+            || (self.len() == other.len() && self.iter().eq(other))
     }
 }
 

@@ -1,6 +1,6 @@
 //! Serializes and measures values.
 
-use crate::value::scan::{first_special, is_plain};
+use crate::value::scan::{self, first_special, is_plain};
 use crate::{Map, Value};
 use serde::{Serialize, Serializer};
 use std::fmt::{self, Write as _};
@@ -191,6 +191,47 @@ fn write(value: &Value, texts: Texts, out: &mut String) {
             out.push('}');
         }
     }
+}
+
+/// Returns the rest of a checked text, if that begins with `map` as it would be written. This parses no object.
+pub(super) fn after_map<'t>(map: &Map, text: &'t str) -> Option<&'t str> {
+    if let Some(own) = map.text() {
+        return text.strip_prefix(own);
+    }
+    let mut rest = text.strip_prefix('{')?;
+    for (name, value) in map {
+        rest = after_item(value, after_string(name, rest)?.strip_prefix(':')?)?;
+    }
+    rest.strip_prefix('}')
+}
+
+/// Like [`after_map`], for any value and the comma that may follow it.
+fn after_item<'t>(value: &Value, text: &'t str) -> Option<&'t str> {
+    let rest = match value {
+        Value::Object(map) => after_map(map, text)?,
+        Value::String(own) => after_string(own, text)?,
+        Value::Array(items) => {
+            let inside = text.strip_prefix('[')?;
+            let rest = items
+                .iter()
+                .try_fold(inside, |rest, item| after_item(item, rest))?;
+            rest.strip_prefix(']')?
+        }
+        _ => {
+            let (found, end) = scan::scalar(text, 0)?;
+            (found == *value).then_some(&text[end..])?
+        }
+    };
+    Some(rest.strip_prefix(',').unwrap_or(rest))
+}
+
+fn after_string<'t>(own: &str, text: &'t str) -> Option<&'t str> {
+    if is_plain(own.as_bytes()) {
+        return text.strip_prefix('"')?.strip_prefix(own)?.strip_prefix('"');
+    }
+    let mut written = String::with_capacity(own.len() + 16);
+    write_string(own, &mut written);
+    text.strip_prefix(written.as_str())
 }
 
 /// Compact JSON with sorted members. `{:#}` indents it.
