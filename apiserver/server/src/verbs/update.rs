@@ -46,12 +46,19 @@ async fn update_object(
         )));
     }
     let may_create = resource.strategy.allow_create_on_update() && writer.subresource.is_empty();
-    let group_resource = resource.group_resource();
+    let discards_spec = writer.subresource == "status" && !resource.custom;
     let mut change = move |current: Option<&Value>| {
         if current.is_none() && !(may_create && tree::resource_version(&object).is_empty()) {
-            return Err(ApiError::not_found(&group_resource, name));
+            return Err(ApiError::not_found(&resource.group_resource(), name));
         }
         let mut object = object.clone();
+        if discards_spec
+            && let Some(spec) = current.and_then(|current| current.get("spec"))
+            && object["spec"] == *spec
+        {
+            // Later steps skip a shared part.
+            object["spec"] = spec.clone();
+        }
         if state.env.injected_bug.is(support::Bug::StaleUpdateAccepted)
             && let Some(metadata) = object.pointer_mut("/metadata").and_then(Value::as_object_mut)
         {
