@@ -3,6 +3,7 @@
 use crate::value::map::Members;
 use crate::value::scan::{self, Span};
 use crate::{Map, Size, Value};
+use std::borrow::Cow;
 use std::ops::Range;
 use triomphe::Arc;
 
@@ -112,21 +113,24 @@ impl Source {
     pub(crate) fn members(&self) -> Members {
         let values = self.document.spans[self.index].values as usize;
         let mut list = Vec::with_capacity(values.min(8));
-        self.read(|name, value, _| list.push((name, value)));
+        self.read(|reader| list.push((reader.name().into_owned(), reader.value())));
         Members::from_list(list)
     }
 
     pub(crate) fn span_of(&self, wanted: &str) -> Option<Range<usize>> {
         let mut found = None;
-        self.read(|name, _, span| {
-            if name == wanted {
-                found = Some(span);
+        self.read(|reader| {
+            let (start, is_wanted) = (reader.at, reader.name() == wanted);
+            reader.skip();
+            if is_wanted {
+                found = Some(start..reader.at);
             }
         });
         found
     }
 
-    fn read(&self, mut member: impl FnMut(String, Value, Range<usize>)) {
+    /// `member` must pass over one name and its value.
+    fn read(&self, mut member: impl FnMut(&mut Reader<'_>)) {
         let span = self.span();
         let mut reader = Reader {
             document: &self.document,
@@ -134,11 +138,7 @@ impl Source {
             next_span: self.index + 1,
         };
         while reader.at < span.end {
-            let start = reader.at;
-            let name = reader.string();
-            reader.at += ":".len();
-            let value = reader.value();
-            member(name, value, start..reader.at);
+            member(&mut reader);
             reader.at += ",".len();
         }
     }
@@ -151,11 +151,35 @@ struct Reader<'a> {
     next_span: usize,
 }
 
-impl Reader<'_> {
+impl<'a> Reader<'a> {
+    #[inline(always)]
+    fn name(&mut self) -> Cow<'a, str> {
+        let name = self.string();
+        self.at += ":".len();
+        name
+    }
+
+    /// Passes over a value without building it.
+    fn skip(&mut self) {
+        let bytes = self.document.text.as_bytes();
+        match bytes[self.at..] {
+            [b'"', ..] => drop(self.string()),
+            [b'{', b'"', ..] => drop(self.object()),
+            [b'[', first, ..] if first != b']' => {
+                while bytes[self.at] != b']' {
+                    self.at += 1;
+                    self.skip();
+                }
+                self.at += 1;
+            }
+            _ => drop(self.value()),
+        }
+    }
+
     fn value(&mut self) -> Value {
         let text = &*self.document.text;
         match text.as_bytes()[self.at..] {
-            [b'"', ..] => Value::String(self.string()),
+            [b'"', ..] => Value::String(self.string().into_owned()),
             [b'{', b'}', ..] => {
                 self.at += 2;
                 Value::Object(Map::new())
@@ -199,14 +223,15 @@ impl Reader<'_> {
         Source { document, index: 0 }
     }
 
-    fn string(&mut self) -> String {
+    #[inline(always)]
+    fn string(&mut self) -> Cow<'a, str> {
         let (text, start) = (&*self.document.text, self.at);
         let special = scan::first_special(text.as_bytes(), start + 1);
         if text.as_bytes()[special] == b'"' {
             self.at = special + 1;
-            return text[start + 1..special].to_owned();
+            return Cow::Borrowed(&text[start + 1..special]);
         }
         self.at = scan::escaped_string(text.as_bytes(), special).expect(CHECKED).0;
-        serde_json::from_str(&text[start..self.at]).expect(CHECKED)
+        Cow::Owned(serde_json::from_str::<String>(&text[start..self.at]).expect(CHECKED))
     }
 }
