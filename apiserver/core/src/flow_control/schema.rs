@@ -140,9 +140,9 @@ fn has(list: List<'_, &str>, value: &str) -> bool {
 }
 
 fn matches_resource(rule: ResourcePolicyRule<'_>, info: &RequestInfo) -> bool {
-    let resource = match info.subresource.as_str() {
-        "" => info.resource.clone(),
-        subresource => format!("{}/{subresource}", info.resource),
+    let is_wanted = |listed: &str| match (listed.strip_prefix(&info.resource), info.subresource.as_str()) {
+        (rest, "") => rest == Some(""),
+        (rest, subresource) => rest.and_then(|rest| rest.strip_prefix('/')) == Some(subresource),
     };
     let in_scope = match info.namespace.as_str() {
         "" => rule.cluster_scope(),
@@ -151,7 +151,7 @@ fn matches_resource(rule: ResourcePolicyRule<'_>, info: &RequestInfo) -> bool {
     in_scope
         && has(rule.verbs(), &info.verb)
         && has(rule.api_groups(), &info.api_group)
-        && has(rule.resources(), &resource)
+        && rule.resources().iter().any(|item| item == "*" || is_wanted(item))
 }
 
 fn matches_path(pattern: &str, path: &str) -> bool {

@@ -178,6 +178,9 @@ impl<'s> Normalizer<'s> {
             *value = Value::Null;
             return Ok(());
         }
+        if parsed.is_some() && text.ends_with('Z') && (micros || fraction.is_empty()) {
+            return Ok(());
+        }
         let normal = parsed.and_then(|(seconds, nanos)| {
             if micros {
                 time::format_micros(seconds, nanos)

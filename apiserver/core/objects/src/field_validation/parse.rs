@@ -209,7 +209,11 @@ impl<'de> Visitor<'de> for Seed<'_, '_> {
         let mut list = Vec::new();
         let length = self.problems.path.len();
         loop {
-            let _ = write!(self.problems.path, "[{}]", list.len());
+            // Formatting is slow, and most lists are short.
+            match ["[0]", "[1]", "[2]", "[3]", "[4]", "[5]"].get(list.len()) {
+                Some(index) => self.problems.path.push_str(index),
+                None => write!(self.problems.path, "[{}]", list.len()).unwrap_or_default(),
+            }
             let item = access.next_element_seed(self.problems.seed(schema))?;
             self.problems.path.truncate(length);
             match item {
