@@ -87,6 +87,9 @@ fn is_significant(new: Pod<'_>, old: Pod<'_>) -> bool {
             .map(|container| (container.name(), container.image()))
             .collect()
     }
+    if new.spec().raw() == old.spec().raw() {
+        return false;
+    }
     let [new, old] = [new.spec(), old.spec()].map(|spec| {
         [
             images(spec.containers().iter()),

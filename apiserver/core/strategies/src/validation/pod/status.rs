@@ -1,5 +1,6 @@
 //! Validates an update of a pod's `status` subresource (`ValidatePodStatusUpdate`).
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use apiserver_objects_core::field_error::{ErrorList, FieldError, FieldPath};
@@ -29,9 +30,9 @@ pub(in super::super) fn status(new: &Value, old: &Value) -> ErrorList {
         }
     }
     errors.extend(check::immutable(now, before, &[PodStatus::QOS_CLASS], &path));
-    let mut rules = spec.all_containers().flat_map(Container::restart_policy_rules);
-    let restarts_all = rules.any(|rule| rule.action() == "RestartAllContainers");
-    for (list, containers) in lists(spec) {
+    let rules = || spec.all_containers().flat_map(Container::restart_policy_rules);
+    let restarts_all = LazyCell::new(|| rules().any(|rule| rule.action() == "RestartAllContainers"));
+    for list in lists() {
         let running = now.get_as::<List<ContainerStatus>>(list).iter();
         let running = running.filter(|status| !status.state().terminated().is_set());
         let running: BTreeSet<&str> = running.map(ContainerStatus::name).collect();
@@ -41,7 +42,8 @@ pub(in super::super) fn status(new: &Value, old: &Value) -> ErrorList {
                 continue;
             }
             let restarts = |container| may_restart(container, spec, ended.exit_code());
-            if !containers.is_some_and(|all| restarts_all || named(all, status.name()).is_some_and(restarts))
+            if !containers(spec, list.name())
+                .is_some_and(|all| *restarts_all || named(all, status.name()).is_some_and(restarts))
             {
                 let why = "may not be transitioned to non-terminated state";
                 errors.push(FieldError::forbidden(
@@ -56,14 +58,21 @@ pub(in super::super) fn status(new: &Value, old: &Value) -> ErrorList {
 
 type Containers<'a> = List<'a, Container<'a>>;
 
-/// Returns the lists of container statuses, each with its containers. Ephemeral containers, which have neither restarts
-/// nor resources, are left out.
-fn lists(spec: PodSpec<'_>) -> [(kubeview::Field<PodStatus<'_>>, Option<Containers<'_>>); 3] {
+fn lists<'a>() -> [kubeview::Field<PodStatus<'a>>; 3] {
     [
-        (PodStatus::CONTAINER_STATUSES, Some(spec.containers())),
-        (PodStatus::INIT_CONTAINER_STATUSES, Some(spec.init_containers())),
-        (PodStatus::EPHEMERAL_CONTAINER_STATUSES, None),
+        PodStatus::CONTAINER_STATUSES,
+        PodStatus::INIT_CONTAINER_STATUSES,
+        PodStatus::EPHEMERAL_CONTAINER_STATUSES,
     ]
+}
+
+/// Returns the containers of one of the [`lists`], except for ephemeral ones, which have neither restarts nor resources.
+/// This parses the spec, which most updates don't need.
+fn containers<'a>(spec: PodSpec<'a>, list: &str) -> Option<Containers<'a>> {
+    if list == PodStatus::CONTAINER_STATUSES.name() {
+        return Some(spec.containers());
+    }
+    (list == PodStatus::INIT_CONTAINER_STATUSES.name()).then(|| spec.init_containers())
 }
 
 fn named<'a>(containers: Containers<'a>, name: &str) -> Option<Container<'a>> {
@@ -110,7 +119,7 @@ pub(in super::super) fn contents(pod: &Value) -> ErrorList {
         errors.push(FieldError::invalid(&path, first, "must be equal to `hostIP`"));
     }
     errors.extend(addresses(&host_ips, &path.child("hostIPs")));
-    for (list, containers) in lists(spec) {
+    for list in lists() {
         for (status, path) in items(status.get_as::<List<ContainerStatus>>(list), &path.child(list)) {
             errors.extend(user(status, spec, &path));
             let resources = status.allocated_resources_status();
@@ -118,7 +127,7 @@ pub(in super::super) fn contents(pod: &Value) -> ErrorList {
                 continue;
             }
             let path = path.child("allocatedResourcesStatus");
-            match containers.map(|all| named(all, status.name())) {
+            match containers(spec, list.name()).map(|all| named(all, status.name())) {
                 Some(container) => errors.extend(check::each(resources, &path, |resource, path| {
                     resource_health(resource, container, path)
                 })),
@@ -152,7 +161,8 @@ fn addresses(addresses: &[&str], path: &FieldPath) -> ErrorList {
 
 fn claims(status: PodStatus<'_>, spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
     let (mut errors, mut seen) = (ErrorList::new(), BTreeSet::new());
-    let known: BTreeSet<&str> = spec.resource_claims().iter().map(|claim| claim.name()).collect();
+    let known =
+        LazyCell::new(|| BTreeSet::from_iter(spec.resource_claims().iter().map(|claim| claim.name())));
     for (claim, path) in items(
         status.resource_claim_statuses(),
         &path.child("resourceClaimStatuses"),
