@@ -14,17 +14,29 @@ const MAX_RUN: usize = 512;
 #[derive(Default)]
 struct Sorted {
     runs: Vec<Arc<Vec<Arc<Entry>>>>,
+    /// The [`hash`] of each key in `runs`. Bisecting a run misses the CPU's cache twice in each step.
+    hashes: Vec<Vec<u16>>,
     len: usize,
+}
+
+fn hash(key: &str) -> u16 {
+    key.bytes().fold(0_u16, |hash, byte| {
+        hash.wrapping_mul(31).wrapping_add(u16::from(byte))
+    })
 }
 
 impl Sorted {
     /// Returns the run and the index in it at which `key` is or belongs.
     fn locate(&self, key: &str) -> (usize, usize) {
-        let run = self.runs.partition_point(|run| run[0].key.as_str() <= key);
-        let run = run.saturating_sub(1);
-        let before =
-            |entries: &Arc<Vec<Arc<Entry>>>| entries.partition_point(|entry| entry.key.as_str() < key);
-        (run, self.runs.get(run).map_or(0, before))
+        let Some((_, later)) = self.runs.split_first() else {
+            return (0, 0);
+        };
+        let run = later.partition_point(|run| run[0].key.as_str() <= key);
+        let (entries, wanted) = (&self.runs[run], hash(key));
+        match self.hashes[run].iter().position(|hash| *hash == wanted) {
+            Some(index) if entries[index].key == key => (run, index),
+            _ => (run, entries.partition_point(|entry| entry.key.as_str() < key)),
+        }
     }
 
     fn get(&self, key: &str) -> Option<&Arc<Entry>> {
@@ -36,16 +48,20 @@ impl Sorted {
         let (run, index) = self.locate(&entry.key);
         if self.runs.is_empty() {
             self.runs.push(Arc::default());
+            self.hashes.push(Vec::new());
         }
         let entries = Arc::make_mut(&mut self.runs[run]);
         if let Some(present) = entries.get_mut(index).filter(|present| present.key == entry.key) {
             return Some(std::mem::replace(present, entry));
         }
+        self.hashes[run].insert(index, hash(&entry.key));
         entries.insert(index, entry);
         self.len += 1;
         if entries.len() >= MAX_RUN {
             let upper = entries.split_off(MAX_RUN / 2);
             self.runs.insert(run + 1, Arc::new(upper));
+            let upper = self.hashes[run].split_off(MAX_RUN / 2);
+            self.hashes.insert(run + 1, upper);
         }
         None
     }
@@ -55,11 +71,14 @@ impl Sorted {
         self.runs.get(run)?.get(index).filter(|entry| entry.key == key)?;
         let entries = Arc::make_mut(&mut self.runs[run]);
         let removed = entries.remove(index);
+        self.hashes[run].remove(index);
         self.len -= 1;
         if entries.is_empty() {
             self.runs.remove(run);
+            self.hashes.remove(run);
         } else if entries.len() < entries.capacity() / 4 {
             entries.shrink_to_fit();
+            self.hashes[run].shrink_to_fit();
         }
         Some(removed)
     }

@@ -260,6 +260,16 @@ async fn an_event_visits_only_the_watchers_that_it_concerns() {
 }
 
 #[tokio::test]
+async fn keys_with_the_same_hash_stay_apart() {
+    let cache = filled();
+    for name in ["an", "c0", "c0", "an"] {
+        put_pod(&cache, "ns", name, "n");
+    }
+    assert_eq!(cache.len(), 2);
+    assert_eq!(cache.get("ns/c0").expect("a pod").name, "c0");
+}
+
+#[tokio::test]
 async fn lists_of_many_objects_are_exact_and_visit_only_their_node() {
     let (cache, visits) = (filled(), Arc::new(AtomicUsize::new(0)));
     let mut model = BTreeMap::new();
