@@ -56,8 +56,8 @@ use tower::BoxError;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(65);
 /// If a caller drops its request after waiting this long, the connection is no longer used.
 const SUSPECT_AFTER: Duration = Duration::from_millis(400);
-/// While all servers are slow, a slow connection is kept until it has this age. Both are below the time after which a
-/// node is lost. Even an only server isn't kept forever, because its address may be that of a load balancer.
+/// While no server completes a write, a slow connection is kept until it has this age. Even an only server isn't kept
+/// forever, because its address may be that of a load balancer.
 const PATIENCE: Duration = Duration::from_secs(10);
 const PATIENCE_OF_MANY: Duration = Duration::from_secs(30);
 /// If connecting takes longer than this and a few round trips, the next server is tried at the same time.
@@ -214,7 +214,10 @@ impl Transport {
             let status = result.as_ref().ok().map(Response::status);
             metrics::record(connection.server(), &parts.method, status, began.elapsed());
             if !reads && status.is_some_and(|status| status.is_success()) {
-                self.0.congestion.lock().wrote(began.elapsed());
+                self.0
+                    .congestion
+                    .lock()
+                    .wrote(connection.server(), began.elapsed());
             }
             let error = match result {
                 Ok(response) => return Ok(self.responded(channel, &connection, &parts.uri, response)),

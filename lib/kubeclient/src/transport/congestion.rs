@@ -28,8 +28,10 @@ impl Congestion {
         self.handshake = Some((Instant::now(), took));
     }
 
-    /// Records a successful write. A prompt one ends the congestion, so the next failover is as fast as ever.
-    pub(super) fn wrote(&mut self, took: Duration) {
+    /// Records a successful write. A prompt one ends the congestion, so the next failover is as fast as ever. After a slow
+    /// one, the next timeout may mean that the server has died, so it must not be waited out.
+    pub(super) fn wrote(&mut self, server: &str, took: Duration) {
+        self.late.remove(server);
         if took <= SLOW {
             *self = Self::default();
         }
@@ -63,10 +65,12 @@ mod tests {
             assert_eq!(state(&seen), (false, None));
             seen.gave_up("b");
             seen.connected(SLOW * 2);
-            seen.wrote(SLOW * 2);
+            seen.wrote("b", SLOW * 2);
+            assert!(!seen.are_all_late(&servers), "b may die after its write");
+            seen.gave_up("b");
             assert_eq!(state(&seen), (true, Some(SLOW * 2)));
             match writes {
-                true => seen.wrote(SLOW / 2),
+                true => seen.wrote("b", SLOW / 2),
                 false => tokio::time::sleep(MEMORY).await,
             }
             assert_eq!(state(&seen), (false, None));
