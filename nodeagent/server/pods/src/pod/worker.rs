@@ -531,7 +531,11 @@ impl Worker {
                         }
                     }
                     StatusWrite::Gone => self.sent = Some(*status),
-                    StatusWrite::Failed => self.write_after = Some(Instant::now() + RETRY),
+                    StatusWrite::Failed => {
+                        // The write may have been stored all the same, in place of what was sent before.
+                        self.sent = None;
+                        self.write_after = Some(Instant::now() + RETRY);
+                    }
                 }
             }
             ActionResult::Refreshed => self.refreshing = false,
