@@ -148,6 +148,10 @@ pub trait Runtime: Send + Sync + 'static {
 
     /// Returns a summary of each of the agent's pods in the runtime, by UID.
     async fn list_pods(&self) -> Result<BTreeMap<String, PodSummary>>;
+    /// Returns a number that changes whenever the result of [`Self::list_pods`] does, if the runtime can tell.
+    fn revision(&self) -> Option<u64> {
+        None
+    }
     /// Returns the status of all sandboxes and containers of one pod.
     async fn observe(&self, pod_uid: &str) -> Result<PodObservation>;
 

@@ -96,6 +96,14 @@ pub struct PodManager {
     listed_at: Mutex<Option<Instant>>,
 }
 
+/// The pods in the runtime whose state has been dealt with.
+#[derive(Default)]
+struct Overview {
+    pods: BTreeMap<String, PodSummary>,
+    /// The runtime's revision, if `pods` has all pods of it.
+    revision: Option<u64>,
+}
+
 impl PodManager {
     pub fn new(context: Arc<Context>) -> Self {
         Self {
@@ -166,7 +174,7 @@ impl PodManager {
             let mut tasks: JoinSet<String> = JoinSet::new();
             let mut changes = pods.subscribe();
             let mut static_changes = statics.subscribe();
-            let mut overview: BTreeMap<String, PodSummary> = BTreeMap::new();
+            let mut overview = Overview::default();
             let mut shares = None;
             let mut sweep_at = Instant::now();
             let mut ticks = interval(self.context.config.observe_interval);
@@ -359,22 +367,18 @@ impl PodManager {
     }
 
     /// Notifies workers whose containers have changed, and handles orphans.
-    async fn compare(
-        &self,
-        overview: &mut BTreeMap<String, PodSummary>,
-        complete: bool,
-        tasks: &mut JoinSet<String>,
-    ) {
-        let present = match self.context.trials.watch(self.context.list_pods()).await {
-            Ok(present) => present,
-            Err(error) => {
-                tracing::debug!(%error, "failed to query the container runtime");
-                return;
-            }
-        };
-        if present != *overview {
+    async fn compare(&self, overview: &mut Overview, complete: bool, tasks: &mut JoinSet<String>) {
+        let revision = self.context.runtime.revision();
+        if revision.is_none() || revision != overview.revision {
+            let present = match self.context.trials.watch(self.context.list_pods()).await {
+                Ok(present) => present,
+                Err(error) => {
+                    tracing::debug!(%error, "failed to query the container runtime");
+                    return;
+                }
+            };
             for (uid, summary) in &present {
-                if overview.get(uid) == Some(summary) {
+                if overview.pods.get(uid) == Some(summary) {
                     continue;
                 }
                 if !self.send(uid, Command::Observe).await && complete && !self.arrivals.lock().contains(uid)
@@ -383,17 +387,23 @@ impl PodManager {
                     self.remove_orphan(uid, summary, tasks);
                 }
             }
-            for uid in overview.keys().filter(|uid| !present.contains_key(*uid)) {
+            for uid in overview.pods.keys().filter(|uid| !present.contains_key(*uid)) {
                 self.send(uid, Command::Observe).await;
+            }
+            if complete {
+                (overview.pods, overview.revision) = (present, revision);
             }
         }
         for uid in self.context.device_plugins.take_affected() {
             self.send(&uid, Command::Observe).await;
         }
         if complete {
-            *overview = present;
+            let listed = overview.pods.len();
             // Such a pod becomes an orphan if it is deleted before it gets a worker.
-            overview.retain(|uid, _| !self.arrivals.lock().contains(uid));
+            overview.pods.retain(|uid, _| !self.arrivals.lock().contains(uid));
+            if overview.pods.len() < listed {
+                overview.revision = None;
+            }
             self.release_orphaned_devices(tasks).await;
         }
     }

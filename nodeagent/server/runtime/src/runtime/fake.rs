@@ -63,6 +63,8 @@ struct FakePod {
 struct State {
     behaviour: FakeBehaviour,
     next_id: u64,
+    /// Counts the calls that may have changed `pods`.
+    edits: u64,
     /// The offset in the pod CIDR at which the search for a free address begins.
     next_ip: u32,
     pods: BTreeMap<String, FakePod>,
@@ -126,6 +128,7 @@ impl FakeRuntime {
             }
         }
         state.ends.clear();
+        state.edits += 1;
     }
 
     /// Returns the namespace, pod name and container name of each running container.
@@ -175,6 +178,12 @@ impl FakeRuntime {
             return Err(RuntimeError::Unavailable("fake runtime is down".to_owned()));
         }
         state.settle(self.clock.now());
+        Ok(state)
+    }
+
+    async fn edit(&self) -> Result<parking_lot::MutexGuard<'_, State>> {
+        let mut state = self.enter().await?;
+        state.edits += 1;
         Ok(state)
     }
 
@@ -307,6 +316,12 @@ impl Runtime for FakeRuntime {
         Ok(pods.map(|(uid, pod)| (uid.clone(), summary(pod))).collect())
     }
 
+    fn revision(&self) -> Option<u64> {
+        let state = self.state.lock();
+        // Tests poll as with a real runtime. A scripted end comes without a call.
+        (self.runs_any_pod && state.ends.is_empty()).then_some(state.edits)
+    }
+
     async fn observe(&self, pod_uid: &str) -> Result<PodObservation> {
         let state = self.enter().await?;
         let pod = state.pods.get(pod_uid);
@@ -319,7 +334,7 @@ impl Runtime for FakeRuntime {
             tokio::time::sleep(RANGE_POLL).await;
         }
         self.delay().await;
-        let mut state = self.enter().await?;
+        let mut state = self.edit().await?;
         let now = self.clock.now();
         state.check_start()?;
         let id = state.id("s");
@@ -342,7 +357,7 @@ impl Runtime for FakeRuntime {
     }
 
     async fn stop_sandbox(&self, id: &str) -> Result<()> {
-        let mut state = self.enter().await?;
+        let mut state = self.edit().await?;
         let now = self.clock.now();
         for pod in state.pods.values_mut() {
             for sandbox in pod.observation.sandboxes.iter_mut().filter(|s| s.id == id) {
@@ -357,7 +372,7 @@ impl Runtime for FakeRuntime {
     }
 
     async fn remove_sandbox(&self, id: &str) -> Result<()> {
-        let mut state = self.enter().await?;
+        let mut state = self.edit().await?;
         for pod in state.pods.values_mut() {
             pod.observation.sandboxes.retain(|s| s.id != id);
             pod.observation.containers.retain(|c| c.sandbox_id != id);
@@ -376,7 +391,7 @@ impl Runtime for FakeRuntime {
         config: &ContainerConfig,
         sandbox: &SandboxConfig,
     ) -> Result<String> {
-        let mut state = self.enter().await?;
+        let mut state = self.edit().await?;
         let now = self.clock.now();
         let id = state.id("c");
         let pod = state
@@ -425,7 +440,7 @@ impl Runtime for FakeRuntime {
 
     async fn start_container(&self, id: &str) -> Result<()> {
         self.delay().await;
-        let mut state = self.enter().await?;
+        let mut state = self.edit().await?;
         let now = self.clock.now();
         state.check_start()?;
         let completion = state.completing.remove(id).then_some((0, SignedDuration::ZERO));
@@ -445,7 +460,7 @@ impl Runtime for FakeRuntime {
         if !stop.is_zero() {
             tokio::time::sleep(stop).await;
         }
-        let mut state = self.enter().await?;
+        let mut state = self.edit().await?;
         let now = self.clock.now();
         if let Ok(container) = state.container(id) {
             end(container, now, 143);
@@ -455,7 +470,7 @@ impl Runtime for FakeRuntime {
     }
 
     async fn remove_container(&self, id: &str) -> Result<()> {
-        let mut state = self.enter().await?;
+        let mut state = self.edit().await?;
         for pod in state.pods.values_mut() {
             pod.observation.containers.retain(|c| c.id != id);
         }
@@ -477,7 +492,7 @@ impl Runtime for FakeRuntime {
     }
 
     async fn exec(&self, id: &str, command: &[String], _timeout: Duration) -> Result<ExecOutput> {
-        let mut state = self.enter().await?;
+        let mut state = self.edit().await?;
         let fails = state.behaviour.exec_fails;
         let container = state.container(id)?;
         if container.state != ContainerState::Running {
@@ -580,6 +595,19 @@ mod tests {
         runtime.run_sandbox(&pod("f")).await.unwrap();
         let observed = runtime.observe("f").await.unwrap();
         assert_eq!(observed.sandboxes[0].ips, ["10.1.0.12", "fd00::4"]);
+    }
+
+    #[tokio::test]
+    async fn the_revision_changes_with_the_pods_and_not_with_reads() {
+        let runtime = runtime(&["10.1.0.0/24"]).await;
+        let empty = runtime.revision();
+        let sandbox = runtime.run_sandbox(&pod("a")).await.unwrap();
+        let started = runtime.revision();
+        runtime.health().await.unwrap();
+        runtime.list_pods().await.unwrap();
+        assert_eq!(runtime.revision(), started);
+        runtime.stop_sandbox(&sandbox).await.unwrap();
+        assert!(empty < started && started < runtime.revision());
     }
 
     #[tokio::test]
