@@ -288,22 +288,34 @@ pub(super) fn is_bypassed(
     if policies.contains(&Some("Local")) || protocols.any(|protocol| protocol != "TCP") {
         return false;
     }
-    // The endpoints of one slice have the same ports. The cached pods are newer than the slice's conditions, and one
-    // that stops being ready afterwards causes a plan at once.
+    // The endpoints of one slice have the same ports. Another pod must be ready both in the slice, which proxies read,
+    // and in the cache, which is newer. If it stops being ready afterwards, that causes a plan at once.
     let takes_traffic = |other: Arc<Pod>| {
         pod_state::is_active(&other) && pod_state::is_ready(&other) && selects(service, &other)
     };
     let mut listing = slices
         .iter()
-        .filter(|slice| pod_names(slice).any(|name| name == pod.metadata.name()))
+        .filter(|slice| pod_names(slice, |_| true).any(|name| name == pod.metadata.name()))
         .peekable();
-    let has_ready = |slice: &Arc<EndpointSlice>| pod_names(slice).filter_map(&cached_pod).any(takes_traffic);
+    let has_ready = |slice: &Arc<EndpointSlice>| {
+        pod_names(slice, is_published_ready)
+            .filter_map(&cached_pod)
+            .any(takes_traffic)
+    };
     // A pod that no cached slice lists may be part of a write that is under way.
     listing.peek().is_some() && listing.all(has_ready)
 }
 
-fn pod_names(slice: &EndpointSlice) -> impl Iterator<Item = &str> {
-    let endpoints = slice.endpoints.iter().flatten();
+fn is_published_ready(endpoint: &Endpoint) -> bool {
+    endpoint.conditions.as_ref().and_then(|all| all.ready) != Some(false)
+}
+
+fn pod_names(slice: &EndpointSlice, is_wanted: fn(&Endpoint) -> bool) -> impl Iterator<Item = &str> {
+    let endpoints = slice
+        .endpoints
+        .iter()
+        .flatten()
+        .filter(move |endpoint| is_wanted(endpoint));
     endpoints.filter_map(|endpoint| endpoint.target_ref.as_ref()?.name.as_deref())
 }
 

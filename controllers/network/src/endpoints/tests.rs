@@ -366,3 +366,17 @@ fn the_end_of_a_terminating_pod_waits_only_if_it_gets_no_traffic() {
         assert!(!waits(spec.clone(), deleted(), json!({})), "{spec}");
     }
 }
+
+#[test]
+fn a_terminating_pod_gets_traffic_until_its_replacement_is_published_as_ready() {
+    let gone = pod("a", None, json!({"metadata": {"deletionTimestamp": ago(0)}}));
+    for is_published in [false, true] {
+        let listed = [("a", false), ("b", is_published)].map(|(name, ready)| {
+            json!({"addresses": [], "targetRef": {"name": name}, "conditions": {"ready": ready}})
+        });
+        let slice = object(json!({"metadata": {}, "addressType": "IPv4", "endpoints": listed}));
+        let cached = |name: &str| (name == "b").then(|| pod("b", None, json!({})));
+        let is_bypassed = service_slices::is_bypassed(&service(json!({})), &gone, &[slice], cached);
+        assert_eq!(is_bypassed, is_published);
+    }
+}
