@@ -62,18 +62,7 @@ impl EventRecorder {
     /// Must be called inside a tokio runtime.
     pub fn new(client: Client, env: &Env, component: &str, host: Option<&str>) -> Self {
         let backlog = Arc::new(Backlog::new());
-        let writer = Writer {
-            client,
-            env: env.clone(),
-            source: EventSource {
-                component: Some(component.to_owned()),
-                host: host.map(str::to_owned),
-            },
-            series: BTreeMap::new(),
-            oldest: BTreeMap::new(),
-            uses: 0,
-            suffix: 0,
-        };
+        let writer = Writer::new(client, env, component, host);
         let task = support::spawn(writer.run(Arc::clone(&backlog)));
         Self {
             backlog,
@@ -126,6 +115,21 @@ struct Writer {
 }
 
 impl Writer {
+    fn new(client: Client, env: &Env, component: &str, host: Option<&str>) -> Self {
+        Self {
+            client,
+            env: env.clone(),
+            source: EventSource {
+                component: Some(component.to_owned()),
+                host: host.map(str::to_owned),
+            },
+            series: BTreeMap::new(),
+            oldest: BTreeMap::new(),
+            uses: 0,
+            suffix: 0,
+        }
+    }
+
     async fn run(mut self, backlog: Arc<Backlog>) {
         let mut limit = Limit::default();
         loop {
@@ -153,6 +157,17 @@ impl Writer {
         }
     }
 
+    /// Forgets the series that no event can continue.
+    fn forget_ended(&mut self, now: Instant) {
+        while let Some(oldest) = self.oldest.first_entry() {
+            let series = self.series.get(oldest.get());
+            if series.is_some_and(|series| now.duration_since(series.last) <= AGGREGATION) {
+                break;
+            }
+            self.series.remove(&oldest.remove());
+        }
+    }
+
     /// Counts an occurrence in its series. Returns the Event and the new count.
     fn count(&mut self, occurrence: Occurrence) -> (Event, i32) {
         let Occurrence {
@@ -173,6 +188,7 @@ impl Writer {
             message.clone(),
         );
         let now = Instant::now();
+        self.forget_ended(now);
         self.uses += 1;
         if let Some(series) = self.series.get(&key) {
             self.oldest.remove(&series.last_use);
@@ -185,9 +201,6 @@ impl Writer {
             last_use: 0,
         };
         let series = self.series.entry(key.clone()).or_insert_with(fresh);
-        if now.duration_since(series.last) > AGGREGATION {
-            *series = fresh();
-        }
         series.count = series.count.saturating_add(1);
         series.last = now;
         series.last_use = self.uses;
@@ -263,7 +276,39 @@ fn whole_seconds(at: Timestamp) -> Timestamp {
 
 #[cfg(test)]
 mod tests {
-    use super::{Timestamp, next_suffix};
+    use super::{
+        AGGREGATION, Client, Env, EventKind, ObjectReference, Occurrence, Timestamp, Writer, next_suffix,
+    };
+    use kube::client::Body;
+    use std::convert::Infallible;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_series_is_kept_only_while_an_event_can_continue_it() {
+        let service = tower::service_fn(|_: http::Request<Body>| {
+            std::future::pending::<Result<http::Response<Body>, Infallible>>()
+        });
+        let mut writer = Writer::new(Client::new(service, "default"), &Env::production(), "test", None);
+        for (reason, count, kept) in [
+            ("a", 1, 1),
+            ("b", 1, 2),
+            ("a", 2, 2),
+            ("a", 3, 2),
+            ("a", 4, 1),
+            ("b", 1, 2),
+        ] {
+            let (_, counted) = writer.count(Occurrence {
+                object: ObjectReference::default(),
+                kind: EventKind::Normal,
+                reason: reason.to_owned(),
+                message: String::new(),
+            });
+            assert_eq!(
+                (counted, writer.series.len(), writer.oldest.len()),
+                (count, kept, kept)
+            );
+            tokio::time::advance(AGGREGATION / 2).await;
+        }
+    }
 
     #[test]
     fn names_sort_in_the_order_of_their_events() {

@@ -18,11 +18,18 @@ type Buckets = BTreeMap<[Option<String>; 4], Instant>;
 pub(super) struct Limit {
     recent: Buckets,
     older: Buckets,
+    /// When the full buckets are dropped next. An object without a bucket gets a full one.
+    sweep_at: Option<Instant>,
 }
 
 impl Limit {
     /// Whether another event about `object` may be written.
     pub(super) fn allows(&mut self, object: &ObjectReference, now: Instant) -> bool {
+        if self.sweep_at.is_none_or(|at| at <= now) {
+            self.sweep_at = Some(now + REFILL);
+            self.recent.retain(|_, full_at| *full_at > now);
+            self.older.retain(|_, full_at| *full_at > now);
+        }
         if self.recent.len() >= GENERATION {
             self.older = std::mem::take(&mut self.recent);
         }
@@ -40,7 +47,22 @@ impl Limit {
 
 #[cfg(test)]
 mod tests {
-    use super::{Duration, Instant, Limit, ObjectReference};
+    use super::{Duration, Instant, Limit, ObjectReference, REFILL};
+
+    #[test]
+    fn an_object_is_forgotten_once_its_bucket_is_full() {
+        let (mut limit, start) = (Limit::default(), Instant::now());
+        for number in 0..10_u32 {
+            let object = ObjectReference {
+                name: Some(number.to_string()),
+                ..ObjectReference::default()
+            };
+            for _ in 0..3 {
+                assert!(limit.allows(&object, start + REFILL * number));
+            }
+        }
+        assert_eq!(limit.recent.len(), 3);
+    }
 
     #[test]
     fn an_object_gets_25_events_and_then_one_in_five_minutes() {
