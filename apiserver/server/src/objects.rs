@@ -28,7 +28,7 @@ pub(crate) fn convert(mut value: Value, resource: &Resource) -> Value {
     if let Some(version) = &resource.defined_by {
         version.definition.complete(&mut value);
     } else {
-        apiserver_core::defaults::complete(&mut value);
+        apiserver_core::defaults::complete(&mut value, &Value::Null);
     }
     if resource.needs_conversion() && !resource.has_conversion_webhook() {
         apiserver_core::conversion::convert(&mut value, &resource.gvk());

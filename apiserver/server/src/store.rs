@@ -41,7 +41,7 @@ pub(crate) use connectivity::{Connectivity, monitor_connectivity};
 pub(crate) use error::{StoreError, own_error};
 pub(crate) use event_lease::EventLeases;
 pub(crate) use fence::{Fence, term_first};
-pub(crate) use format::{Defect, Unreadable, read_object};
+pub(crate) use format::{Defect, Unreadable, read_object, read_version};
 pub use identity::store_record;
 pub(crate) use membership::sync_members;
 pub(crate) use pager::Pager;

@@ -23,7 +23,7 @@ mod parse;
 mod tests;
 mod value;
 
-pub use parse::{RESERVED_KEY, parse, parse_lazily};
+pub use parse::{RESERVED_KEY, parse, parse_after, parse_lazily};
 pub use serde_json::{Error, Number};
 pub use value::{Index, Map, Outline, Size, Value, map};
 

@@ -34,7 +34,18 @@ pub fn parse(text: &[u8]) -> Result<Value, Error> {
 /// # Errors
 /// The same as [`parse`]: the whole text is checked now.
 pub fn parse_lazily(text: &[u8]) -> Result<Value, Error> {
-    let root = str::from_utf8(text).ok().and_then(document::root);
+    parse_after(text, &Value::Null)
+}
+
+/// Like [`parse_lazily`], but doesn't check the large objects again that are also in the text of `previous`. The result
+/// is the same for any `previous`.
+///
+/// # Errors
+/// The same as [`parse`].
+pub fn parse_after(text: &[u8], previous: &Value) -> Result<Value, Error> {
+    let root = str::from_utf8(text)
+        .ok()
+        .and_then(|text| document::root(text, previous));
     root.map_or_else(|| parse(text), Ok)
 }
 

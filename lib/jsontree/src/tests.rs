@@ -2,7 +2,7 @@
 
 use crate::value::document;
 use crate::value::scan::{self, MAX_DEPTH};
-use crate::{Outline, RESERVED_KEY, Value, json, parse, parse_lazily};
+use crate::{Outline, RESERVED_KEY, Value, json, parse, parse_after, parse_lazily};
 use proptest::prelude::*;
 use serde_json::Value as Plain;
 
@@ -87,6 +87,13 @@ proptest! {
         let outline = Outline::with_member(&root, at..at + member.len()).unwrap();
         text.insert_str(at, member);
         assert_alike(&outline.parse(&text), &parse_lazily(text.as_bytes()).unwrap());
+        for previous in [outline.parse(&text), root] {
+            for next in [text.replacen(member, "", 1), format!(r#"[{{"y":1}},{text},{{"z":{text}}}]"#)] {
+                let next = next.as_bytes();
+                assert_alike(&parse_after(next, &previous).unwrap(), &parse_lazily(next).unwrap());
+                prop_assert!(parse_after(&next[..next.len() - 1], &previous).is_err());
+            }
+        }
     }
 
     #[test]
@@ -95,7 +102,7 @@ proptest! {
         edits in prop::collection::vec((prop::collection::vec(any::<usize>(), 0..4), name(), any::<Option<i64>>()), 0..8),
     ) {
         let text = expected.to_string();
-        let mut value = document::root(&text).unwrap();
+        let mut value = document::root(&text, &Value::Null).unwrap();
         let mut copies = Vec::new();
         for (steps, name, change) in edits {
             // Without a copy, the edit changes the tree in place.
@@ -140,7 +147,7 @@ fn the_scanner_and_the_parser_agree_on_every_change_of_one_byte() {
             let rewritten = parse_lazily(&text).ok().map(|value| value.to_string());
             assert_eq!(rewritten, parsed.as_ref().map(Value::to_string), "{shown}");
             if parsed.is_some() && !byte.is_ascii_whitespace() {
-                assert!(document::root(&shown).is_some(), "{shown}");
+                assert!(document::root(&shown, &Value::Null).is_some(), "{shown}");
             }
         }
     }
@@ -269,5 +276,19 @@ fn a_text_equals_only_its_own_tree() {
                 assert_eq!(is_equal, a == b, "{a} {b}");
             }
         }
+    }
+}
+
+#[test]
+fn a_known_object_counts_with_its_depth_and_all_its_bytes() {
+    let text = format!("{}1{}", r#"{"a":"#.repeat(MAX_DEPTH), "}".repeat(MAX_DEPTH));
+    let previous = parse_lazily(text.as_bytes()).unwrap();
+    assert!(
+        parse_after(text.as_bytes(), &previous)
+            .unwrap()
+            .has_text_of(&previous)
+    );
+    for broken in [format!("[{text}]"), text.replace('1', "x")] {
+        assert!(parse_after(broken.as_bytes(), &previous).is_err());
     }
 }

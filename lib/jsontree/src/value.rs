@@ -59,6 +59,11 @@ impl Value {
         matches!((self, other), (Self::Object(a), Self::Object(b)) if a.shares(b))
     }
 
+    /// Whether both are unedited objects with equal texts. This parses nothing.
+    pub fn has_text_of(&self, other: &Self) -> bool {
+        matches!((self, other), (Self::Object(a), Self::Object(b)) if a.text().is_some() && a.text() == b.text())
+    }
+
     /// Returns a member of an object, or an item of a list.
     #[inline]
     pub fn get(&self, index: impl Index) -> Option<&Self> {

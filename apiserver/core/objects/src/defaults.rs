@@ -34,9 +34,11 @@ pub use service::is_externally_accessible;
 pub use storage::copy_data_source;
 
 /// Adds missing non-pointer structs to a stored built-in object, then applies defaults. Earlier releases stored objects
-/// without these structs. Returns whether the object changed.
-pub fn complete(object: &mut Value) -> bool {
-    if !zero_values::add_structs(object) {
+/// without these structs. Returns whether the object changed. `previous` is `null`, or a complete earlier version.
+pub fn complete(object: &mut Value, previous: &Value) -> bool {
+    let is_alike = |old: &&Value| old["kind"] == object["kind"] && old["apiVersion"] == object["apiVersion"];
+    let previous = Some(previous).filter(is_alike).unwrap_or_default();
+    if !zero_values::add_structs_to_change(object, previous) {
         return false;
     }
     let given = Object::new(object);

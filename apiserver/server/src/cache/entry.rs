@@ -1,10 +1,10 @@
 //! One cached object: its bytes as clients get them, and the few fields that selectors read.
 
-use super::json::{Form, Json};
+use super::json::{Form, Json, LARGE_BYTES};
 use super::pool::{Labels, Pool};
 use super::stored_bytes;
 use crate::ledger::{Cost, Extent};
-use crate::store::{Defect, read_object};
+use crate::store::{Defect, read_object, read_version};
 use apiserver_core::authorization::NodeGraph;
 use apiserver_core::custom::Crd;
 use apiserver_core::field_selector::FieldRule;
@@ -18,6 +18,8 @@ use std::sync::{Arc, OnceLock};
 
 /// The field by which objects and watchers are indexed.
 pub(crate) const NODE_NAME: &str = "spec.nodeName";
+/// A smaller object is decoded sooner than it is compared with its previous version.
+const MIN_COMPARED_BYTES: usize = 2048;
 /// The kinds whose trees aren't kept. The server looks up each of their many or large objects, but only now and then.
 const NUMEROUS: [&str; 3] = ["Pod", "Node", "Secret"];
 
@@ -86,10 +88,10 @@ impl Decoding {
     }
 
     /// Adds what a stored object lacks. Returns whether it changed.
-    fn complete(&self, value: &mut Value) -> bool {
+    fn complete(&self, value: &mut Value, previous: &Value) -> bool {
         match &self.crd {
             Some(crd) => crd.complete(value),
-            None => defaults::complete(value),
+            None => defaults::complete(value, previous),
         }
     }
 }
@@ -131,19 +133,24 @@ pub(crate) struct Entry {
 }
 
 impl Entry {
+    /// What has the same text in `previous`, an entry of the same `decoding`, is neither checked nor completed again.
     pub(crate) fn decode(
         key: String,
         stored: &[u8],
         revision: i64,
         decoding: &Decoding,
+        previous: Option<&Self>,
     ) -> Result<Self, Defect> {
-        let mut value = read_object(stored)?;
+        let sizes = MIN_COMPARED_BYTES..LARGE_BYTES;
+        let previous = previous.filter(|entry| decoding.crd.is_none() && sizes.contains(&entry.size()));
+        let old = previous.map_or(Value::Null, Self::value);
+        let mut value = read_version(stored, &old)?;
         let mut completed = match decoding.crd {
             // Pruning edits every level, so a clone would be parsed whole and then copied whole.
             Some(_) => read_object(stored)?,
             None => value.clone(),
         };
-        let is_complete = !decoding.complete(&mut completed);
+        let is_complete = !decoding.complete(&mut completed, &old);
         let json = |value: &Value| Json::new(value, revision, &mut decoding.pool.lock());
         let json = match is_complete.then(|| json(&value)).flatten() {
             Some(json) => json,
@@ -153,9 +160,11 @@ impl Entry {
             }
         };
         let (object, names) = (Object::new(&value), Arc::clone(&decoding.field_names));
-        let values = names
-            .iter()
-            .map(|name| decoding.rule.value_of(name, &value).into());
+        let same_spec = previous.filter(|_| value["spec"].has_text_of(&old["spec"]));
+        let values = names.iter().enumerate().map(|(index, name)| match same_spec {
+            Some(previous) if name.starts_with("spec.") => previous.fields.values[index].clone(),
+            _ => decoding.rule.value_of(name, &value).into_boxed_str(),
+        });
         let values = values.collect();
         Ok(Self {
             key,

@@ -190,7 +190,8 @@ mod tests {
             let namespace = format!("space-{}", revision % 10);
             let object = json!({"metadata": {"name": "web", "namespace": namespace}});
             let key = format!("{namespace}/web");
-            let entry = Entry::decode(key, &stored_bytes(&object), revision, &decoding).expect("an object");
+            let entry =
+                Entry::decode(key, &stored_bytes(&object), revision, &decoding, None).expect("an object");
             history.push(
                 Instant::now(),
                 Arc::new(Event::new(revision, Some(Arc::new(entry)), None)),

@@ -111,7 +111,7 @@ async fn fill(
                 let Some(key) = below(&cache.prefix, &stored.key) else {
                     continue;
                 };
-                match decode(&key, &stored, decoding) {
+                match decode(&key, &stored, decoding, None) {
                     Update::Delete => {}
                     Update::Put(entry) => {
                         objects.insert(entry);
@@ -257,21 +257,27 @@ fn change(cache: &WatchCache, event: StoreEvent, decoding: &Decoding) -> Option<
     match event {
         StoreEvent::Put { stored } => {
             let key = below(&cache.prefix, &stored.key)?;
-            let update = decode(&key, &stored, decoding);
+            let update = decode(&key, &stored, decoding, cache.get(&key).as_deref());
             Some((key, stored.mod_revision, update))
         }
         StoreEvent::Delete { key, revision } => Some((below(&cache.prefix, &key)?, revision, Update::Delete)),
     }
 }
 
-fn decode(key: &str, stored: &Stored, decoding: &Decoding) -> Update {
+fn decode(key: &str, stored: &Stored, decoding: &Decoding, previous: Option<&Entry>) -> Update {
     let decode = || {
         if decoding.leaves_out(&stored.value) {
             // The cache may hold an earlier version.
             return Ok(Update::Delete);
         }
-        Entry::decode(key.to_owned(), &stored.value, stored.mod_revision, decoding)
-            .map(|entry| Update::Put(Arc::new(entry)))
+        Entry::decode(
+            key.to_owned(),
+            &stored.value,
+            stored.mod_revision,
+            decoding,
+            previous,
+        )
+        .map(|entry| Update::Put(Arc::new(entry)))
     };
     panics::contain("watch cache", decode)
         .unwrap_or(Err(Defect::Malformed))
@@ -302,7 +308,7 @@ mod tests {
                 lease: 0,
                 is_stale: false,
             };
-            decode("a", &stored, &decoding)
+            decode("a", &stored, &decoding, None)
         };
         assert!(matches!(update(r#""type":"Warning""#), Update::Put(_)));
         assert!(matches!(update(r#""reason":"Killing""#), Update::Put(_)));

@@ -41,7 +41,12 @@ impl Defect {
 
 /// Checks the whole value. Its parts are parsed when they are read.
 pub(crate) fn read_object(value: &[u8]) -> Result<Value, Defect> {
-    let object = jsontree::parse_lazily(value).ok();
+    read_version(value, &Value::Null)
+}
+
+/// Like [`read_object`], and faster if much of the text is that of `previous`.
+pub(crate) fn read_version(value: &[u8], previous: &Value) -> Result<Value, Defect> {
+    let object = jsontree::parse_after(value, previous).ok();
     object
         .filter(|object| object["metadata"]["name"].is_string())
         .ok_or_else(|| Defect::classify(value))

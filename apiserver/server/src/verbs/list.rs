@@ -235,7 +235,7 @@ async fn from_store(
             if !filter.could_match(&key) {
                 continue;
             }
-            let entry = Entry::decode(key, &stored.value, stored.mod_revision, &decoding)
+            let entry = Entry::decode(key, &stored.value, stored.mod_revision, &decoding, None)
                 .map_err(|defect| defect.at(&stored.key))?;
             if filter.matches(&entry) {
                 list.add(&entry)?;

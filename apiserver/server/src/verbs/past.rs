@@ -196,7 +196,7 @@ impl<'a> Past<'a> {
                     }
                     let decoded = filter
                         .could_match(&key)
-                        .then(|| Entry::decode(key, &value, revision, &decoding));
+                        .then(|| Entry::decode(key, &value, revision, &decoding, None));
                     // An unreadable value is left out, because nobody can repair the past.
                     let Some(entry) = decoded.and_then(Result::ok).filter(|entry| filter.matches(entry))
                     else {

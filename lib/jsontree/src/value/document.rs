@@ -1,7 +1,7 @@
 //! Parses one level of an object in a text that [`crate::value::scan`] has checked.
 
 use crate::value::map::Members;
-use crate::value::scan::{self, Span};
+use crate::value::scan::{self, Known, Span};
 use crate::{Map, Size, Value};
 use std::borrow::Cow;
 use std::ops::Range;
@@ -18,6 +18,16 @@ struct Document {
     spans: Vec<Span>,
 }
 
+impl Document {
+    /// Returns the spans that an outline has, with their indexes.
+    fn largest(&self) -> impl Iterator<Item = (usize, &Span)> {
+        let least = MIN_OUTLINED_BYTES.max(self.text.len() / 16);
+        let spans = self.spans.iter().enumerate();
+        let large = spans.filter(move |(_, span)| (span.end - span.start) as usize >= least);
+        large.take(MAX_OUTLINED_OBJECTS)
+    }
+}
+
 /// An object in a document. It keeps the whole document alive.
 #[derive(Clone)]
 pub(crate) struct Source {
@@ -26,8 +36,15 @@ pub(crate) struct Source {
 }
 
 /// Returns the root of `text`, or `None` unless that is compact JSON.
-pub(crate) fn root(text: &str) -> Option<Value> {
-    let (spans, end) = scan::spans(text, 0, text.len())?;
+pub(crate) fn root(text: &str, previous: &Value) -> Option<Value> {
+    let mut known = Vec::new();
+    if let Some(Source { document, .. }) = previous.as_object().and_then(Map::source) {
+        known.extend(document.largest().map(|(index, span)| Known {
+            text: &document.text[span.start as usize..span.end as usize],
+            spans: &document.spans[index..span.next as usize],
+        }));
+    }
+    let (spans, end) = scan::spans(text, 0, text.len(), &known)?;
     (end == text.len()).then(|| checked_root(text, spans))
 }
 
@@ -55,12 +72,9 @@ impl Outline {
         if source.span().start > 0 {
             return None;
         }
-        let least = MIN_OUTLINED_BYTES.max(source.span().len() / 16);
-        let is_large = |span: &&Span| (span.end - span.start) as usize >= least;
         let moved = |at: usize| if at < member.start { at } else { at + member.len() };
         let short = |number: usize| u16::try_from(number).ok();
-        let large = source.document.spans.iter().filter(is_large);
-        let packed = large.take(MAX_OUTLINED_OBJECTS).map(|span| {
+        let packed = source.document.largest().map(|(_, span)| {
             let (start, end) = (span.start as usize, span.end as usize);
             let has_member = start < member.start && member.start < end;
             Some([
@@ -217,7 +231,7 @@ impl<'a> Reader<'a> {
             return Source { document, index };
         }
         let text = Arc::clone(&document.text);
-        let (spans, end) = scan::spans(&text, self.at, MIN_OUTLINED_BYTES).expect(CHECKED);
+        let (spans, end) = scan::spans(&text, self.at, MIN_OUTLINED_BYTES, &[]).expect(CHECKED);
         self.at = end;
         let document = Arc::new(Document { text, spans });
         Source { document, index: 0 }

@@ -7,6 +7,9 @@ use crate::Number;
 /// The depth limit. It is enough for the deepest request body together with its `managedFields`.
 pub(crate) const MAX_DEPTH: usize = 160;
 
+/// Deeper objects aren't compared with known ones. A field set in `managedFields` has this level.
+const MAX_KNOWN_LEVEL: usize = 4;
+
 /// An object with at least one member.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Span {
@@ -20,13 +23,21 @@ pub(crate) struct Span {
     pub depth: u32,
 }
 
+/// An object of a text that has been checked before.
+pub(crate) struct Known<'a> {
+    pub text: &'a str,
+    /// Its span and those within it.
+    pub spans: &'a [Span],
+}
+
 /// Checks the value at `at`, which has about `length` bytes. Returns its spans in the order in which their objects
 /// begin, and its end, or `None` unless it is compact JSON.
-pub(crate) fn spans(text: &str, at: usize, length: usize) -> Option<(Vec<Span>, usize)> {
+pub(crate) fn spans(text: &str, at: usize, length: usize, known: &[Known<'_>]) -> Option<(Vec<Span>, usize)> {
     // No count exceeds the length, so all fit too.
     u32::try_from(text.len()).ok()?;
     let mut scanner = Scanner {
         text,
+        known,
         spans: Vec::with_capacity((length / 48).min(1024)),
         objects: 0,
         values: 0,
@@ -37,6 +48,7 @@ pub(crate) fn spans(text: &str, at: usize, length: usize) -> Option<(Vec<Span>, 
 
 struct Scanner<'a> {
     text: &'a str,
+    known: &'a [Known<'a>],
     spans: Vec<Span>,
     objects: u32,
     values: u32,
@@ -64,7 +76,33 @@ impl Scanner<'_> {
         self.text.as_bytes().get(at) == Some(&byte)
     }
 
+    /// Passes over the object at `start` if it is a known one, and takes its spans.
+    #[inline(never)]
+    fn known_object(&mut self, start: usize, level: usize) -> Option<(usize, u32)> {
+        let known = self.known.iter().find(|known| {
+            self.is(start + known.text.len() - 1, b'}')
+                && self.text[start..].starts_with(known.text)
+                && level + known.spans[0].depth as usize <= MAX_DEPTH
+        })?;
+        let (whole, next) = (known.spans[0], (self.spans.len() + known.spans.len()) as u32);
+        self.spans.extend(known.spans.iter().map(|span| Span {
+            start: span.start - whole.start + start as u32,
+            end: span.end - whole.start + start as u32,
+            next: next - (whole.next - span.next),
+            ..*span
+        }));
+        self.objects += whole.objects;
+        self.values += whole.values;
+        Some((start + known.text.len(), whole.depth))
+    }
+
     fn object(&mut self, start: usize, level: usize) -> Option<(usize, u32)> {
+        if !self.known.is_empty()
+            && level <= MAX_KNOWN_LEVEL
+            && let Some(passed) = self.known_object(start, level)
+        {
+            return Some(passed);
+        }
         let (index, objects, values) = (self.spans.len(), self.objects, self.values);
         self.spans.push(Span::default());
         self.objects += 1;

@@ -40,7 +40,7 @@ pub fn add_structs(object: &mut Value) -> bool {
     add_structs_to_change(object, &Value::Null)
 }
 
-/// Like [`add_structs`], for an edited copy of `old`, which has its structs.
+/// Like [`add_structs`], for a later version of `old`, which has its structs.
 pub(crate) fn add_structs_to_change(object: &mut Value, old: &Value) -> bool {
     let given = Object::new(object);
     let steps = STEPS
@@ -54,7 +54,7 @@ pub(crate) fn add_structs_to_change(object: &mut Value, old: &Value) -> bool {
 fn completed(value: &Value, old: &Value, steps: &[Step]) -> Option<Value> {
     let mut copy = None;
     match value {
-        _ if value.shares(old) => {}
+        _ if value.shares(old) || value.has_text_of(old) => {}
         Value::Array(items) => {
             for (index, item) in items.iter().enumerate() {
                 if let Some(item) = completed(item, &old[index], steps) {
@@ -66,6 +66,7 @@ fn completed(value: &Value, old: &Value, steps: &[Step]) -> Option<Value> {
             for step in steps {
                 let below = match &value[step.field] {
                     Value::Null => step.zero.clone(),
+                    _ if step.below.is_empty() => None,
                     below => completed(below, &old[step.field], &step.below),
                 };
                 if let Some(below) = below {

@@ -85,7 +85,9 @@ fn an_object_that_was_stored_without_its_empty_structs_does_not_change_by_an_upd
     ] {
         stored["metadata"]["generation"] = json!(1);
         let manifest = stored.clone();
-        assert!(defaults::complete(&mut stored) && !defaults::complete(&mut stored));
+        assert!(
+            defaults::complete(&mut stored, &Value::Null) && !defaults::complete(&mut stored, &Value::Null)
+        );
         assert_eq!(updated(group, plural, &stored, |new| *new = manifest), stored);
     }
 }

@@ -24,7 +24,7 @@ fn pod(name: &str) -> Value {
 }
 
 fn decode(object: &Value, decoding: &Decoding) -> Entry {
-    Entry::decode("key".to_owned(), &stored_bytes(object), 7, decoding).unwrap()
+    Entry::decode("key".to_owned(), &stored_bytes(object), 7, decoding, None).unwrap()
 }
 
 #[test]
@@ -94,7 +94,7 @@ fn an_object_is_served_complete_and_compact_with_its_own_resource_version() {
     let mut versioned = pod("a");
     versioned["metadata"]["resourceVersion"] = "3".into();
     for text in [format!("{:#}", pod("a")), versioned.to_string()] {
-        let entry = Entry::decode("key".to_owned(), text.as_bytes(), 7, &decoding).unwrap();
+        let entry = Entry::decode("key".to_owned(), text.as_bytes(), 7, &decoding, None).unwrap();
         assert_eq!((entry.json(), &entry.labels), (parsed.json(), &parsed.labels));
     }
     let mut earlier = pod("a");
@@ -109,7 +109,7 @@ fn an_object_is_served_complete_and_compact_with_its_own_resource_version() {
         &text[..text.len() - 1],
         br#"{"kind":"Pod","apiVersion":"v1","metadata":{}}"#,
     ] {
-        assert!(Entry::decode("key".to_owned(), broken, 7, &decoding).is_err());
+        assert!(Entry::decode("key".to_owned(), broken, 7, &decoding, None).is_err());
     }
 }
 
@@ -167,4 +167,22 @@ fn a_peer_changes_with_its_phase_only_when_it_ends() {
         others.map(|other| other.has_reduction_of(&pending)),
         [true, false, false]
     );
+}
+
+#[test]
+fn an_entry_does_not_depend_on_the_previous_one() {
+    let decoding = pods();
+    let previous = decode(&pod("a"), &decoding);
+    assert!(previous.size() >= super::MIN_COMPARED_BYTES);
+    for (path, value) in [
+        (["status", "phase"], json!("Failed")),
+        (["spec", "nodeName"], json!("n2")),
+        (["spec", "containers"], json!([{"name": "incomplete"}])),
+    ] {
+        let mut next = pod("a");
+        apiserver_core::tree::set(&mut next, &path, value);
+        let entry = Entry::decode("key".into(), &stored_bytes(&next), 7, &decoding, Some(&previous));
+        let [own, alone] = [entry.unwrap(), decode(&next, &decoding)];
+        assert_eq!(format!("{own:?}"), format!("{alone:?}"));
+    }
 }

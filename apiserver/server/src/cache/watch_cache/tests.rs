@@ -15,7 +15,14 @@ fn entry(name: &str, tier: &str, revision: i64) -> Entry {
     let decoding = Decoding::new(FieldRule::built_in("", "configmaps", true), None);
     let object = json!({"kind": "ConfigMap", "apiVersion": "v1",
             "metadata": {"name": name, "namespace": "ns", "labels": {"tier": tier}}});
-    Entry::decode(format!("ns/{name}"), &stored_bytes(&object), revision, &decoding).expect("an object")
+    Entry::decode(
+        format!("ns/{name}"),
+        &stored_bytes(&object),
+        revision,
+        &decoding,
+        None,
+    )
+    .expect("an object")
 }
 
 fn put(cache: &WatchCache, name: &str, tier: &str, revision: i64) {
@@ -188,7 +195,8 @@ fn store(cache: &WatchCache, plural: &str, key: &str, object: &Value) {
         Decoding::new(FieldRule::built_in("", plural, true), None),
         cache.revision() + 1,
     );
-    let entry = Entry::decode(key.to_owned(), &stored_bytes(object), revision, &decoding).expect("an object");
+    let entry =
+        Entry::decode(key.to_owned(), &stored_bytes(object), revision, &decoding, None).expect("an object");
     cache.apply(
         vec![(key.to_owned(), revision, Update::Put(Arc::new(entry)))],
         revision,
@@ -444,7 +452,7 @@ fn a_write_and_the_cache_charge_for_small_items_but_not_for_text_that_looks_like
             "metadata": {"name": "a", "managedFields": managed}});
         let decoding = Decoding::new(FieldRule::built_in("apps", "controllerrevisions", true), None);
         let cached =
-            || Entry::decode("a".to_owned(), &stored_bytes(&object), 1, &decoding).expect("an object");
+            || Entry::decode("a".to_owned(), &stored_bytes(&object), 1, &decoding, None).expect("an object");
         for cost in [
             cached().cost,
             cached().cost,
