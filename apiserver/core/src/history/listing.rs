@@ -1,10 +1,9 @@
 //! The response of `GET /history`, and which writes count as changes. Readers ignore fields that they don't know.
 
 use super::{Author, Change, ChangeType, Moment, describe};
+use apiserver_objects_core::tree::equal_except;
 use jsontree::Value;
 use serde::{Deserialize, Serialize};
-use serde_json::value::RawValue;
-use std::collections::BTreeMap;
 use std::fmt;
 
 /// The route. `docs/history.md` lists its parameters.
@@ -169,19 +168,14 @@ impl Entry {
     }
 }
 
-/// Whether two stored values differ only in their status and managed fields. It builds no trees, because it runs for
+/// Whether two stored values differ only in their status and managed fields. It parses little, because it runs for
 /// most writes. In doubt it says no, and the values are compared when somebody asks.
 pub fn is_only_status(before: &[u8], after: &[u8]) -> bool {
-    type Fields<'a> = BTreeMap<&'a str, &'a RawValue>;
-    fn rest(stored: &[u8]) -> Option<Vec<(&str, &str)>> {
-        let mut fields: Fields<'_> = serde_json::from_slice(stored).ok()?;
-        let mut metadata: Fields<'_> = serde_json::from_str(fields.remove("metadata")?.get()).ok()?;
-        fields.remove("status");
-        metadata.remove("managedFields");
-        let all = fields.into_iter().chain(metadata);
-        Some(all.map(|(name, value)| (name, value.get())).collect())
-    }
-    rest(before).is_some_and(|before| Some(before) == rest(after))
+    let old = jsontree::parse_lazily(before).unwrap_or_default();
+    let new = jsontree::parse_after(after, &old).unwrap_or_default();
+    old["metadata"].is_object()
+        && equal_except(old.get("metadata"), new.get("metadata"), &["managedFields"])
+        && equal_except(Some(&old), Some(&new), &["metadata", "status"])
 }
 
 #[cfg(test)]
