@@ -64,6 +64,13 @@ impl Value {
         matches!((self, other), (Self::Object(a), Self::Object(b)) if a.text().is_some() && a.text() == b.text())
     }
 
+    /// This is false only for an unedited object in which no name or string contains `word`, which consists of letters.
+    /// It parses nothing.
+    pub fn may_mention(&self, word: &str) -> bool {
+        let text = self.as_object().and_then(Map::text);
+        text.is_none_or(|text| text.contains(word) || text.contains(r"\u"))
+    }
+
     /// Returns a member of an object, or an item of a list.
     #[inline]
     pub fn get(&self, index: impl Index) -> Option<&Self> {

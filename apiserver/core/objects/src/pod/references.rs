@@ -133,6 +133,11 @@ impl<'a> Collector<'a> {
     }
 
     fn environment(&mut self, list: &'static str, container: Container<'a>) {
+        // The name of each field that is read below has one of these words. Most stored containers stay unparsed.
+        let json = container.raw().unwrap_or_default();
+        if !json.may_mention("secret") && !json.may_mention("configMap") {
+            return;
+        }
         let location = |variable| Location::Environment {
             list,
             container: container.name(),
@@ -290,5 +295,19 @@ mod tests {
             "status": {"resourceClaimStatuses": [status("a"), status("b"), status("c")],
                 "extendedResourceClaimStatus": {"resourceClaimName": "extended"}}});
         assert_eq!(names(&pod, Kind::ResourceClaim), ["named", "for-b", "extended"]);
+    }
+
+    #[test]
+    fn each_reference_of_a_stored_container_is_found() {
+        for container in [
+            r#"{"env":[{"valueFrom":{"secretKeyRef":{"name":"a"}}}]}"#,
+            r#"{"env":[{"valueFrom":{"configMapKeyRef":{"name":"a"}}}]}"#,
+            r#"{"envFrom":[{"\u0073ecretRef":{"name":"a"}}]}"#,
+            r#"{"envFrom":[{"configMapRef":{"name":"a"}}]}"#,
+        ] {
+            let text = format!(r#"{{"spec":{{"containers":[{container}]}}}}"#);
+            let pod = jsontree::parse_lazily(text.as_bytes()).unwrap();
+            assert_eq!(references(&pod).len(), 1, "{container}");
+        }
     }
 }
