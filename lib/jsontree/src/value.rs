@@ -10,7 +10,7 @@ mod write;
 pub use document::Outline;
 pub use index::Index;
 pub use map::Map;
-pub use write::Size;
+pub use write::{Size, write_unquoted};
 
 use crate::Number;
 

@@ -64,6 +64,13 @@ impl Comparison {
 
 fn visit(old: Option<&Value>, new: Option<&Value>, node: Node<'_>) -> Visited {
     let mut below = Comparison::default();
+    if let (None, Some(new)) = (old, new)
+        && let Some(added) = FieldSet::all_below(new, node, &mut below.has_item_without_key)
+    {
+        below.added = added;
+        let change = Change::Added;
+        return Visited { change, below };
+    }
     let atom = match (old, new) {
         (None, None) => return Visited::default(),
         (Some(old), Some(new)) if old == new => return Visited::default(),
@@ -106,7 +113,7 @@ fn visit_map(old: Option<&Value>, new: Option<&Value>, node: Node<'_>, out: &mut
         // A scalar is a leaf whatever its field's type is.
         let is_scalar = |value: &Value| value.is_string() || value.is_number() || value.is_boolean();
         let visited = match (old, new) {
-            (None, Some(new)) if is_scalar(new) => whole(Change::Added),
+            (None, Some(new)) if is_scalar(new) || tree::is_empty(new) => whole(Change::Added),
             _ => visit(old, new, node.field(key)),
         };
         out.attach(|| PathElement::field(key), visited);

@@ -12,7 +12,7 @@ use std::fmt;
 
 use jsontree::{Map, Value};
 
-use super::typed::Node;
+use super::typed::{Atom, Node};
 
 /// A `FieldsV1` tree that is nested deeper than this is rejected.
 const MAX_DEPTH: usize = 100;
@@ -122,6 +122,14 @@ impl FieldSet {
             Some(text) if !text.contains(r"\\u") => Some(Self(map.clone())),
             _ => Self::from_value(value),
         }
+    }
+
+    /// Returns all paths below `value`, for [`Self::attach`]. They are written as text, which costs a fraction of building,
+    /// measuring and serializing their tree. Returns `None` if that is too deep to parse.
+    pub(super) fn all_below(value: &Value, node: Node<'_>, lacks_key: &mut bool) -> Option<Self> {
+        let mut text = String::with_capacity(1024);
+        write_all(value, node, lacks_key, &mut text);
+        Some(Child::new(jsontree::parse_lazily(text.as_bytes()).ok()?).below)
     }
 
     fn read(value: &Value, depth: usize) -> Option<Self> {
@@ -324,6 +332,44 @@ impl FieldSet {
         }
         paths
     }
+}
+
+/// Writes a member with all paths below it. A list item that can't be identified is left out, and sets `lacks_key`.
+fn write_all(value: &Value, node: Node<'_>, lacks_key: &mut bool, out: &mut String) {
+    out.push('{');
+    let start = out.len();
+    let key = |prefix: &str, name: &str, out: &mut String| {
+        if out.len() == start {
+            out.push_str(r#"".":{}"#);
+        }
+        out.push_str(prefix);
+        jsontree::write_unquoted(name, out);
+        out.push_str("\":");
+    };
+    match (node.atom(value), value) {
+        (Atom::Map(node), Value::Object(map)) => {
+            for (name, below) in map {
+                key(",\"f:", name, out);
+                match below {
+                    Value::Object(_) | Value::Array(_) => write_all(below, node.field(name), lacks_key, out),
+                    _ => out.push_str("{}"),
+                }
+            }
+        }
+        (Atom::List(rule), _) => {
+            let (items, has_item_without_key) = rule.by_element([Some(value), None]);
+            *lacks_key |= has_item_without_key;
+            for (element, [items, _]) in items {
+                key(",\"", &element.0, out);
+                match items[..] {
+                    [only] => write_all(only, rule.item, lacks_key, out),
+                    _ => out.push_str("{}"),
+                }
+            }
+        }
+        _ => {}
+    }
+    out.push('}');
 }
 
 /// Formats a path for conflict messages: `.spec.containers[name="c"].image`.

@@ -175,3 +175,15 @@ fn a_struct_that_is_applied_as_empty_loses_its_fields_but_stays() {
         assert_eq!(object["spec"]["limited"]["limitResponse"], response);
     }
 }
+
+#[test]
+fn added_fields_have_the_text_of_the_same_fields_when_removed() {
+    let pod = json!({"spec": {"containers": [{"name": "a\"\n", "args": ["x"], "resources": {"limits": {"é\\": "1"}},
+        "env": [{"name": "z", "value": "1"}, {"name": "twice"}, {"name": "twice"}, null], "ports": []}]}});
+    let node = typed::Node::new(kubeschema::schema_for("", "v1", "Pod"));
+    let (creation, mut text) = (compare::compare(&json!({}), &pod, node), String::new());
+    assert!(creation.has_item_without_key);
+    creation.added.into_value().write(&mut text);
+    let removed = compare::compare(&pod, &json!({}), node).removed;
+    assert_eq!(text, removed.into_value().to_string());
+}

@@ -151,12 +151,18 @@ fn write_escaped(mut text: &str, out: &mut String) {
 #[inline]
 fn write_string(text: &str, out: &mut String) {
     out.push('"');
+    write_unquoted(text, out);
+    out.push('"');
+}
+
+/// Appends what [`Value::write`] has between the quotes of a string.
+#[inline]
+pub fn write_unquoted(text: &str, out: &mut String) {
     if is_plain(text.as_bytes()) {
         out.push_str(text);
     } else {
         write_escaped(text, out);
     }
-    out.push('"');
 }
 
 fn write(value: &Value, texts: Texts, out: &mut String) {
