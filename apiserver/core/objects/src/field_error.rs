@@ -7,21 +7,38 @@ use std::fmt;
 use jsontree::Value;
 pub use kuberules::names::quote;
 
+const SHORT_BYTES: usize = 62;
+
 /// A path into an object, as users see it: `spec.containers[0].name`, `metadata.labels[app]`.
-#[derive(Clone, Debug, PartialEq, Eq, Default)]
-pub struct FieldPath(String);
+#[derive(Clone, PartialEq, Eq)]
+pub struct FieldPath(Text);
+
+/// Validation builds a path for every field that it visits, so a short one allocates nothing.
+#[derive(Clone, PartialEq, Eq)]
+enum Text {
+    Short(u8, [u8; SHORT_BYTES]),
+    Long(String),
+}
+
+impl Default for FieldPath {
+    fn default() -> Self {
+        Self(Text::Short(0, [0; SHORT_BYTES]))
+    }
+}
 
 impl FieldPath {
     pub fn new(path: &str) -> Self {
-        Self(path.to_owned())
+        Self::default().followed_by("", path, "")
     }
 
     pub fn child(&self, field: impl AsRef<str>) -> Self {
-        let field = field.as_ref();
-        if self.0.is_empty() {
-            Self(field.to_owned())
-        } else {
-            self.followed_by('.', field)
+        self.member(field.as_ref())
+    }
+
+    fn member(&self, name: &str) -> Self {
+        match self.0 {
+            Text::Short(0, _) => Self::new(name),
+            _ => self.followed_by(".", name, ""),
         }
     }
 
@@ -33,23 +50,34 @@ impl FieldPath {
     }
 
     pub fn key(&self, key: &str) -> Self {
-        let mut path = self.followed_by('[', key);
-        path.0.push(']');
-        path
+        self.followed_by("[", key, "]")
     }
 
-    /// Validation builds a path for every field that it visits. `format!` and `concat` take several times as long.
-    fn followed_by(&self, separator: char, name: &str) -> Self {
-        let mut path = String::with_capacity(self.0.len() + name.len() + "[]".len());
-        path.push_str(&self.0);
-        path.push(separator);
-        path.push_str(name);
-        Self(path)
+    #[inline(always)]
+    fn followed_by(&self, before: &str, name: &str, after: &str) -> Self {
+        if let Text::Short(length, mut bytes) = self.0 {
+            let start = usize::from(length) + before.len();
+            let end = start + name.len() + after.len();
+            if end <= SHORT_BYTES {
+                bytes[usize::from(length)..start].copy_from_slice(before.as_bytes());
+                bytes[start..start + name.len()].copy_from_slice(name.as_bytes());
+                bytes[start + name.len()..end].copy_from_slice(after.as_bytes());
+                return Self(Text::Short(end as u8, bytes));
+            }
+        }
+        Self(Text::Long([self.text(), before, name, after].concat()))
+    }
+
+    fn text(&self) -> &str {
+        match &self.0 {
+            Text::Short(length, bytes) => str::from_utf8(&bytes[..usize::from(*length)]).expect("strings"),
+            Text::Long(text) => text,
+        }
     }
 
     /// Returns the path with `[]` in place of each list index.
     pub fn without_indexes(&self) -> String {
-        let parts = self.0.split('[').map(|part| {
+        let parts = self.text().split('[').map(|part| {
             let rest = part.trim_start_matches(|c: char| c.is_ascii_digit());
             if rest.starts_with(']') { rest } else { part }
         });
@@ -59,7 +87,15 @@ impl FieldPath {
     #[inline]
     pub fn as_str(&self) -> &str {
         // Upstream prints an empty path as `<nil>`.
-        if self.0.is_empty() { "<nil>" } else { &self.0 }
+        Some(self.text())
+            .filter(|text| !text.is_empty())
+            .unwrap_or("<nil>")
+    }
+}
+
+impl fmt::Debug for FieldPath {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.as_str())
     }
 }
 
@@ -315,5 +351,14 @@ mod tests {
             aggregate(&[one.clone(), one, two]),
             "[a: Required value, a: Forbidden: x]"
         );
+    }
+
+    #[test]
+    fn a_path_of_any_length_equals_its_text() {
+        for name in (1..2 * SHORT_BYTES).map(|length| "a".repeat(length)) {
+            let path = FieldPath::default().child(&name).index(10).child("é");
+            assert_eq!(path.as_str(), format!("{name}[10].é"));
+            assert_eq!(path, FieldPath::new(path.as_str()));
+        }
     }
 }

@@ -90,15 +90,16 @@ pub(super) fn for_pod(pod: PodTemplateSpec<'_>, at: &FieldPath) -> Vec<String> {
         let why = "must be >= 0; negative values are invalid and will be treated as 1";
         warnings.push(format!("{path}.terminationGracePeriodSeconds: {why}"));
     }
-    for (container, path) in all_containers(spec, path) {
+    let containers = all_containers(spec, path);
+    for (container, path) in &containers {
         let resources = container.resources();
         for (side, amounts) in [("limits", resources.limits()), ("requests", resources.requests())] {
             let path = path.child("resources").child(side);
             warnings.extend(BYTES.iter().filter_map(|name| fractional(amounts, name, &path)));
         }
-        warnings.extend(hidden_variables(container, &path));
+        warnings.extend(hidden_variables(*container, path));
     }
-    warnings.extend(ports(spec, path));
+    warnings.extend(ports(containers));
     warnings
 }
 
@@ -300,12 +301,12 @@ fn files<'a>(items: List<'a, impl View<'a>>, source: &str) -> Vec<(&'a str, Stri
 fn hidden_variables(container: Container<'_>, path: &FieldPath) -> Vec<String> {
     let mut warnings = Vec::new();
     let mut seen = BTreeSet::new();
-    for (variable, path) in items(container.env(), &path.child("env")) {
+    for (index, variable) in container.env().iter().enumerate() {
         let (name, value) = (variable.name(), variable.value());
         let builds_on = |reference: &str| value != reference && value.contains(reference);
         if !seen.insert(name) && (variable.value_from().is_set() || !builds_on(&format!("$({name})"))) {
             warnings.push(format!(
-                "{path}: hides previous definition of \"{name}\", which may be dropped when using apply"
+                "{path}.env[{index}]: hides previous definition of \"{name}\", which may be dropped when using apply"
             ));
         }
     }
@@ -313,11 +314,11 @@ fn hidden_variables(container: Container<'_>, path: &FieldPath) -> Vec<String> {
 }
 
 /// Warns about conflicting ports across all containers, which share the pod's IP address.
-fn ports(spec: PodSpec<'_>, path: &FieldPath) -> Vec<String> {
+fn ports(containers: Vec<(Container<'_>, FieldPath)>) -> Vec<String> {
     let mut warnings = Vec::new();
     let mut seen: Vec<(ContainerPort, FieldPath)> = Vec::new();
     let mut names: BTreeMap<&str, FieldPath> = BTreeMap::new();
-    for (container, path) in all_containers(spec, path) {
+    for (container, path) in containers {
         for (port, path) in items(container.ports(), &path.child("ports")) {
             if !port.host_ip().is_empty() && port.host_port() == 0 {
                 warnings.push(format!(
