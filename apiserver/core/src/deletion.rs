@@ -161,7 +161,7 @@ fn mark(object: &mut Value, now: jiff::Timestamp, grace: i64) {
 /// Formats a time as Kubernetes does: RFC 3339 in UTC, with whole seconds.
 pub fn rfc3339(time: jiff::Timestamp) -> String {
     let whole = jiff::Timestamp::from_second(time.as_second()).unwrap_or(time);
-    whole.strftime("%Y-%m-%dT%H:%M:%SZ").to_string()
+    whole.to_string()
 }
 
 /// Returns the grace period of the request, or else the pod's own. It is zero for unscheduled and finished pods.

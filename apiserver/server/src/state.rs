@@ -34,6 +34,7 @@ use parking_lot::{Mutex, RwLock};
 use quota_queues::QuotaQueues;
 use reachability::Reachability;
 use readings::NodeReadings;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use support::Env;
@@ -80,6 +81,8 @@ pub(crate) struct State {
     /// Ends watches and background work.
     pub cancel: CancellationToken,
     registry: RwLock<Served>,
+    /// The group and the cache of each resource that [`Self::filled`] has looked up. A write needs a dozen.
+    looked_up: RwLock<BTreeMap<String, (String, Arc<WatchCache>)>>,
 }
 
 /// The registry of resources, and a counter of its changes.
@@ -135,6 +138,7 @@ impl State {
                 registry: Arc::new(Registry::built_in()),
                 changes: 0,
             }),
+            looked_up: RwLock::default(),
             config,
             env,
         }
@@ -230,9 +234,21 @@ impl State {
 
     /// Returns the cache of a built-in resource once it is filled, for the server's own lookups.
     pub(crate) async fn filled(&self, group: &str, resource: &str) -> Result<Arc<WatchCache>, ApiError> {
-        let resource = self.built_in(group, resource)?;
-        let cache = self.cache_of(&resource);
+        let cache = self.built_in_cache(group, resource)?;
         self.caches.ready(&cache).await?;
+        Ok(cache)
+    }
+
+    fn built_in_cache(&self, group: &str, resource: &str) -> Result<Arc<WatchCache>, ApiError> {
+        if let Some((of, cache)) = self.looked_up.read().get(resource)
+            && of == group
+            && !cache.is_closed()
+        {
+            return Ok(Arc::clone(cache));
+        }
+        let cache = self.cache_of(&*self.built_in(group, resource)?);
+        let found = (group.to_owned(), Arc::clone(&cache));
+        self.looked_up.write().insert(resource.to_owned(), found);
         Ok(cache)
     }
 

@@ -67,7 +67,7 @@ pub(super) fn mutate(
 /// Keeps the fields that this plugin has set, if an update omits them. A manifest usually does.
 fn keep_omitted(mut spec: Edit<'_, PodSpec<'static>>, old: PodSpec<'_>) {
     for field in [PodSpec::PRIORITY, PodSpec::PREEMPTION_POLICY] {
-        if spec.raw_mut(field).is_none() {
+        if spec.view().raw().is_none_or(|spec| spec[field.name()].is_null()) {
             spec.copy_from(old, field);
         }
     }
@@ -121,5 +121,8 @@ mod tests {
         let mut new = json!({"priority": 6});
         keep_omitted(PodSpec::edit(&mut new), PodSpec::new(&old));
         assert_eq!(new, json!({"priority": 6, "preemptionPolicy": "Never"}));
+        let complete = new.clone();
+        keep_omitted(PodSpec::edit(&mut new), PodSpec::new(&old));
+        assert!(new.shares(&complete));
     }
 }

@@ -131,6 +131,7 @@ struct State {
     tally: Tally,
     /// The highest revision of former contents. It is above `revision` only if the store has gone back.
     abandoned: i64,
+    is_closed: bool,
 }
 
 impl WatchCache {
@@ -407,6 +408,11 @@ impl WatchCache {
     pub(super) fn close(&self) {
         let mut state = self.state.write();
         (state.watchers, state.tally) = Default::default();
+        state.is_closed = true;
+    }
+
+    pub(crate) fn is_closed(&self) -> bool {
+        self.read(|state| state.is_closed)
     }
 
     fn read<T>(&self, look: impl FnOnce(&State) -> T) -> T {

@@ -2,7 +2,7 @@
 
 use super::json::LARGE_BYTES;
 use super::{Change, Event, Filter};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use tokio::sync::mpsc;
@@ -83,18 +83,23 @@ impl<'a> Topic<'a> {
 #[derive(Default)]
 pub(super) struct Watchers {
     by_topic: BTreeMap<u64, Vec<Watcher>>,
+    /// The keys of all [`Topic::Label`]s that are watched, or were since the last sweep.
+    label_keys: BTreeSet<String>,
     /// How many watchers may be added before the closed ones are removed.
     until_sweep: usize,
 }
 
 impl Watchers {
     pub(super) fn add(&mut self, watcher: Watcher) {
+        let label_key = |watcher: &Watcher| Some(watcher.filter.label.as_ref()?.0.clone());
         // Without this, closed watchers would leak for topics that never have an event.
         if self.until_sweep == 0 {
             self.retain(|watcher| !watcher.queue.is_closed());
             self.until_sweep = self.by_topic.values().map(Vec::len).sum::<usize>() / 2 + 1;
+            self.label_keys = self.by_topic.values().flatten().filter_map(label_key).collect();
         }
         self.until_sweep -= 1;
+        self.label_keys.extend(label_key(&watcher));
         let topic = Topic::of(&watcher.filter).id();
         self.by_topic.entry(topic).or_default().push(watcher);
     }
@@ -137,6 +142,7 @@ impl Watchers {
                     Topic::Name(namespace, &entry.name).id(),
                 ]);
                 let labels = entry.labels.iter();
+                let labels = labels.filter(|(key, _)| self.label_keys.contains(*key));
                 topics.extend(labels.map(|(key, value)| Topic::Label(namespace, key, value).id()));
             }
         }

@@ -489,8 +489,8 @@ fn describe(span: &Span, request_state: &RequestState, (method, path): (&Method,
 
 /// Formats a date as RFC 9110 requires, such as `Sat, 21 Nov 2026 04:05:06 GMT`.
 fn http_date(now: Timestamp) -> HeaderValue {
-    let text = now.strftime("%a, %d %b %Y %H:%M:%S GMT").to_string();
-    HeaderValue::from_str(&text).expect("a date is visible ASCII")
+    let text = jiff::fmt::rfc2822::DateTimePrinter::new().timestamp_to_rfc9110_string(&now);
+    HeaderValue::from_str(&text.unwrap_or_default()).expect("a date is visible ASCII")
 }
 
 /// Returns the timeout from the query (`?timeout=10s`), capped by the server's own.
