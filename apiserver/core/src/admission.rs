@@ -47,7 +47,6 @@ use crate::registry::Registry;
 use apiserver_objects_core::resource::Resource;
 use apiserver_objects_core::status::ApiError;
 use jsontree::Value;
-use std::borrow::Cow;
 use std::sync::Arc;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -108,9 +107,10 @@ pub struct Context<'a> {
     pub warnings: Vec<String>,
 }
 
-/// A plugin that doesn't apply leaves the object borrowed, so that it isn't copied.
-type Mutation = fn(&Request<'_>, &mut Cow<'_, Value>, &mut Context<'_>) -> Result<(), ApiError>;
-type Validation = fn(&Request<'_>, Option<&Value>, &mut Context<'_>) -> Result<(), ApiError>;
+/// An error rejects the request.
+type Outcome = Result<(), ApiError>;
+type Mutation = fn(&Request<'_>, &mut Value, &mut Context<'_>) -> Outcome;
+type Validation = fn(&Request<'_>, Option<&Value>, &mut Context<'_>) -> Outcome;
 
 const MUTATIONS: &[(Plugin, Mutation)] = &[
     (Plugin::LimitRanger, limit_ranger::mutate),
@@ -164,11 +164,7 @@ const VALIDATIONS: &[(Plugin, Validation)] = &[
 ///
 /// # Errors
 /// Returns the error of the first plugin that rejects the request.
-pub fn mutate(
-    request: &Request<'_>,
-    object: &mut Cow<'_, Value>,
-    context: &mut Context<'_>,
-) -> Result<(), ApiError> {
+pub fn mutate(request: &Request<'_>, object: &mut Value, context: &mut Context<'_>) -> Outcome {
     let plugins = context.plugins;
     if plugins.has(Plugin::NamespaceLifecycle) {
         namespace_lifecycle::check(request, context.objects)?;
@@ -183,11 +179,7 @@ pub fn mutate(
 ///
 /// # Errors
 /// Returns the error of the first plugin that rejects the request.
-pub fn validate(
-    request: &Request<'_>,
-    object: Option<&Value>,
-    context: &mut Context<'_>,
-) -> Result<(), ApiError> {
+pub fn validate(request: &Request<'_>, object: Option<&Value>, context: &mut Context<'_>) -> Outcome {
     let plugins = context.plugins;
     if request.operation == Operation::Delete && plugins.has(Plugin::NamespaceLifecycle) {
         namespace_lifecycle::check(request, context.objects)?;

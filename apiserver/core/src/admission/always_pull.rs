@@ -1,13 +1,11 @@
 //! Makes pods pull their images at each start, so that a pod can't use an image that another's credentials have pulled.
 //! Follows `plugin/pkg/admission/alwayspullimages`.
 
-use super::{Context, Request};
+use super::{Context, Outcome, Request};
 use apiserver_objects_core::field_error::{FieldError, FieldPath};
-use apiserver_objects_core::status::ApiError;
 use jsontree::Value;
 use kubeview::core_v1::{Container, Pod, PodSpec};
 use kubeview::{List, View};
-use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 const ALWAYS: &str = "Always";
@@ -23,15 +21,11 @@ fn applies(request: &Request<'_>, pod: &Value) -> bool {
     containers.any(|container| !known.contains(container.image()))
 }
 
-pub(super) fn mutate(
-    request: &Request<'_>,
-    pod: &mut Cow<'_, Value>,
-    _: &mut Context<'_>,
-) -> Result<(), ApiError> {
+pub(super) fn mutate(request: &Request<'_>, pod: &mut Value, _: &mut Context<'_>) -> Outcome {
     if !applies(request, pod) {
         return Ok(());
     }
-    let mut pod = Pod::edit(pod.to_mut());
+    let mut pod = Pod::edit(pod);
     let mut spec = pod.spec();
     for mut container in spec.init_containers() {
         container.image_pull_policy().set(ALWAYS);
@@ -51,11 +45,7 @@ pub(super) fn mutate(
 }
 
 /// Rejects a pod whose policy a webhook has changed back.
-pub(super) fn validate(
-    request: &Request<'_>,
-    object: Option<&Value>,
-    _: &mut Context<'_>,
-) -> Result<(), ApiError> {
+pub(super) fn validate(request: &Request<'_>, object: Option<&Value>, _: &mut Context<'_>) -> Outcome {
     let Some(pod) = object.filter(|pod| applies(request, pod)) else {
         return Ok(());
     };

@@ -1,9 +1,8 @@
 //! Admission for CSRs: checks the permissions to approve and to sign, and restricts certificate subjects. Follows
 //! `plugin/pkg/admission/certificates`.
 
-use super::{Context, Operation, Request};
+use super::{Context, Operation, Outcome, Request};
 use crate::authorization::Attributes;
-use apiserver_objects_core::status::ApiError;
 use apiserver_objects_core::tree;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -25,7 +24,7 @@ pub(super) fn validate_subject(
     request: &Request<'_>,
     object: Option<&Value>,
     _: &mut Context<'_>,
-) -> Result<(), ApiError> {
+) -> Outcome {
     let Some(object) = object.filter(|_| request.is(GROUP, REQUESTS)) else {
         return Ok(());
     };
@@ -67,7 +66,7 @@ pub(super) fn validate_approval(
     request: &Request<'_>,
     object: Option<&Value>,
     context: &mut Context<'_>,
-) -> Result<(), ApiError> {
+) -> Outcome {
     if request.subresource != "approval" || request.operation != Operation::Update {
         return Ok(());
     }
@@ -78,7 +77,7 @@ pub(super) fn validate_signing(
     request: &Request<'_>,
     object: Option<&Value>,
     context: &mut Context<'_>,
-) -> Result<(), ApiError> {
+) -> Outcome {
     if request.subresource != "status" || request.operation != Operation::Update {
         return Ok(());
     }
@@ -103,7 +102,7 @@ fn permitted(
     object: Option<&Value>,
     context: &mut Context<'_>,
     verb: &str,
-) -> Result<(), ApiError> {
+) -> Outcome {
     if !request.concerns(GROUP, REQUESTS) {
         return Ok(());
     }

@@ -1,20 +1,19 @@
 //! Assigns the default IngressClass to new Ingresses. Follows `plugin/pkg/admission/network/defaultingressclass`.
 
-use super::{Context, Request};
-use apiserver_objects_core::status::ApiError;
+use super::{Context, Outcome, Request};
 use jsontree::Value;
-use kubeview::View;
-use kubeview::networking_v1::{Ingress, IngressClass};
-use std::borrow::Cow;
+use kubeview::networking_v1::Ingress;
+use kubeview::{Object, View};
 use std::cmp::Reverse;
+use std::sync::Arc;
 
 const DEFAULT_CLASS: &str = "ingressclass.kubernetes.io/is-default-class";
 
 pub(super) fn ingress_class(
     request: &Request<'_>,
-    ingress: &mut Cow<'_, Value>,
+    ingress: &mut Value,
     context: &mut Context<'_>,
-) -> Result<(), ApiError> {
+) -> Outcome {
     let given = Ingress::new(ingress);
     if !request.creates("networking.k8s.io", "ingresses")
         || given.spec().ingress_class_name().is_some()
@@ -26,16 +25,16 @@ pub(super) fn ingress_class(
         return Ok(());
     }
     let classes = context.objects.list("networking.k8s.io", "ingressclasses", "");
-    let newest = classes
-        .iter()
-        .map(|class| IngressClass::new(class).metadata())
-        .filter(|class| class.annotations().get(DEFAULT_CLASS) == Some("true"))
-        .min_by_key(|class| (Reverse(class.creation_timestamp()), class.name()));
-    if let Some(class) = newest {
-        Ingress::edit(ingress.to_mut())
-            .spec()
-            .ingress_class_name()
-            .set(class.name());
+    if let Some(class) = newest_default(&classes, DEFAULT_CLASS) {
+        Ingress::edit(ingress).spec().ingress_class_name().set(class);
     }
     Ok(())
+}
+
+/// Returns the name of the newest class that `annotation` marks as the default. Ties go to the first name.
+pub(super) fn newest_default<'a>(classes: &'a [Arc<Value>], annotation: &str) -> Option<&'a str> {
+    let classes = classes.iter().map(|class| Object::new(class).metadata());
+    let defaults = classes.filter(|class| class.annotations().get(annotation) == Some("true"));
+    let newest = defaults.min_by_key(|class| (Reverse(class.creation_timestamp()), class.name()))?;
+    Some(newest.name())
 }

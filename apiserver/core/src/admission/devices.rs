@@ -1,9 +1,8 @@
 //! Allows admin access to DRA devices, which other pods may be using, only in namespaces that are labelled for it.
 //! Follows `AuthorizedForAdmin` in `pkg/registry/resource/utils.go`.
 
-use super::{Context, Request};
+use super::{Context, Outcome, Request};
 use apiserver_objects_core::field_error::{FieldError, FieldPath};
-use apiserver_objects_core::status::ApiError;
 use apiserver_objects_core::tree;
 use jsontree::Value;
 use kubeview::View;
@@ -11,11 +10,7 @@ use kubeview::resource_v1::{ResourceClaim, ResourceClaimSpec, ResourceClaimTempl
 
 const ADMIN_ACCESS_LABEL: &str = "resource.kubernetes.io/admin-access";
 
-pub(super) fn validate(
-    request: &Request<'_>,
-    object: Option<&Value>,
-    context: &mut Context<'_>,
-) -> Result<(), ApiError> {
+pub(super) fn validate(request: &Request<'_>, object: Option<&Value>, context: &mut Context<'_>) -> Outcome {
     let gvr = &request.resource.gvr;
     let Some(object) = object.filter(|_| gvr.group == "resource.k8s.io") else {
         return Ok(());

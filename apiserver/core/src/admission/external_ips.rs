@@ -1,17 +1,12 @@
 //! Rejects new external IPs of Services, with which a user could intercept traffic to any address.
 //! Follows `plugin/pkg/admission/network/denyserviceexternalips`.
 
-use super::{Context, Request};
-use apiserver_objects_core::status::ApiError;
+use super::{Context, Outcome, Request};
 use jsontree::Value;
 use kubeview::View;
 use kubeview::core_v1::Service;
 
-pub(super) fn validate(
-    request: &Request<'_>,
-    object: Option<&Value>,
-    _: &mut Context<'_>,
-) -> Result<(), ApiError> {
+pub(super) fn validate(request: &Request<'_>, object: Option<&Value>, _: &mut Context<'_>) -> Outcome {
     let Some(service) = object.filter(|_| request.is("", "services")) else {
         return Ok(());
     };

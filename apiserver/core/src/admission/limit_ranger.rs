@@ -1,9 +1,8 @@
 //! The LimitRanger plugin: applies default requests and limits, and enforces the bounds of LimitRanges.
 //! Follows `plugin/pkg/admission/limitranger/admission.go`.
 
-use super::{Context, Operation, Request};
+use super::{Context, Operation, Outcome, Request};
 use apiserver_objects_core::pod::{SpecResources, amounts};
-use apiserver_objects_core::status::ApiError;
 use jsontree::Value;
 use kuberules::resources::{self, Amounts, Options};
 use kubeview::core_v1::{
@@ -11,21 +10,16 @@ use kubeview::core_v1::{
 };
 use kubeview::meta_v1::ObjectMeta;
 use kubeview::{Edit, Field, Object, View};
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 /// The pod annotation that records which defaults were applied.
 const ANNOTATION: &str = "kubernetes.io/limit-ranger";
 
-pub(super) fn mutate(
-    request: &Request<'_>,
-    pod: &mut Cow<'_, Value>,
-    context: &mut Context<'_>,
-) -> Result<(), ApiError> {
+pub(super) fn mutate(request: &Request<'_>, pod: &mut Value, context: &mut Context<'_>) -> Outcome {
     if !request.creates("", "pods") {
         return Ok(());
     }
-    let mut pod = Pod::edit(pod.to_mut());
+    let mut pod = Pod::edit(pod);
     for range in context.objects.list("", "limitranges", request.namespace) {
         let (requests, limits) = container_defaults(&range);
         let mut filled = Vec::new();
@@ -83,11 +77,7 @@ fn fill<'a>(
     filled
 }
 
-pub(super) fn validate(
-    request: &Request<'_>,
-    object: Option<&Value>,
-    context: &mut Context<'_>,
-) -> Result<(), ApiError> {
+pub(super) fn validate(request: &Request<'_>, object: Option<&Value>, context: &mut Context<'_>) -> Outcome {
     let Some(object) = object else { return Ok(()) };
     let resize = request.concerns("", "pods") && request.subresource == "resize";
     let pod = request.creates("", "pods") || resize;

@@ -1,6 +1,6 @@
 //! Rejects new objects in missing or terminating namespaces, and the deletion of system namespaces.
 
-use super::{Context, Objects, Operation, Request};
+use super::{Context, Objects, Operation, Outcome, Request};
 use apiserver_objects_core::group_resource::GroupResource;
 use apiserver_objects_core::status::{ApiError, Cause};
 use jsontree::Value;
@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 const IMMORTAL: [&str; 3] = ["default", "kube-system", "kube-public"];
 
-pub(super) fn check(request: &Request<'_>, objects: &dyn Objects) -> Result<(), ApiError> {
+pub(super) fn check(request: &Request<'_>, objects: &dyn Objects) -> Outcome {
     if request.concerns("", "namespaces") {
         if request.operation == Operation::Delete && IMMORTAL.contains(&request.name) {
             return Err(request.forbidden("this namespace may not be deleted"));
@@ -46,7 +46,7 @@ pub(super) fn validate_exists(
     request: &Request<'_>,
     _: Option<&Value>,
     context: &mut Context<'_>,
-) -> Result<(), ApiError> {
+) -> Outcome {
     if request.namespace.is_empty() {
         return Ok(());
     }

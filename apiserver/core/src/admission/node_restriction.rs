@@ -5,7 +5,7 @@ mod nodes;
 mod pods;
 mod tokens;
 
-use super::{Context, Objects, Operation, Request, certificates};
+use super::{Context, Objects, Operation, Outcome, Request, certificates};
 use crate::authorization::{NODE_LEASE_NAMESPACE, node_name_of};
 use apiserver_objects_core::group_resource::GroupResource;
 use apiserver_objects_core::status::ApiError;
@@ -16,7 +16,6 @@ use kubeview::certificates_v1::CertificateSigningRequest;
 use kubeview::core_v1::{PersistentVolumeClaim as Claim, PersistentVolumeClaimStatus as ClaimStatus, Pod};
 use kubeview::meta_v1::ObjectMeta;
 use kubeview::resource_v1::ResourceSlice;
-use std::borrow::Cow;
 use std::fmt::Display;
 use std::sync::Arc;
 
@@ -49,17 +48,13 @@ struct Write<'a> {
 /// Runs [`validate`] among the mutating plugins, so that a request is denied before webhooks and validation see it.
 pub(super) fn validate_early(
     request: &Request<'_>,
-    object: &mut Cow<'_, Value>,
+    object: &mut Value,
     context: &mut Context<'_>,
-) -> Result<(), ApiError> {
-    validate(request, Some(&**object), context)
+) -> Outcome {
+    validate(request, Some(object), context)
 }
 
-pub(super) fn validate(
-    request: &Request<'_>,
-    object: Option<&Value>,
-    context: &mut Context<'_>,
-) -> Result<(), ApiError> {
+pub(super) fn validate(request: &Request<'_>, object: Option<&Value>, context: &mut Context<'_>) -> Outcome {
     let Some(node) = node_name_of(request.user) else {
         return Ok(());
     };
@@ -94,7 +89,7 @@ pub(super) fn validate(
 
 impl Write<'_> {
     /// Returns a 403 error with the message `node "NAME" {why}`.
-    fn deny(&self, why: impl Display) -> Result<(), ApiError> {
+    fn deny(&self, why: impl Display) -> Outcome {
         Err(self.request.forbidden(format!("node \"{}\" {why}", self.node)))
     }
 
@@ -113,7 +108,7 @@ fn unexpected(operation: Operation) -> String {
     format!("unexpected operation \"{}\"", operation.as_str())
 }
 
-fn volume_claim(write: &Write<'_>) -> Result<(), ApiError> {
+fn volume_claim(write: &Write<'_>) -> Outcome {
     if write.request.subresource != "status" || write.request.operation != Operation::Update {
         return Err(write.request.forbidden("may only update PVC status"));
     }
@@ -125,7 +120,7 @@ fn volume_claim(write: &Write<'_>) -> Result<(), ApiError> {
 
 /// Checks that a node creates and deletes only its own ResourceSlices. The authorizer can't check this, because it sees
 /// neither the body of a create nor the items of a collection delete.
-fn slice(write: &Write<'_>) -> Result<(), ApiError> {
+fn slice(write: &Write<'_>) -> Outcome {
     let (slice, verb) = match write.request.operation {
         Operation::Create => (write.new, "create"),
         Operation::Delete => (write.old, "delete"),
@@ -139,7 +134,7 @@ fn slice(write: &Write<'_>) -> Result<(), ApiError> {
     )))
 }
 
-fn named(write: &Write<'_>, kind: &str) -> Result<(), ApiError> {
+fn named(write: &Write<'_>, kind: &str) -> Outcome {
     if write.request.name == write.node {
         return Ok(());
     }
@@ -150,7 +145,7 @@ fn named(write: &Write<'_>, kind: &str) -> Result<(), ApiError> {
 
 /// Requires the only common name in a node's CSR to be the node's user name. If a CSR had several common names,
 /// different signers would use different ones.
-fn signing_request(write: &Write<'_>) -> Result<(), ApiError> {
+fn signing_request(write: &Write<'_>) -> Outcome {
     let request = write.request;
     let spec = CertificateSigningRequest::new(write.new).spec();
     if request.operation != Operation::Create || !NODE_SIGNERS.contains(&spec.signer_name()) {

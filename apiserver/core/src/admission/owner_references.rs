@@ -1,20 +1,15 @@
 //! Keeps users from deleting objects, or delaying their deletion, through owner references.
 //! Follows `plugin/pkg/admission/gc`.
 
-use super::{Context, Request};
+use super::{Context, Outcome, Request};
 use crate::authorization::Attributes;
 use apiserver_objects_core::GroupVersionKind;
-use apiserver_objects_core::status::ApiError;
 use jsontree::Value;
 use kubeview::meta_v1::OwnerReference;
 use kubeview::{Object, View};
 use std::collections::BTreeSet;
 
-pub(super) fn validate(
-    request: &Request<'_>,
-    object: Option<&Value>,
-    context: &mut Context<'_>,
-) -> Result<(), ApiError> {
+pub(super) fn validate(request: &Request<'_>, object: Option<&Value>, context: &mut Context<'_>) -> Outcome {
     let is_pod_status = request.concerns("", "pods") && request.subresource == "status";
     let Some(object) = object.filter(|_| !is_pod_status) else {
         return Ok(());

@@ -1,26 +1,21 @@
 //! Optional plugins that restrict or widen the choice of nodes for pods.
 //! Follows `plugin/pkg/admission/{podnodeselector,extendedresourcetoleration,antiaffinity}`.
 
-use super::{Context, Request};
+use super::{Context, Outcome, Request};
 use apiserver_objects_core::status::ApiError;
 use apiserver_objects_core::{names, tree};
 use jsontree::{Value, json};
 use kubeview::View;
 use kubeview::core_v1::{Pod, PodSpec};
-use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 const NODE_SELECTOR: &str = "scheduler.alpha.kubernetes.io/node-selector";
 const HOSTNAME: &str = "kubernetes.io/hostname";
 
 /// Adds the node selector of a new pod's namespace to the pod.
-pub(super) fn select_nodes(
-    request: &Request<'_>,
-    pod: &mut Cow<'_, Value>,
-    context: &mut Context<'_>,
-) -> Result<(), ApiError> {
+pub(super) fn select_nodes(request: &Request<'_>, pod: &mut Value, context: &mut Context<'_>) -> Outcome {
     for (key, value) in namespace_selector(request, pod, context)? {
-        Pod::edit(pod.to_mut())
+        Pod::edit(pod)
             .spec()
             .map_mut(PodSpec::NODE_SELECTOR)
             .insert(key, value.into());
@@ -32,7 +27,7 @@ pub(super) fn validate_node_selector(
     request: &Request<'_>,
     object: Option<&Value>,
     context: &mut Context<'_>,
-) -> Result<(), ApiError> {
+) -> Outcome {
     object.map_or(Ok(()), |pod| namespace_selector(request, pod, context).map(drop))
 }
 
@@ -76,9 +71,9 @@ fn labels(text: &str) -> Result<BTreeMap<String, String>, ApiError> {
 /// Lets a pod that requests an extended resource, such as a GPU, tolerate the taint with that resource's name.
 pub(super) fn tolerate_extended_resources(
     request: &Request<'_>,
-    pod: &mut Cow<'_, Value>,
+    pod: &mut Value,
     _: &mut Context<'_>,
-) -> Result<(), ApiError> {
+) -> Outcome {
     if !request.is("", "pods") {
         return Ok(());
     }
@@ -99,7 +94,7 @@ pub(super) fn tolerate_extended_resources(
         .collect();
     for name in extended.difference(&tolerated) {
         let toleration = json!({"key": name, "operator": "Exists", "effect": "NoSchedule"});
-        Pod::edit(pod.to_mut())
+        Pod::edit(pod)
             .spec()
             .list_mut(PodSpec::TOLERATIONS)
             .push(toleration);
@@ -112,7 +107,7 @@ pub(super) fn validate_anti_affinity(
     request: &Request<'_>,
     object: Option<&Value>,
     _: &mut Context<'_>,
-) -> Result<(), ApiError> {
+) -> Outcome {
     let Some(pod) = object.filter(|_| request.is("", "pods")) else {
         return Ok(());
     };

@@ -1,20 +1,16 @@
 //! Rejects a resize that the pod's node can never perform. Follows `plugin/pkg/admission/podresize`.
 
 use apiserver_objects_core::pod::{SpecResources, amounts};
-use apiserver_objects_core::status::{ApiError, Cause};
+use apiserver_objects_core::status::Cause;
 use jsontree::Value;
 use kuberules::resources::{Options, requests};
 use kubeview::View;
 use kubeview::core_v1::{Node, Pod};
 use quantity::Quantity;
 
-use super::{Context, Request};
+use super::{Context, Outcome, Request};
 
-pub(super) fn validate(
-    request: &Request<'_>,
-    object: Option<&Value>,
-    context: &mut Context<'_>,
-) -> Result<(), ApiError> {
+pub(super) fn validate(request: &Request<'_>, object: Option<&Value>, context: &mut Context<'_>) -> Outcome {
     if request.subresource != "resize" || !request.concerns("", "pods") {
         return Ok(());
     }

@@ -7,7 +7,7 @@ mod policy;
 
 pub use configuration::{PodSecurityConfig, PodSecurityConfigError};
 
-use super::{Context, Operation, Request};
+use super::{Context, Operation, Outcome, Request};
 use apiserver_objects_core::pod::template_path;
 use apiserver_objects_core::status::ApiError;
 use apiserver_objects_core::tree;
@@ -21,11 +21,7 @@ use std::sync::Arc;
 /// The most pods that are checked when a namespace gets a stricter policy (`defaultNamespaceMaxPodsToCheck`).
 const MAX_PODS: usize = 3000;
 
-pub(super) fn validate(
-    request: &Request<'_>,
-    object: Option<&Value>,
-    context: &mut Context<'_>,
-) -> Result<(), ApiError> {
+pub(super) fn validate(request: &Request<'_>, object: Option<&Value>, context: &mut Context<'_>) -> Outcome {
     let Some(object) = object else { return Ok(()) };
     if !matches!(request.operation, Operation::Create | Operation::Update) {
         return Ok(());
@@ -101,7 +97,7 @@ fn is_significant(new: Pod<'_>, old: Pod<'_>) -> bool {
 }
 
 /// Rejects invalid pod security labels. If the level gets stricter, warns about existing pods that violate it.
-fn namespace(request: &Request<'_>, new: &Value, context: &mut Context<'_>) -> Result<(), ApiError> {
+fn namespace(request: &Request<'_>, new: &Value, context: &mut Context<'_>) -> Outcome {
     let PodSecurityConfig { defaults, exemptions } = context.pod_security;
     let (policies, errors) = policy::from_namespace(new, *defaults);
     let before = request.old.map(|old| policy::from_namespace(old, *defaults));

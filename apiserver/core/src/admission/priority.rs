@@ -1,25 +1,19 @@
 //! Sets the priority of a pod from its class. Follows `plugin/pkg/admission/priority/admission.go`.
 
-use super::{Context, Operation, Request};
-use apiserver_objects_core::status::ApiError;
+use super::{Context, Operation, Outcome, Request};
 use jsontree::Value;
 use kubeview::core_v1::{Pod, PodSpec};
 use kubeview::scheduling_v1::PriorityClass;
 use kubeview::{Edit, View};
-use std::borrow::Cow;
 
 const GROUP: &str = "scheduling.k8s.io";
 const CLASSES: &str = "priorityclasses";
 
-pub(super) fn mutate(
-    request: &Request<'_>,
-    pod: &mut Cow<'_, Value>,
-    context: &mut Context<'_>,
-) -> Result<(), ApiError> {
+pub(super) fn mutate(request: &Request<'_>, pod: &mut Value, context: &mut Context<'_>) -> Outcome {
     if !request.is("", "pods") {
         return Ok(());
     }
-    let mut pod = Pod::edit(pod.to_mut());
+    let mut pod = Pod::edit(pod);
     let mut spec = pod.spec();
     if let Some(old) = request.old {
         keep_omitted(spec, Pod::new(old).spec());
@@ -73,11 +67,7 @@ fn keep_omitted(mut spec: Edit<'_, PodSpec<'static>>, old: PodSpec<'_>) {
     }
 }
 
-pub(super) fn validate(
-    request: &Request<'_>,
-    object: Option<&Value>,
-    context: &mut Context<'_>,
-) -> Result<(), ApiError> {
+pub(super) fn validate(request: &Request<'_>, object: Option<&Value>, context: &mut Context<'_>) -> Outcome {
     let Some(class) = object.filter(|_| request.is(GROUP, CLASSES) && request.operation != Operation::Delete)
     else {
         return Ok(());

@@ -1,25 +1,20 @@
 //! Applies the overhead and the scheduling constraints of a pod's RuntimeClass.
 //! Follows `plugin/pkg/admission/runtimeclass/admission.go`.
 
-use super::{Context, Request};
+use super::{Context, Outcome, Request};
 use apiserver_objects_core::pod::amounts;
 use apiserver_objects_core::status::ApiError;
 use jsontree::Value;
 use kubeview::View;
 use kubeview::core_v1::{Pod, PodSpec};
 use kubeview::node_v1::RuntimeClass;
-use std::borrow::Cow;
 use std::sync::Arc;
 
-pub(super) fn mutate(
-    request: &Request<'_>,
-    pod: &mut Cow<'_, Value>,
-    context: &mut Context<'_>,
-) -> Result<(), ApiError> {
+pub(super) fn mutate(request: &Request<'_>, pod: &mut Value, context: &mut Context<'_>) -> Outcome {
     if !request.creates("", "pods") {
         return Ok(());
     }
-    let mut pod = Pod::edit(pod.to_mut());
+    let mut pod = Pod::edit(pod);
     let mut spec = pod.spec();
     let Some(class) = class_of(request, spec.view(), context)? else {
         return Ok(());
@@ -52,11 +47,7 @@ pub(super) fn mutate(
 }
 
 /// Rejects a pod whose overhead differs from that of its RuntimeClass.
-pub(super) fn validate(
-    request: &Request<'_>,
-    object: Option<&Value>,
-    context: &mut Context<'_>,
-) -> Result<(), ApiError> {
+pub(super) fn validate(request: &Request<'_>, object: Option<&Value>, context: &mut Context<'_>) -> Outcome {
     let Some(pod) = object.filter(|_| request.creates("", "pods")) else {
         return Ok(());
     };

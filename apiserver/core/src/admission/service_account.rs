@@ -1,13 +1,12 @@
 //! Assigns each pod a service account, and mounts its token, the cluster's CA certificate and the namespace name.
 //! Follows `plugin/pkg/admission/serviceaccount/admission.go`.
 
-use super::{Context, Request, mountable_secrets};
+use super::{Context, Outcome, Request, mountable_secrets};
 use apiserver_objects_core::pod::{self, Kind};
 use apiserver_objects_core::status::ApiError;
 use jsontree::{Value, json};
 use kubeview::core_v1::{Container, Pod, PodSpec, ServiceAccount};
 use kubeview::{Edit, View};
-use std::borrow::Cow;
 use std::sync::Arc;
 
 const MOUNT_PATH: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
@@ -15,18 +14,14 @@ pub const TOKEN_VOLUME_PREFIX: &str = "kube-api-access-";
 /// One hour and seven seconds: the odd number marks tokens that were requested automatically.
 const TOKEN_SECONDS: i64 = 3607;
 
-pub(super) fn mutate(
-    request: &Request<'_>,
-    pod: &mut Cow<'_, Value>,
-    context: &mut Context<'_>,
-) -> Result<(), ApiError> {
+pub(super) fn mutate(request: &Request<'_>, pod: &mut Value, context: &mut Context<'_>) -> Outcome {
     if !request.creates("", "pods") {
         return Ok(());
     }
     if pod::is_mirror(pod) {
         return mirror(request, pod);
     }
-    let mut pod = Pod::edit(pod.to_mut());
+    let mut pod = Pod::edit(pod);
     let mut spec = pod.spec();
     spec.service_account_name().set_if_zero("default");
     let name = spec.view().service_account_name().to_owned();
@@ -47,11 +42,7 @@ pub(super) fn mutate(
     Ok(())
 }
 
-pub(super) fn validate(
-    request: &Request<'_>,
-    object: Option<&Value>,
-    context: &mut Context<'_>,
-) -> Result<(), ApiError> {
+pub(super) fn validate(request: &Request<'_>, object: Option<&Value>, context: &mut Context<'_>) -> Outcome {
     let adds_containers = request.concerns("", "pods") && request.subresource == "ephemeralcontainers";
     let Some(pod) = object.filter(|_| request.creates("", "pods") || adds_containers) else {
         return Ok(());
@@ -80,7 +71,7 @@ fn account_of(
 }
 
 /// Rejects mirror pods that reference credentials, whoever creates them.
-fn mirror(request: &Request<'_>, pod: &Value) -> Result<(), ApiError> {
+fn mirror(request: &Request<'_>, pod: &Value) -> Outcome {
     let violation = pod::references(pod)
         .iter()
         .find_map(|reference| match reference.kind {

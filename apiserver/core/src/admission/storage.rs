@@ -1,27 +1,20 @@
 //! Assigns the default StorageClass to PVCs, adds protection finalizers, and allows expansion only if the class does.
 //! Follows `plugin/pkg/admission/storage`.
 
-use super::{Context, Operation, Request};
-use apiserver_objects_core::status::ApiError;
+use super::{Context, Operation, Outcome, Request};
 use jsontree::Value;
 use kubeview::core_v1::PersistentVolumeClaim;
 use kubeview::meta_v1::ObjectMeta;
 use kubeview::storage_v1::StorageClass;
 use kubeview::{Object, View};
 use quantity::Quantity;
-use std::borrow::Cow;
-use std::cmp::Reverse;
 
 const GROUP: &str = "storage.k8s.io";
 const CLASSES: &str = "storageclasses";
 const DEFAULT_CLASS: &str = "storageclass.kubernetes.io/is-default-class";
 const CLASS_ANNOTATION: &str = "volume.beta.kubernetes.io/storage-class";
 
-pub(super) fn default_class(
-    request: &Request<'_>,
-    claim: &mut Cow<'_, Value>,
-    context: &mut Context<'_>,
-) -> Result<(), ApiError> {
+pub(super) fn default_class(request: &Request<'_>, claim: &mut Value, context: &mut Context<'_>) -> Outcome {
     let given = PersistentVolumeClaim::new(claim);
     if !request.creates("", "persistentvolumeclaims")
         || given.spec().storage_class_name().is_some()
@@ -30,26 +23,16 @@ pub(super) fn default_class(
         return Ok(());
     }
     let classes = context.objects.list(GROUP, CLASSES, "");
-    // The newest default class wins; ties go to the first name.
-    let newest = classes
-        .iter()
-        .map(|class| StorageClass::new(class).metadata())
-        .filter(|class| class.annotations().get(DEFAULT_CLASS) == Some("true"))
-        .min_by_key(|class| (Reverse(class.creation_timestamp()), class.name()));
-    if let Some(class) = newest {
-        PersistentVolumeClaim::edit(claim.to_mut())
+    if let Some(class) = super::defaults::newest_default(&classes, DEFAULT_CLASS) {
+        PersistentVolumeClaim::edit(claim)
             .spec()
             .storage_class_name()
-            .set(class.name());
+            .set(class);
     }
     Ok(())
 }
 
-pub(super) fn protect_in_use(
-    request: &Request<'_>,
-    object: &mut Cow<'_, Value>,
-    _: &mut Context<'_>,
-) -> Result<(), ApiError> {
+pub(super) fn protect_in_use(request: &Request<'_>, object: &mut Value, _: &mut Context<'_>) -> Outcome {
     let finalizer = if request.creates("", "persistentvolumeclaims") {
         "kubernetes.io/pvc-protection"
     } else if request.creates("", "persistentvolumes") {
@@ -60,7 +43,7 @@ pub(super) fn protect_in_use(
         return Ok(());
     };
     if !Object::new(object).metadata().finalizers().contains(finalizer) {
-        Object::edit(object.to_mut())
+        Object::edit(object)
             .metadata()
             .list_mut(ObjectMeta::FINALIZERS)
             .push(finalizer.into());
@@ -72,7 +55,7 @@ pub(super) fn validate_resize(
     request: &Request<'_>,
     object: Option<&Value>,
     context: &mut Context<'_>,
-) -> Result<(), ApiError> {
+) -> Outcome {
     if request.operation != Operation::Update || !request.is("", "persistentvolumeclaims") {
         return Ok(());
     }

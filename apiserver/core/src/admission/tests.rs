@@ -112,9 +112,7 @@ fn run_with(
         },
         warnings: Vec::new(),
     };
-    let mut candidate = std::borrow::Cow::Owned(object.clone());
-    mutate(&request, &mut candidate, &mut context)?;
-    *object = candidate.into_owned();
+    mutate(&request, object, &mut context)?;
     validate(&request, Some(object), &mut context)?;
     Ok(context.warnings)
 }

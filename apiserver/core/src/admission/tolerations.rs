@@ -1,12 +1,10 @@
 //! Adds default tolerations for failing nodes to pods, and taints new nodes as not ready.
 //! Follows `plugin/pkg/admission/{defaulttolerationseconds,nodetaint}`.
 
-use super::{Context, Operation, Request};
-use apiserver_objects_core::status::ApiError;
+use super::{Context, Operation, Outcome, Request};
 use jsontree::{Value, json};
 use kubeview::View;
 use kubeview::core_v1::{Node, NodeSpec, Pod, PodSpec};
-use std::borrow::Cow;
 
 const NOT_READY: &str = "node.kubernetes.io/not-ready";
 const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
@@ -37,15 +35,11 @@ impl Default for DefaultTolerations {
     }
 }
 
-pub(super) fn mutate(
-    request: &Request<'_>,
-    pod: &mut Cow<'_, Value>,
-    context: &mut Context<'_>,
-) -> Result<(), ApiError> {
+pub(super) fn mutate(request: &Request<'_>, pod: &mut Value, context: &mut Context<'_>) -> Outcome {
     if !request.is("", "pods") || !matches!(request.operation, Operation::Create | Operation::Update) {
         return Ok(());
     }
-    let mut pod = Pod::edit(pod.to_mut());
+    let mut pod = Pod::edit(pod);
     let is_replica = pod.view().metadata().owner_references().iter().any(|owner| {
         owner.controller() == Some(true) && owner.kind() == "ReplicaSet" && owner.api_version() == "apps/v1"
     });
@@ -74,21 +68,14 @@ pub(super) fn mutate(
     Ok(())
 }
 
-pub(super) fn taint_new_node(
-    request: &Request<'_>,
-    node: &mut Cow<'_, Value>,
-    _: &mut Context<'_>,
-) -> Result<(), ApiError> {
+pub(super) fn taint_new_node(request: &Request<'_>, node: &mut Value, _: &mut Context<'_>) -> Outcome {
     if !request.creates("", "nodes") {
         return Ok(());
     }
     let mut taints = Node::new(node).spec().taints().iter();
     if !taints.any(|taint| taint.key() == NOT_READY && taint.effect() == "NoSchedule") {
         let taint = json!({"key": NOT_READY, "effect": "NoSchedule"});
-        Node::edit(node.to_mut())
-            .spec()
-            .list_mut(NodeSpec::TAINTS)
-            .push(taint);
+        Node::edit(node).spec().list_mut(NodeSpec::TAINTS).push(taint);
     }
     Ok(())
 }

@@ -7,7 +7,6 @@ use crate::writer::Writer;
 use apiserver_core::admission::{Context, Request};
 use apiserver_core::{ApiError, Resource, names, tree};
 use jsontree::Value;
-use std::borrow::Cow;
 
 /// Runs the mutating plugins.
 pub(super) async fn mutate(
@@ -19,18 +18,13 @@ pub(super) async fn mutate(
     old: Option<&Value>,
 ) -> Result<(), ApiError> {
     let changed = run(state, writer, |writer, context| {
-        let mut candidate = Cow::Borrowed(&*new);
+        let mut candidate = new.clone();
         let request = request(resource, writer, operation, new, old);
         apiserver_core::admission::mutate(&request, &mut candidate, context)?;
-        Ok(match candidate {
-            Cow::Owned(changed) => Some(changed),
-            Cow::Borrowed(_) => None,
-        })
+        Ok(candidate)
     })
     .await?;
-    if let Some(changed) = changed {
-        *new = changed;
-    }
+    *new = changed;
     Ok(())
 }
 
