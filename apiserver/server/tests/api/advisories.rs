@@ -3,7 +3,7 @@
 mod connections;
 
 use crate::aggregation::with_things;
-use crate::cluster::{Client, Cluster};
+use crate::cluster::Cluster;
 use crate::custom::{crd, define, until};
 use crate::pods::with_running_pod;
 use crate::routes::{rule, user_with};
@@ -31,12 +31,6 @@ pub fn scripted(uri: &str) -> Option<Response<Full<Bytes>>> {
         .status(status)
         .header("location", "/elsewhere");
     response.body(Full::default()).ok()
-}
-
-async fn merge(client: &Client, path: &str, patch: Value) -> (u16, Value) {
-    client
-        .typed(Method::PATCH, path, "application/merge-patch+json", &patch)
-        .await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -100,9 +94,7 @@ async fn a_node_with_the_address_of_the_api_server_lends_nobody_its_certificate(
     let port = cluster.servers[0].address.port();
     let status = json!({"status": {"daemonEndpoints": {"kubeletEndpoint": {"Port": port}}}});
     assert_eq!(
-        merge(&cluster.client(), "/api/v1/nodes/n1/status", status)
-            .await
-            .0,
+        cluster.client().merge("/api/v1/nodes/n1/status", &status).await.0,
         200
     );
     let user = user_with(&cluster, "ann", None, &[rule(&["get"], "nodes/proxy")]).await;
@@ -175,10 +167,7 @@ async fn a_webhook_judges_the_patched_node_against_the_stored_one() {
         .await;
     let patch = json!({"metadata": {"labels": {"a": "new"}}, "spec": {"unschedulable": true}});
     until("the webhook refuses", async || {
-        merge(&client, "/api/v1/nodes/n?dryRun=All", patch.clone())
-            .await
-            .0
-            == 400
+        client.merge("/api/v1/nodes/n?dryRun=All", &patch).await.0 == 400
     })
     .await;
     let review = server.seen().pop().expect("a call");

@@ -15,8 +15,7 @@ use serde_json::{Value, json};
 use std::convert::Infallible;
 use std::io;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
-use support::tls::{CertificateRequest, ServerTls, Usage};
+use support::tls::{ServerTls, Usage};
 use support::{BoxedIo, Listener, Network, TokioNetwork};
 use tokio::task::JoinHandle;
 
@@ -43,17 +42,7 @@ impl Network for PodNetwork {
 
 /// Responds with the user that the API server names. Requires a client certificate of `client_ca`.
 async fn serve_things(cluster: &Cluster, client_ca: &str) -> (String, JoinHandle<()>) {
-    let request = CertificateRequest {
-        common_name: "things".to_owned(),
-        organizations: Vec::new(),
-        subject_alt_names: vec!["things.default.svc".to_owned()],
-        usage: Usage::Server,
-        validity: Duration::from_secs(3600),
-    };
-    let identity = cluster
-        .ca
-        .issue(&request, jiff::Timestamp::now())
-        .expect("a certificate");
+    let identity = crate::cluster::serving(&cluster.ca, "things.default.svc");
     let tls = ServerTls::new(&identity, Some(client_ca), true).expect("TLS");
     let listener = TokioNetwork.listen("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("an address").to_string();
@@ -244,9 +233,7 @@ async fn the_built_in_metrics_follow_the_list_in_the_store() {
     );
     for (list, written, served) in [("metric", 422, 404), ("", 200, 200), ("metrics", 200, 404)] {
         let patch = json!({"metadata": {"annotations": {"trireme.io/disabled": list}}});
-        let (code, response) = client
-            .typed(Method::PATCH, NAMESPACE, "application/merge-patch+json", &patch)
-            .await;
+        let (code, response) = client.merge(NAMESPACE, &patch).await;
         assert_eq!(code, written, "{response}");
         until("the metrics API follows the list", async || {
             client.get("/apis/metrics.k8s.io/v1beta1/nodes").await.0 == served

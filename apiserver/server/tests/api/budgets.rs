@@ -61,10 +61,7 @@ fn store(cluster: &Cluster, kind: &str, name: &str, bytes: usize) {
 }
 
 async fn patch(client: &Client, path: &str, patch: Value) -> u16 {
-    client
-        .typed(Method::PATCH, path, "application/merge-patch+json", &patch)
-        .await
-        .0
+    client.merge(path, &patch).await.0
 }
 
 async fn delete(client: &Client, path: &str) -> u16 {

@@ -28,6 +28,30 @@ pub const DEADLINE: Duration = Duration::from_secs(30);
 /// A single member waits for up to one election timeout before it serves, and can't lose an election.
 const TIMERS_OF_ONE: [&str; 2] = ["--heartbeat-interval=20", "--election-timeout=100"];
 
+/// Repeats `attempt` until it succeeds. Panics with its last error after [`DEADLINE`].
+pub async fn eventually<T>(mut attempt: impl AsyncFnMut() -> anyhow::Result<T>) -> T {
+    let deadline = Instant::now() + DEADLINE;
+    loop {
+        match attempt().await {
+            Ok(found) => return found,
+            Err(why) => assert!(Instant::now() < deadline, "{why}"),
+        }
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+/// Returns a CA's certificate for a server with this name.
+pub fn serving(ca: &CertificateAuthority, name: &str) -> Identity {
+    let request = CertificateRequest {
+        common_name: name.to_owned(),
+        organizations: Vec::new(),
+        subject_alt_names: vec![name.to_owned()],
+        usage: Usage::Server,
+        validity: Duration::from_secs(3600),
+    };
+    ca.issue(&request, jiff::Timestamp::now()).expect("a certificate")
+}
+
 /// Debian's etcd on a free port, with its own data directory.
 pub struct Etcd {
     child: Child,
@@ -40,18 +64,17 @@ pub struct Etcd {
 
 impl Etcd {
     pub async fn start() -> Self {
-        Self::start_with(&TIMERS_OF_ONE).await
+        Self::start_with(free_port(), &TIMERS_OF_ONE).await
     }
 
     /// A member with etcd's default timers, which it needs to [`grow`](Self::grow).
     pub async fn start_first_of_several() -> Self {
-        Self::start_with(&[]).await
+        Self::start_with(free_port(), &[]).await
     }
 
-    async fn start_with(flags: &[&str]) -> Self {
+    async fn start_with(peer: u16, flags: &[&str]) -> Self {
         let directory = TempDir::new().expect("a folder");
-        let (address, peer) = (format!("127.0.0.1:{}", free_port()), free_port());
-        let data = "data";
+        let (address, data) = (format!("127.0.0.1:{}", free_port()), "data");
         let child = Self::spawn(&directory.path().join(data), &address, peer, flags);
         let etcd = Self {
             child,
@@ -66,8 +89,7 @@ impl Etcd {
 
     /// One more member of the same store, which begins as `default`.
     pub async fn grow(&self) -> Self {
-        let directory = TempDir::new().expect("a folder");
-        let (address, peer, data) = (format!("127.0.0.1:{}", free_port()), free_port(), "data");
+        let peer = free_port();
         let url = format!("http://127.0.0.1:{peer}");
         self.etcdctl(&["member", "add", "second", &format!("--peer-urls={url}")]);
         let all = format!("default=http://127.0.0.1:{},second={url}", self.peer);
@@ -76,16 +98,7 @@ impl Etcd {
             "--initial-cluster-state=existing",
             &format!("--initial-cluster={all}"),
         ];
-        let child = Self::spawn(&directory.path().join(data), &address, peer, &joins);
-        let etcd = Self {
-            child,
-            address,
-            peer,
-            directory,
-            data,
-        };
-        etcd.listening().await;
-        etcd
+        Self::start_with(peer, &joins).await
     }
 
     /// Removes the member that is called `name`, as soon as the store lets it go.
@@ -387,6 +400,11 @@ impl Cluster {
         self.client_to(0, Some(&self.admin()))
     }
 
+    /// The administrator's clients of the first two servers.
+    pub fn clients_of_two(&self) -> [Client; 2] {
+        [0, 1].map(|server| self.client_to(server, Some(&self.admin())))
+    }
+
     /// Writes an administrator's kubeconfig.
     pub fn kubeconfig(&self) -> PathBuf {
         use base64::Engine as _;
@@ -491,6 +509,28 @@ impl Client {
         let value = serde_json::from_slice(&body)
             .unwrap_or_else(|_| panic!("not JSON: {}", String::from_utf8_lossy(&body)));
         (status.as_u16(), value)
+    }
+
+    pub async fn merge(&self, path: &str, patch: &Value) -> (u16, Value) {
+        self.typed(Method::PATCH, path, "application/merge-patch+json", patch)
+            .await
+    }
+
+    /// Posts objects with new names until a response is the wanted one.
+    pub async fn post_until(
+        &self,
+        path: &str,
+        object: impl Fn(&str) -> Value,
+        done: impl Fn(u16, &Value) -> bool,
+    ) -> (u16, Value) {
+        let mut round = 0;
+        eventually(async || {
+            round += 1;
+            let (code, response) = self.post(path, object(&format!("wait-{round}"))).await;
+            anyhow::ensure!(done(code, &response), "no effect: {response}");
+            Ok((code, response))
+        })
+        .await
     }
 
     pub async fn get(&self, path: &str) -> (u16, Value) {

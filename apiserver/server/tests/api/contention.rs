@@ -8,7 +8,6 @@ use http::Method;
 use serde_json::{Value, json};
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
-const MERGE: &str = "application/merge-patch+json";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn patches_at_the_same_time_all_succeed() {
@@ -21,7 +20,7 @@ async fn patches_at_the_same_time_all_succeed() {
         let (client, path) = (client.clone(), path.clone());
         async move {
             let change = json!({"data": {format!("k{i}"): "v"}});
-            client.typed(Method::PATCH, &path, MERGE, &change).await.0
+            client.merge(&path, &change).await.0
         }
     });
     assert_eq!(join_all(writes).await, [200; 40]);
@@ -29,7 +28,7 @@ async fn patches_at_the_same_time_all_succeed() {
     assert_eq!(made["data"].as_object().map(|data| data.len()), Some(40));
     // A request with a resource version gets the conflict.
     let stale = json!({"metadata": {"resourceVersion": "1"}, "data": {"late": "v"}});
-    assert_eq!(client.typed(Method::PATCH, &path, MERGE, &stale).await.0, 409);
+    assert_eq!(client.merge(&path, &stale).await.0, 409);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -46,18 +45,14 @@ async fn a_drain_evicts_all_pods_of_one_budget_and_says_why() {
     client.create(budgets, budget).await;
     let status = json!({"status": {"observedGeneration": 1, "disruptionsAllowed": COUNT, "currentHealthy": COUNT,
         "desiredHealthy": 0, "expectedPods": COUNT}});
-    client
-        .typed(Method::PATCH, &format!("{budgets}/b/status"), MERGE, &status)
-        .await;
+    client.merge(&format!("{budgets}/b/status"), &status).await;
     let running =
         json!({"status": {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}});
     for i in 0..COUNT {
         let pod = json!({"metadata": {"name": format!("p{i}"), "labels": {"app": "a"}},
             "spec": {"nodeName": "n", "containers": [{"name": "c", "image": "i"}]}});
         client.create(PODS, pod).await;
-        let (code, _) = client
-            .typed(Method::PATCH, &format!("{PODS}/p{i}/status"), MERGE, &running)
-            .await;
+        let (code, _) = client.merge(&format!("{PODS}/p{i}/status"), &running).await;
         assert_eq!(code, 200);
     }
     let evictions = (0..COUNT).map(|i| {

@@ -97,15 +97,10 @@ async fn a_crd_serves_its_resources_like_built_in_ones() {
 
     // Writes: merge patch, status, scale, server-side apply; a strategic patch isn't for custom resources.
     let path = format!("{TOYS}/a");
-    let merge = "application/merge-patch+json";
-    let (code, patched) = client
-        .typed(Method::PATCH, &path, merge, &json!({"spec": {"size": 3}}))
-        .await;
+    let (code, patched) = client.merge(&path, &json!({"spec": {"size": 3}})).await;
     assert_eq!((code, &patched["metadata"]["generation"]), (200, &json!(2)));
     let status = json!({"spec": {"size": 9}, "status": {"replicas": 1, "selector": "app=a"}});
-    let (code, patched) = client
-        .typed(Method::PATCH, &format!("{path}/status"), merge, &status)
-        .await;
+    let (code, patched) = client.merge(&format!("{path}/status"), &status).await;
     assert_eq!((code, &patched["spec"]["size"]), (200, &json!(3)));
     let (code, scale) = client.get(&format!("{path}/scale")).await;
     assert_eq!((code, &scale["kind"]), (200, &json!("Scale")));
@@ -114,12 +109,7 @@ async fn a_crd_serves_its_resources_like_built_in_ones() {
         (&json!(3), &json!({"replicas": 1, "selector": "app=a"}))
     );
     let (code, _) = client
-        .typed(
-            Method::PATCH,
-            &format!("{path}/scale"),
-            merge,
-            &json!({"spec": {"replicas": 5}}),
-        )
+        .merge(&format!("{path}/scale"), &json!({"spec": {"replicas": 5}}))
         .await;
     assert_eq!(code, 200);
     let strategic = "application/strategic-merge-patch+json";
@@ -209,10 +199,7 @@ async fn a_deleted_crd_takes_its_objects_with_it() {
     .await;
     assert_eq!(client.post(TOYS, toy("new", json!({"size": 1}))).await.0, 403);
     let free = json!({"metadata": {"finalizers": null}});
-    let merge = "application/merge-patch+json";
-    let (code, _) = client
-        .typed(Method::PATCH, &format!("{TOYS}/held"), merge, &free)
-        .await;
+    let (code, _) = client.merge(&format!("{TOYS}/held"), &free).await;
     assert_eq!(code, 200);
     until("the definition is gone", async || {
         client.get(&path).await.0 == 404
@@ -337,11 +324,8 @@ async fn a_webhook_converts_between_the_versions_of_a_resource() {
         .await;
     assert_eq!(threes.next_name().await, ("ADDED".to_owned(), "a".to_owned()));
     for (name, size) in [("b", 3), ("a", 5)] {
-        let merge = "application/merge-patch+json";
         let change = json!({"spec": {"size": size}});
-        let (code, _) = client
-            .typed(Method::PATCH, &format!("{TOYS}/{name}"), merge, &change)
-            .await;
+        let (code, _) = client.merge(&format!("{TOYS}/{name}"), &change).await;
         assert_eq!(code, 200);
     }
     assert_eq!(threes.next_name().await, ("ADDED".to_owned(), "b".to_owned()));

@@ -43,9 +43,7 @@ async fn a_job_is_deleted_without_its_pods_unless_that_is_asked() {
     let left: Value = serde_json::from_slice(&body).expect("JSON");
     assert_eq!(left["metadata"]["finalizers"], json!(["orphan"]));
     let free = json!({"metadata": {"finalizers": null}});
-    client
-        .typed(Method::PATCH, &path, "application/merge-patch+json", &free)
-        .await;
+    client.merge(&path, &free).await;
 
     client.create(jobs, job).await;
     let options = [("content-type", "application/json")];

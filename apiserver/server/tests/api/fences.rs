@@ -39,7 +39,7 @@ async fn every_kind_of_write_is_stored_only_during_its_term() {
     let lease = format!("{LEASES}/l");
     let change_lease = async |spec: Value| {
         let patch = json!({"spec": spec});
-        let patched = client.typed(Method::PATCH, &lease, "application/merge-patch+json", &patch);
+        let patched = client.merge(&lease, &patch);
         assert_eq!(patched.await.0, 200);
     };
     let account = json!({"metadata": {"name": "default"}});

@@ -1,7 +1,8 @@
 //! Authentication and authorization: certificates, tokens, bootstrap tokens, roles, impersonation.
 
-use crate::cluster::{Cluster, DEADLINE};
+use crate::cluster::{Cluster, DEADLINE, eventually};
 use crate::custom::until;
+use anyhow::ensure;
 use apiserver_server::{AuditLog, OidcConfig};
 use bytes::Bytes;
 use http::{Method, Request, StatusCode};
@@ -11,7 +12,6 @@ use std::time::Duration;
 use support::tls::{CertificateRequest, ServerTls, Usage};
 use support::{Network as _, TokioNetwork};
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::Instant;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn strangers_see_what_rbac_gives_them_and_nothing_else() {
@@ -113,8 +113,7 @@ async fn a_service_account_token_does_what_its_roles_say_until_the_account_is_go
             binding,
         )
         .await;
-    let deadline = Instant::now() + DEADLINE;
-    loop {
+    eventually(async || {
         let (code, status) = robot
             .post(
                 "/apis/rbac.authorization.k8s.io/v1/namespaces/default/rolebindings",
@@ -123,12 +122,13 @@ async fn a_service_account_token_does_what_its_roles_say_until_the_account_is_go
             .await;
         assert_eq!(code, 403, "{status}");
         let text = status["message"].as_str().unwrap_or_default();
-        if text.contains("is attempting to grant RBAC permissions not currently held") {
-            break;
-        }
-        assert!(Instant::now() < deadline, "{text}");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+        ensure!(
+            text.contains("is attempting to grant RBAC permissions not currently held"),
+            "{text}"
+        );
+        Ok(())
+    })
+    .await;
     let review = admin
         .create(
             "/apis/authentication.k8s.io/v1/tokenreviews",
@@ -162,15 +162,12 @@ async fn a_token_in_a_secret_is_good_until_the_secret_goes() {
         .create(accounts, json!({"metadata": {"name": "robot"}}))
         .await;
     let path = format!("{secrets}/robot-token");
-    let deadline = Instant::now() + DEADLINE;
-    let data = loop {
+    let data = eventually(async || {
         let (_, secret) = admin.get(&path).await;
-        if secret["data"]["token"].is_string() {
-            break secret["data"].clone();
-        }
-        assert!(Instant::now() < deadline, "{secret}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    };
+        ensure!(secret["data"]["token"].is_string(), "{secret}");
+        Ok(secret["data"].clone())
+    })
+    .await;
     let text = |key: &str| {
         use base64::Engine as _;
         let encoded = data[key].as_str().expect("text");

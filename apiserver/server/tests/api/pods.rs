@@ -10,7 +10,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
 use std::convert::Infallible;
-use support::tls::{CertificateAuthority, CertificateRequest, Identity, ServerTls, Usage};
+use support::tls::{CertificateAuthority, Identity, ServerTls, Usage};
 use support::{Network as _, TokioNetwork};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
@@ -79,14 +79,7 @@ async fn a_pod_is_bound_once_and_leaves_with_grace_unless_a_budget_holds_it() {
         "spec": {"minAvailable": 1, "selector": {"matchLabels": {"app": "a"}}}});
     client.create(budgets, budget).await;
     let status = json!({"status": {"observedGeneration": 1, "disruptionsAllowed": 0, "currentHealthy": 1, "desiredHealthy": 1, "expectedPods": 1}});
-    let (code, _) = client
-        .typed(
-            Method::PATCH,
-            &format!("{budgets}/b/status"),
-            "application/merge-patch+json",
-            &status,
-        )
-        .await;
+    let (code, _) = client.merge(&format!("{budgets}/b/status"), &status).await;
     assert_eq!(code, 200);
     let eviction = json!({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "p"}});
     let (code, status) = client.post(&format!("{PODS}/p/eviction"), eviction.clone()).await;
@@ -128,9 +121,7 @@ async fn a_pod_is_bound_once_and_leaves_with_grace_unless_a_budget_holds_it() {
 async fn set_status(client: &Client, name: &str, phase: &str, ready: &str) {
     let status = json!({"status": {"phase": phase, "conditions": [{"type": "Ready", "status": ready}]}});
     let path = format!("{PODS}/{name}/status");
-    let (code, response) = client
-        .typed(Method::PATCH, &path, "application/merge-patch+json", &status)
-        .await;
+    let (code, response) = client.merge(&path, &status).await;
     assert_eq!(code, 200, "{response}");
 }
 
@@ -280,14 +271,7 @@ async fn with_node_as(cluster: &Cluster, identity: &Identity) {
         .await;
     let status = json!({"status": {"addresses": [{"type": "InternalIP", "address": "127.0.0.1"}],
         "daemonEndpoints": {"kubeletEndpoint": {"Port": port}}}});
-    let (code, _) = client
-        .typed(
-            Method::PATCH,
-            "/api/v1/nodes/n1/status",
-            "application/merge-patch+json",
-            &status,
-        )
-        .await;
+    let (code, _) = client.merge("/api/v1/nodes/n1/status", &status).await;
     assert_eq!(code, 200);
 }
 
@@ -342,15 +326,8 @@ async fn a_node_with_a_self_signed_certificate_is_refused_unless_the_client_acce
     let cluster = Cluster::start().await;
     with_accounts(&cluster).await;
     let now = jiff::Timestamp::now();
-    let request = CertificateRequest {
-        common_name: "n1".to_owned(),
-        organizations: Vec::new(),
-        subject_alt_names: vec!["n1".to_owned()],
-        usage: Usage::Server,
-        validity: std::time::Duration::from_secs(3600),
-    };
     let own_ca = CertificateAuthority::generate("n1-ca", now).expect("a CA");
-    with_node_as(&cluster, &own_ca.issue(&request, now).expect("a certificate")).await;
+    with_node_as(&cluster, &crate::cluster::serving(&own_ca, "n1")).await;
     let client = cluster.client();
     client.create(PODS, pod("p")).await;
     client.create(&format!("{PODS}/p/binding"), binding("n1")).await;
@@ -371,9 +348,9 @@ async fn websockets_are_translated_only_for_nodes_that_lack_them() {
     with_running_pod(&cluster).await;
     let client = cluster.client();
     for (features, is_translated) in [(json!([]), true), (json!(["ExtendWebSocketsToKubelet"]), false)] {
-        let (path, merge) = ("/api/v1/nodes/n1/status", "application/merge-patch+json");
+        let path = "/api/v1/nodes/n1/status";
         let status = json!({"status": {"declaredFeatures": features}});
-        assert_eq!(client.typed(Method::PATCH, path, merge, &status).await.0, 200);
+        assert_eq!(client.merge(path, &status).await.0, 200);
         for (subresource, protocol) in [
             ("exec?command=ls&stdout=true", "v5.channel.k8s.io"),
             ("portforward", "SPDY/3.1+portforward.k8s.io"),

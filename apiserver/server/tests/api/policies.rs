@@ -1,12 +1,12 @@
 //! Admission policies in CEL.
 
-use crate::cluster::{Client, Cluster, DEADLINE};
+use crate::cluster::{Client, Cluster, eventually};
 use crate::custom::{converted_toys, define, toys_in_two_versions, until as until_true};
 use crate::webhook_server::WebhookServer;
+use anyhow::ensure;
 use bytes::Bytes;
 use http::Method;
 use serde_json::{Value, json};
-use tokio::time::Instant;
 
 const GROUP: &str = "/apis/admissionregistration.k8s.io/v1";
 const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/default/deployments";
@@ -23,18 +23,8 @@ fn constraints() -> Value {
 
 /// Creates deployments until `done` accepts the response.
 async fn until(client: &Client, replicas: u32, done: impl Fn(u16, &Value) -> bool) -> (u16, Value) {
-    let deadline = Instant::now() + DEADLINE;
-    for round in 0.. {
-        let (code, response) = client
-            .post(DEPLOYMENTS, deployment(&format!("wait-{round}"), replicas))
-            .await;
-        if done(code, &response) {
-            return (code, response);
-        }
-        assert!(Instant::now() < deadline, "no effect: {response}");
-        tokio::time::sleep(std::time::Duration::from_millis(10)).await;
-    }
-    unreachable!("the deadline ends it")
+    let object = |name: &str| deployment(name, replicas);
+    client.post_until(DEPLOYMENTS, object, done).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -67,9 +57,7 @@ async fn a_policy_limits_replicas_by_its_parameter() {
     // Updates and patches are validated like creations.
     let more = json!({"spec": {"replicas": 4}});
     let path = format!("{DEPLOYMENTS}/small");
-    let (code, _) = client
-        .typed(Method::PATCH, &path, "application/merge-patch+json", &more)
-        .await;
+    let (code, _) = client.merge(&path, &more).await;
     assert_eq!(code, 422);
 }
 
@@ -178,15 +166,15 @@ async fn the_status_tells_what_does_not_fit_a_kind() {
         "validations": [{"expression": "object.spec.replica <= 3"}]}});
     let path = format!("{GROUP}/validatingadmissionpolicies");
     client.create(&path, policy).await;
-    let deadline = Instant::now() + DEADLINE;
-    let status = loop {
+    let status = eventually(async || {
         let (_, policy) = client.get(&format!("{path}/typo")).await;
-        if policy["status"]["observedGeneration"] == 1 {
-            break policy["status"].clone();
-        }
-        assert!(Instant::now() < deadline, "never checked: {policy}");
-        tokio::time::sleep(std::time::Duration::from_millis(10)).await;
-    };
+        ensure!(
+            policy["status"]["observedGeneration"] == 1,
+            "never checked: {policy}"
+        );
+        Ok(policy["status"].clone())
+    })
+    .await;
     let warning = &status["typeChecking"]["expressionWarnings"][0];
     assert_eq!(warning["fieldRef"], "spec.validations[0].expression");
     assert!(

@@ -1,6 +1,7 @@
 //! Several API servers with one store behave like a single one.
 
-use crate::cluster::{Cluster, DEADLINE};
+use crate::cluster::{Cluster, eventually};
+use anyhow::ensure;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::io;
@@ -55,11 +56,7 @@ async fn what_one_replica_writes_the_other_lists_at_once_and_watches() {
 async fn replicas_never_give_two_services_the_same_address_or_port() {
     let mut cluster = Cluster::start().await;
     cluster.add_server().await;
-    let admin = cluster.admin();
-    let clients = [
-        cluster.client_to(0, Some(&admin)),
-        cluster.client_to(1, Some(&admin)),
-    ];
+    let clients = cluster.clients_of_two();
     let mut creations = Vec::new();
     for index in 0..60 {
         let client = clients[index % 2].clone();
@@ -89,11 +86,7 @@ async fn replicas_never_give_two_services_the_same_address_or_port() {
 async fn one_of_many_writers_wins_each_round() {
     let mut cluster = Cluster::start().await;
     cluster.add_server().await;
-    let admin = cluster.admin();
-    let clients = [
-        cluster.client_to(0, Some(&admin)),
-        cluster.client_to(1, Some(&admin)),
-    ];
+    let clients = cluster.clients_of_two();
     clients[0]
         .create(MAPS, json!({"metadata": {"name": "counter"}, "data": {"n": "0"}}))
         .await;
@@ -167,11 +160,7 @@ async fn conditions_of_writes_are_judged_by_what_other_replicas_have_written() {
     let mut cluster = Cluster::start().await;
     cluster.network = Arc::new(SlowResponses);
     cluster.add_server().await;
-    let admin = cluster.admin();
-    let clients = [
-        cluster.client_to(0, Some(&admin)),
-        cluster.client_to(1, Some(&admin)),
-    ];
+    let clients = cluster.clients_of_two();
     for client in &clients {
         // From the first list on, a replica has a cache.
         client.get(MAPS).await;
@@ -242,15 +231,15 @@ async fn the_kubernetes_service_leads_to_the_live_replicas() {
         (ips.join(" "), slice["endpoints"].as_array().map_or(0, Vec::len))
     };
     let wait = async |wanted: (&str, usize)| {
-        let deadline = Instant::now() + DEADLINE;
-        loop {
+        eventually(async || {
             let found = addresses().await;
-            if (found.0.as_str(), found.1) == wanted {
-                return;
-            }
-            assert!(Instant::now() < deadline, "{found:?} instead of {wanted:?}");
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+            ensure!(
+                (found.0.as_str(), found.1) == wanted,
+                "{found:?} instead of {wanted:?}"
+            );
+            Ok(())
+        })
+        .await;
     };
     wait(("\"192.0.2.1\" \"192.0.2.2\"", 2)).await;
     cluster.servers.remove(1).stop().await;

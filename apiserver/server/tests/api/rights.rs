@@ -6,11 +6,10 @@ mod routes;
 mod script;
 mod target;
 
-use crate::cluster::{Cluster, DEADLINE};
+use crate::cluster::Cluster;
 use serde_json::json;
 use std::time::Duration;
 use target::Target;
-use tokio::time::Instant;
 
 async fn run(name: &str) {
     script::run(&Target::start().await, &["cluster", name]).await;
@@ -63,11 +62,8 @@ async fn a_token_ends_a_minute_after_the_deletion_of_an_object_that_a_finalizer_
             object["metadata"]["deletionTimestamp"] = json!(format!("{time:.0}"));
             let key = format!("/registry/{resource}/default/default");
             cluster.etcd.etcdctl(&["put", &key, &object.to_string()]);
-            let deadline = Instant::now() + DEADLINE;
-            while holder.get("/api").await.0 != code {
-                assert!(Instant::now() < deadline, "{resource}: no {code}");
-                tokio::time::sleep(Duration::from_millis(10)).await;
-            }
+            let what = format!("{resource}: {code}");
+            crate::custom::until(&what, async || holder.get("/api").await.0 == code).await;
         }
     }
 }

@@ -153,9 +153,7 @@ async fn a_proxy_leads_only_to_pods_and_sandboxes_their_pages() {
     let proxy = format!("{DEFAULT}/services/things/proxy/");
     let is_rejected = async || admin.text(&proxy).await.1.contains("no endpoints available");
     let patch = async |path: &str, patch: Value| {
-        let (code, status) = admin
-            .typed(Method::PATCH, path, "application/merge-patch+json", &patch)
-            .await;
+        let (code, status) = admin.merge(path, &patch).await;
         assert_eq!(code, 200, "{status}");
     };
     let move_pod = async |ip: &str| {

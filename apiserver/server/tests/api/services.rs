@@ -22,14 +22,7 @@ async fn a_service_cidr_that_is_ready_adds_addresses() {
     // The test sets the condition, because no controller runs.
     let ready = json!({"status": {"conditions": [{"type": "Ready", "status": "True", "reason": "", "message": "",
         "lastTransitionTime": "2026-01-01T00:00:00Z"}]}});
-    let (code, response) = client
-        .typed(
-            Method::PATCH,
-            &format!("{ranges}/more/status"),
-            "application/merge-patch+json",
-            &ready,
-        )
-        .await;
+    let (code, response) = client.merge(&format!("{ranges}/more/status"), &ready).await;
     assert_eq!(code, 200, "{response}");
     until("the address can be had", async || {
         client.post(services, service.clone()).await.0 == 201

@@ -1,12 +1,11 @@
 //! After a failure of the store, nothing is lost and the API server continues without a restart.
 
-use crate::cluster::{Client, Cluster, DEADLINE, Etcd};
+use crate::cluster::{Client, Cluster, Etcd, eventually};
+use anyhow::ensure;
 use apiserver_server::ApiServer;
 use bytes::Bytes;
 use http::{Method, StatusCode};
 use serde_json::json;
-use std::time::Duration;
-use tokio::time::Instant;
 
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
@@ -46,17 +45,14 @@ async fn caches_serve_nothing_without_the_store_and_watches_resume_when_it_is_ba
 
 /// The text of `/readyz` as soon as it contains `wanted`.
 async fn readiness(client: &Client, query: &str, wanted: &str) -> String {
-    let deadline = Instant::now() + DEADLINE;
-    loop {
+    eventually(async || {
         let path = format!("/readyz{query}");
         let (_, _, body) = client.send(Method::GET, &path, &[], Bytes::new()).await;
         let text = String::from_utf8_lossy(&body).into_owned();
-        if text.contains(wanted) {
-            return text;
-        }
-        assert!(Instant::now() < deadline, "{wanted:?} isn't in {text}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+        ensure!(text.contains(wanted), "{wanted:?} isn't in {text}");
+        Ok(text)
+    })
+    .await
 }
 
 /// After a failover, the server must neither use another cluster's store nor report that it is ready.
@@ -111,19 +107,19 @@ async fn a_restored_store_is_followed_without_an_operator() {
     cluster.etcd.save();
     client.create(MAPS, json!({"metadata": {"name": "lost"}})).await;
     cluster.etcd.restore().await;
-    let deadline = Instant::now() + DEADLINE;
-    loop {
+    eventually(async || {
         let (code, list) = client.get(MAPS).await;
         let names = list["items"].as_array().map(|items| {
             let names = items.iter().map(|item| item["metadata"]["name"].to_string());
             names.collect::<String>()
         });
-        if code == 200 && names.as_deref() == Some("\"kept\"") {
-            break;
-        }
-        assert!(Instant::now() < deadline, "{code} {names:?}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+        ensure!(
+            code == 200 && names.as_deref() == Some("\"kept\""),
+            "{code} {names:?}"
+        );
+        Ok(())
+    })
+    .await;
     client.create(MAPS, json!({"metadata": {"name": "new"}})).await;
 }
 
@@ -182,18 +178,15 @@ async fn members_that_join_are_used_and_those_that_leave_are_not() {
 
 /// Waits until the server uses exactly these endpoints.
 async fn members(client: &Client, wanted: &[&str]) {
-    let deadline = Instant::now() + DEADLINE;
-    loop {
+    eventually(async || {
         let (_, response) = client.get("/console/api/store").await;
         let shown = response["members"].as_array().into_iter().flatten();
         let mut shown: Vec<&str> = shown.filter_map(|member| member["endpoint"].as_str()).collect();
         shown.sort_unstable();
         let mut wanted = wanted.to_vec();
         wanted.sort_unstable();
-        if shown == wanted {
-            return;
-        }
-        assert!(Instant::now() < deadline, "{response}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+        ensure!(shown == wanted, "{response}");
+        Ok(())
+    })
+    .await;
 }

@@ -11,7 +11,6 @@ use tokio::sync::Notify;
 
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const SERVICES: &str = "/api/v1/namespaces/default/services";
-const MERGE: &str = "application/merge-patch+json";
 
 #[derive(Clone, Copy, PartialEq)]
 enum Lost {
@@ -152,9 +151,9 @@ async fn a_write_takes_effect_once_and_an_unknown_outcome_is_reported_as_unknown
 
     // A change that wasn't stored is repeated, also after a different one.
     let patch = json!({"data": {"n": "mark-2"}});
-    let patch = broken.typed(Method::PATCH, path, MERGE, &patch);
+    let patch = broken.merge(path, &patch);
     let label = json!({"metadata": {"labels": {"other": "writer"}}});
-    let first = async { assert_eq!(other.typed(Method::PATCH, path, MERGE, &label).await.0, 200) };
+    let first = async { assert_eq!(other.merge(path, &label).await.0, 200) };
     assert_eq!(pair.lose(("mark-2", Lost::Request), patch, first).await, 200);
 
     // A patch that was stored isn't applied again, even if it started from the cache.

@@ -22,16 +22,7 @@ async fn install(client: &Client, kind: &str, name: &str, hooks: Vec<Value>) {
 
 /// Creates objects until `done` accepts the response, because the server learns configurations by its watch.
 async fn until(client: &Client, path: &str, done: impl Fn(u16, &Value) -> bool) -> (u16, Value) {
-    let deadline = Instant::now() + DEADLINE;
-    for round in 0.. {
-        let (code, response) = client.post(path, config_map(&format!("wait-{round}"))).await;
-        if done(code, &response) {
-            return (code, response);
-        }
-        assert!(Instant::now() < deadline, "no effect: {response}");
-        tokio::time::sleep(std::time::Duration::from_millis(10)).await;
-    }
-    unreachable!("the deadline ends it")
+    client.post_until(path, config_map, done).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -102,9 +93,7 @@ async fn a_webhook_rejects_and_is_told_everything() {
     client.create(CONFIG_MAPS, config_map("kept")).await;
     let one = format!("{CONFIG_MAPS}/kept");
     let change = json!({"data": {"k": "w"}});
-    let (code, _) = client
-        .typed(Method::PATCH, &one, "application/merge-patch+json", &change)
-        .await;
+    let (code, _) = client.merge(&one, &change).await;
     assert_eq!(code, 200);
     let asked = server.seen().pop().expect("a call");
     assert_eq!(
@@ -248,9 +237,8 @@ async fn a_scale_is_shown_and_changed_as_such() {
     let deadline = Instant::now() + DEADLINE;
     loop {
         let wanted = json!({"spec": {"replicas": 9}});
-        let merge = "application/merge-patch+json";
         let path = format!("{deployments}/d/scale");
-        let (_, scale) = client.typed(Method::PATCH, &path, merge, &wanted).await;
+        let (_, scale) = client.merge(&path, &wanted).await;
         if scale["spec"]["replicas"] == 3 {
             break;
         }

@@ -42,14 +42,7 @@ async fn a_write_with_an_old_resource_version_conflicts_and_a_dry_run_writes_not
         .await;
     assert!(waiting["metadata"]["deletionTimestamp"].is_string());
     let release = json!({"metadata": {"finalizers": null}});
-    let (code, _) = client
-        .typed(
-            Method::PATCH,
-            &format!("{MAPS}/held"),
-            "application/merge-patch+json",
-            &release,
-        )
-        .await;
+    let (code, _) = client.merge(&format!("{MAPS}/held"), &release).await;
     assert_eq!(code, 200);
     assert_eq!(client.get(&format!("{MAPS}/held")).await.0, 404);
     let wrong = json!({"preconditions": {"uid": "other"}});
@@ -80,9 +73,7 @@ async fn status_and_spec_are_written_by_their_own_endpoints() {
     );
     let patch = json!({"spec": {"replicas": 5}, "status": {"replicas": 2}});
     let path = format!("{deployments}/d/status");
-    let (code, patched) = client
-        .typed(Method::PATCH, &path, "application/merge-patch+json", &patch)
-        .await;
+    let (code, patched) = client.merge(&path, &patch).await;
     assert_eq!(code, 200, "{patched}");
     assert_eq!(
         (
@@ -98,14 +89,7 @@ async fn status_and_spec_are_written_by_their_own_endpoints() {
         (&scale["kind"], &scale["status"]["selector"]),
         (&json!("Scale"), &json!("a=b"))
     );
-    let (code, scale) = client
-        .typed(
-            Method::PATCH,
-            &path,
-            "application/merge-patch+json",
-            &json!({"spec": {"replicas": 3}}),
-        )
-        .await;
+    let (code, scale) = client.merge(&path, &json!({"spec": {"replicas": 3}})).await;
     assert_eq!(
         (code, scale["spec"]["replicas"].as_i64()),
         (200, Some(3)),
@@ -160,9 +144,7 @@ async fn a_quota_rejects_what_goes_beyond_it() {
         .await;
     let status = json!({"status": {"hard": hard, "used": {"configmaps": "1"}}});
     let path = format!("{quotas}/q/status");
-    let (code, _) = client
-        .typed(Method::PATCH, &path, "application/merge-patch+json", &status)
-        .await;
+    let (code, _) = client.merge(&path, &status).await;
     assert_eq!(code, 200);
     // Writes are charged by the server's own view of the quotas, which follows what is stored.
     let deadline = tokio::time::Instant::now() + std::time::Duration::from_secs(60);
@@ -192,22 +174,14 @@ async fn a_quota_rejects_what_goes_beyond_it() {
 async fn parallel_creations_on_two_replicas_use_up_a_quota_exactly() {
     let mut cluster = Cluster::start().await;
     cluster.add_server().await;
-    let admin = cluster.admin();
-    let clients = [
-        cluster.client_to(0, Some(&admin)),
-        cluster.client_to(1, Some(&admin)),
-    ];
+    let clients = cluster.clients_of_two();
     let quotas = "/api/v1/namespaces/default/resourcequotas";
     let hard = json!({"count/configmaps": "25"});
     let quota = json!({"metadata": {"name": "q"}, "spec": {"hard": hard}});
     clients[0].create(quotas, quota).await;
     let status = json!({"status": {"hard": hard, "used": {"count/configmaps": "0"}}});
     let path = format!("{quotas}/q/status");
-    let merge = "application/merge-patch+json";
-    assert_eq!(
-        clients[0].typed(Method::PATCH, &path, merge, &status).await.0,
-        200
-    );
+    assert_eq!(clients[0].merge(&path, &status).await.0, 200);
     for client in &clients {
         // After a consistent list, the server's cache has the quota.
         let (_, list) = client.get(quotas).await;

@@ -5,7 +5,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use support::tls::{CertificateAuthority, CertificateRequest, ClientTls, ServerTls, Usage};
+use support::tls::{CertificateAuthority, ClientTls, ServerTls};
 use support::{BoxedIo, Listener, Network, TokioNetwork};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 use tokio::time::timeout;
@@ -105,17 +105,8 @@ async fn a_client_that_reads_no_replies_to_its_frames_is_not_read_either() {
 
 fn server_tls() -> ServerTls {
     let now = jiff::Timestamp::now();
-    let request = CertificateRequest {
-        common_name: "server".to_owned(),
-        organizations: Vec::new(),
-        subject_alt_names: vec!["localhost".to_owned()],
-        usage: Usage::Server,
-        validity: Duration::from_secs(3600),
-    };
-    let identity = CertificateAuthority::generate("ca", now)
-        .expect("a CA")
-        .issue(&request, now)
-        .expect("a certificate");
+    let ca = CertificateAuthority::generate("ca", now).expect("a CA");
+    let identity = crate::cluster::serving(&ca, "localhost");
     ServerTls::new(&identity, None, false).expect("TLS")
 }
 
