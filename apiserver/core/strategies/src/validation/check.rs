@@ -410,12 +410,9 @@ fn collect_differences(old: Option<&Value>, new: Option<&Value>, path: &FieldPat
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::validation::tests::texts;
     use jsontree::json;
     use kubeview::apps_v1::RollingUpdateDeployment as Update;
-
-    fn texts(errors: impl IntoIterator<Item = FieldError>) -> Vec<String> {
-        errors.into_iter().map(|error| error.to_string()).collect()
-    }
 
     #[test]
     fn percentages_and_numbers_are_told_apart() {

@@ -144,11 +144,8 @@ fn quotient(a: Quantity, b: Quantity) -> Option<f64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::validation::tests::texts;
     use jsontree::json;
-
-    fn texts(errors: impl IntoIterator<Item = FieldError>) -> Vec<String> {
-        errors.into_iter().map(|error| error.to_string()).collect()
-    }
 
     #[test]
     fn limits_come_in_order() {

@@ -196,11 +196,8 @@ pub(super) fn quota_update(new: &Value, old: &Value) -> Option<FieldError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::validation::tests::texts;
     use jsontree::json;
-
-    fn texts(errors: impl IntoIterator<Item = FieldError>) -> Vec<String> {
-        errors.into_iter().map(|error| error.to_string()).collect()
-    }
 
     #[test]
     fn scopes_fit_what_they_are_applied_to() {

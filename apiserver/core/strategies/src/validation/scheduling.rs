@@ -99,11 +99,8 @@ pub(super) fn runtime_class(object: &Value) -> ErrorList {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::validation::tests::texts;
     use jsontree::json;
-
-    fn texts(errors: impl IntoIterator<Item = FieldError>) -> Vec<String> {
-        errors.into_iter().map(|error| error.to_string()).collect()
-    }
 
     #[test]
     fn names_and_values_of_the_system_are_reserved() {

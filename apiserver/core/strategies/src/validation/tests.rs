@@ -1,11 +1,10 @@
 //! Tests the texts of errors, and updates of objects that earlier releases stored. `tests/verdicts` has the other cases.
 
-use apiserver_objects_core::field_error::ErrorList;
 use jsontree::{Value, json};
 
 use crate::built_in_strategy::built_in;
 
-fn texts(errors: ErrorList) -> Vec<String> {
+pub(super) fn texts(errors: impl IntoIterator<Item = impl ToString>) -> Vec<String> {
     errors.into_iter().map(|error| error.to_string()).collect()
 }
 

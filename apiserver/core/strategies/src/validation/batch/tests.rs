@@ -1,13 +1,9 @@
-use apiserver_objects_core::field_error::ErrorList;
+use crate::validation::tests::texts;
 use apiserver_objects_core::tree;
 use jsontree::{Value, json};
 
 use super::{job, job_update};
 use crate::built_in_strategy::built_in;
-
-fn texts(errors: ErrorList) -> Vec<String> {
-    errors.into_iter().map(|error| error.to_string()).collect()
-}
 
 fn new_job(spec: Value) -> Value {
     let mut job = json!({"metadata": {"name": "j", "uid": "u"}, "spec": {"template": {"spec":

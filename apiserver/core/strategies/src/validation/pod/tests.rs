@@ -1,3 +1,4 @@
+use crate::validation::tests::texts;
 use apiserver_objects_core::defaults;
 use apiserver_objects_core::field_error::{ErrorList, FieldPath};
 use apiserver_objects_core::tree;
@@ -31,10 +32,6 @@ fn with(path: &str, value: Value) -> Value {
     }
     defaults::apply("", "pods", &mut pod);
     pod
-}
-
-fn texts(errors: ErrorList) -> Vec<String> {
-    errors.into_iter().map(|error| error.to_string()).collect()
 }
 
 #[test]

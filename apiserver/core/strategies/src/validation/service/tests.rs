@@ -1,5 +1,5 @@
+use crate::validation::tests::texts;
 use apiserver_objects_core::defaults;
-use apiserver_objects_core::field_error::ErrorList;
 use jsontree::{Value, json};
 
 use super::{service, update};
@@ -12,10 +12,6 @@ fn allocated(spec: Value) -> Value {
     }
     defaults::apply("", "services", &mut service);
     service
-}
-
-fn texts(errors: ErrorList) -> Vec<String> {
-    errors.into_iter().map(|error| error.to_string()).collect()
 }
 
 #[test]
