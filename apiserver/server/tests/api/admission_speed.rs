@@ -5,7 +5,7 @@ use crate::cluster::{Client, Cluster};
 use crate::webhook_server::WebhookServer;
 use bytes::Bytes;
 use futures::future::join_all;
-use http::{Method, Request};
+use http::Request;
 use http_body_util::{BodyExt as _, Full};
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -94,7 +94,7 @@ async fn creates_with_two_webhooks_and_ten_policies() {
             "creates of 3 KiB Deployments by {CLIENTS} clients: {without:.0}/s, with 2 webhooks and 10 policies {with:.0}/s"
         );
         for path in made {
-            assert_eq!(client.json(Method::DELETE, &path, &Value::Null).await.0, 200);
+            assert_eq!(client.delete(&path).await.0, 200);
         }
     }
 }

@@ -7,7 +7,7 @@ use crate::pods::with_running_pod;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use http::{Method, Request, Response};
+use http::{Request, Response};
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
@@ -204,11 +204,7 @@ async fn kubectl_top_shows_what_nodes_report_until_a_metrics_server_is_installed
     .await;
     cluster
         .client()
-        .json(
-            Method::DELETE,
-            &format!("{SERVICES}/v1beta1.metrics.k8s.io"),
-            &Value::Null,
-        )
+        .delete(&format!("{SERVICES}/v1beta1.metrics.k8s.io"))
         .await;
     until("the nodes are asked again", async || {
         top("nodes").await.contains("128Mi")

@@ -53,7 +53,7 @@ async fn webhooks_and_policies_annotate_the_events_of_what_they_have_seen() {
         admin.post(MAPS, rejected.clone()).await.0 == 422
     })
     .await;
-    admin.create(MAPS, json!({"metadata": {"name": "m"}})).await;
+    admin.create_named(MAPS, "m").await;
 
     let text = std::fs::read_to_string(&path).expect("a log");
     let events: Vec<Value> = text

@@ -65,7 +65,7 @@ async fn patch(client: &Client, path: &str, patch: Value) -> u16 {
 }
 
 async fn delete(client: &Client, path: &str) -> u16 {
-    client.json(Method::DELETE, path, &Value::Null).await.0
+    client.delete(path).await.0
 }
 
 /// Creates a small ConfigMap or Event.
@@ -93,9 +93,7 @@ async fn a_full_namespace_is_refused_after_a_restart_too_until_it_deletes_someth
     };
     let mut cluster = Cluster::without_server().await;
     let client = start(&mut cluster, budgets).await;
-    client
-        .create(LEASES, json!({"metadata": {"name": "leader"}}))
-        .await;
+    client.create_named(LEASES, "leader").await;
     let held = json!({"metadata": {"name": "held", "finalizers": ["a.io/a", "a.io/b"]}});
     client.create(MAPS, held).await;
     for number in 0..4 {

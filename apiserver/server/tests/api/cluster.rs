@@ -560,6 +560,16 @@ impl Client {
         created
     }
 
+    /// Creates an object that has only a name.
+    pub async fn create_named(&self, path: &str, name: &str) -> Value {
+        let object = serde_json::json!({"metadata": {"name": name}});
+        self.create(path, object).await
+    }
+
+    pub async fn delete(&self, path: &str) -> (u16, Value) {
+        self.json(Method::DELETE, path, &Value::Null).await
+    }
+
     /// Opens a watch.
     pub async fn watch(&self, path: &str) -> Watch {
         let response = self.open(Method::GET, path, &[], Bytes::new()).await;

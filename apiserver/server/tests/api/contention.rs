@@ -14,7 +14,7 @@ async fn patches_at_the_same_time_all_succeed() {
     let cluster = Cluster::start().await;
     let client = cluster.client();
     let maps = "/api/v1/namespaces/default/configmaps";
-    client.create(maps, json!({"metadata": {"name": "x"}})).await;
+    client.create_named(maps, "x").await;
     let path = format!("{maps}/x");
     let writes = (0..40).map(|i| {
         let (client, path) = (client.clone(), path.clone());

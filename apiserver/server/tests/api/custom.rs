@@ -167,7 +167,7 @@ async fn a_crd_serves_its_resources_like_built_in_ones() {
     );
 
     assert_eq!(watch.next_name().await, ("ADDED".to_owned(), "a".to_owned()));
-    assert_eq!(client.json(Method::DELETE, &path, &Value::Null).await.0, 200);
+    assert_eq!(client.delete(&path).await.0, 200);
     loop {
         let (change, name) = watch.next_name().await;
         assert_eq!(name, "a");
@@ -187,7 +187,7 @@ async fn a_deleted_crd_takes_its_objects_with_it() {
     client.create(TOYS, held).await;
     client.create(TOYS, toy("free", json!({"size": 1}))).await;
     let path = format!("{CRDS}/toys.example.com");
-    let (code, deleting) = client.json(Method::DELETE, &path, &Value::Null).await;
+    let (code, deleting) = client.delete(&path).await;
     assert_eq!(code, 200);
     assert!(
         deleting["metadata"]["deletionTimestamp"].is_string(),

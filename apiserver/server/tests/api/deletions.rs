@@ -9,13 +9,9 @@ use serde_json::{Value, json};
 async fn a_terminating_namespace_can_be_deleted_again() {
     let cluster = Cluster::start().await;
     let client = cluster.client();
-    client
-        .create("/api/v1/namespaces", json!({"metadata": {"name": "x"}}))
-        .await;
+    client.create_named("/api/v1/namespaces", "x").await;
     for _ in 0..2 {
-        let (code, namespace) = client
-            .json(Method::DELETE, "/api/v1/namespaces/x", &Value::Null)
-            .await;
+        let (code, namespace) = client.delete("/api/v1/namespaces/x").await;
         assert_eq!(
             (code, namespace["status"]["phase"].as_str()),
             (200, Some("Terminating")),
@@ -61,8 +57,6 @@ async fn some_kinds_answer_with_what_was_deleted() {
     client
         .create(classes, json!({"metadata": {"name": "d"}, "spec": {}}))
         .await;
-    let (code, deleted) = client
-        .json(Method::DELETE, &format!("{classes}/d"), &Value::Null)
-        .await;
+    let (code, deleted) = client.delete(&format!("{classes}/d")).await;
     assert_eq!((code, deleted["kind"].as_str()), (200, Some("DeviceClass")));
 }

@@ -35,10 +35,7 @@ async fn a_diagnosis_reveals_only_what_its_reader_may_read_and_outlives_the_stor
     let viewer = user("viewer");
     let account = user("system:serviceaccount:default:app");
     admin
-        .create(
-            &format!("{CORE}/serviceaccounts"),
-            json!({"metadata": {"name": "app"}}),
-        )
+        .create_named(&format!("{CORE}/serviceaccounts"), "app")
         .await;
     admin.create("/api/v1/nodes", json!({"metadata": {"name": "a"}, "status": {"conditions": [{"type": "Ready", "status": "True"}]}})).await;
     let spec = json!({"nodeName": "a", "serviceAccountName": "app", "imagePullSecrets": [{"name": "login"}],
@@ -81,9 +78,7 @@ async fn a_diagnosis_reveals_only_what_its_reader_may_read_and_outlives_the_stor
     })
     .await;
     let before = [viewer.get(POD).await, viewer.get(NAMESPACE).await];
-    admin
-        .create(&format!("{CORE}/secrets"), json!({"metadata": {"name": "login"}}))
-        .await;
+    admin.create_named(&format!("{CORE}/secrets"), "login").await;
     for _ in 0..3 {
         assert_eq!(account.get(&format!("{CORE}/services")).await.0, 403);
     }
@@ -139,10 +134,7 @@ async fn a_tenant_who_asks_about_everything_gets_its_own_namespace() {
             .await;
         let core = format!("/api/v1/namespaces/{name}");
         admin
-            .create(
-                &format!("{core}/serviceaccounts"),
-                json!({"metadata": {"name": "default"}}),
-            )
+            .create_named(&format!("{core}/serviceaccounts"), "default")
             .await;
         let pod = json!({"metadata": {"name": format!("of-{name}")}, "spec": {"containers": [{"name": "c", "image": "i"}]}});
         let mut pod = admin.create(&format!("{core}/pods"), pod).await;

@@ -143,9 +143,7 @@ async fn changes_are_listed_for_those_who_may_read_them(cluster: &Cluster, admin
 async fn the_past_outlives_compaction_and_a_restart_but_secrets_do_not() {
     let mut cluster = Cluster::without_server().await;
     let client = start(&mut cluster, EncryptionProviders::default()).await;
-    client
-        .create(SECRETS, json!({"metadata": {"name": "hush"}}))
-        .await;
+    client.create_named(SECRETS, "hush").await;
     set(&client, "changed", "alice", "1").await;
     set(&client, "deleted", "alice", "1").await;
     let then = set(&client, "same", "alice", "1").await;

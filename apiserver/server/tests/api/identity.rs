@@ -13,6 +13,8 @@ use support::tls::{CertificateRequest, ServerTls, Usage};
 use support::{Network as _, TokioNetwork};
 use tokio::sync::{mpsc, oneshot};
 
+const BINDINGS: &str = "/apis/rbac.authorization.k8s.io/v1/namespaces/default/rolebindings";
+
 #[tokio::test(flavor = "multi_thread")]
 async fn strangers_see_what_rbac_gives_them_and_nothing_else() {
     let cluster = Cluster::start().await;
@@ -65,9 +67,7 @@ async fn a_service_account_token_does_what_its_roles_say_until_the_account_is_go
     let cluster = Cluster::start().await;
     let admin = cluster.client();
     let accounts = "/api/v1/namespaces/default/serviceaccounts";
-    admin
-        .create(accounts, json!({"metadata": {"name": "robot"}}))
-        .await;
+    admin.create_named(accounts, "robot").await;
     let request = json!({"spec": {"expirationSeconds": 600}});
     let token = admin.create(&format!("{accounts}/robot/token"), request).await;
     let mut robot = cluster.client_to(0, None);
@@ -83,12 +83,7 @@ async fn a_service_account_token_does_what_its_roles_say_until_the_account_is_go
     let binding = json!({"metadata": {"name": "robot"},
         "roleRef": {"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": "edit"},
         "subjects": [{"kind": "ServiceAccount", "name": "robot", "namespace": "default"}]});
-    admin
-        .create(
-            "/apis/rbac.authorization.k8s.io/v1/namespaces/default/rolebindings",
-            binding,
-        )
-        .await;
+    admin.create(BINDINGS, binding).await;
     until("the binding takes effect", async || {
         robot.get(pods).await.0 == 200
     })
@@ -97,29 +92,14 @@ async fn a_service_account_token_does_what_its_roles_say_until_the_account_is_go
     let grab = json!({"metadata": {"name": "grab"},
         "roleRef": {"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": "cluster-admin"},
         "subjects": [{"kind": "ServiceAccount", "name": "robot", "namespace": "default"}]});
-    let (code, _) = robot
-        .post(
-            "/apis/rbac.authorization.k8s.io/v1/namespaces/default/rolebindings",
-            grab.clone(),
-        )
-        .await;
+    let (code, _) = robot.post(BINDINGS, grab.clone()).await;
     assert_eq!(code, 403);
     let binding = json!({"metadata": {"name": "robot-admin"},
         "roleRef": {"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": "admin"},
         "subjects": [{"kind": "ServiceAccount", "name": "robot", "namespace": "default"}]});
-    admin
-        .create(
-            "/apis/rbac.authorization.k8s.io/v1/namespaces/default/rolebindings",
-            binding,
-        )
-        .await;
+    admin.create(BINDINGS, binding).await;
     eventually(async || {
-        let (code, status) = robot
-            .post(
-                "/apis/rbac.authorization.k8s.io/v1/namespaces/default/rolebindings",
-                grab.clone(),
-            )
-            .await;
+        let (code, status) = robot.post(BINDINGS, grab.clone()).await;
         assert_eq!(code, 403, "{status}");
         let text = status["message"].as_str().unwrap_or_default();
         ensure!(
@@ -140,9 +120,7 @@ async fn a_service_account_token_does_what_its_roles_say_until_the_account_is_go
         review["status"]["user"]["username"],
         "system:serviceaccount:default:robot"
     );
-    let (code, _) = admin
-        .json(Method::DELETE, &format!("{accounts}/robot"), &Value::Null)
-        .await;
+    let (code, _) = admin.delete(&format!("{accounts}/robot")).await;
     assert_eq!(code, 200);
     assert_eq!(robot.get(pods).await.0, 401);
 }
@@ -158,9 +136,7 @@ async fn a_token_in_a_secret_is_good_until_the_secret_goes() {
         "type": "kubernetes.io/service-account-token"});
     admin.create(secrets, secret.clone()).await;
     let accounts = "/api/v1/namespaces/default/serviceaccounts";
-    admin
-        .create(accounts, json!({"metadata": {"name": "robot"}}))
-        .await;
+    admin.create_named(accounts, "robot").await;
     let path = format!("{secrets}/robot-token");
     let data = eventually(async || {
         let (_, secret) = admin.get(&path).await;
@@ -184,7 +160,7 @@ async fn a_token_in_a_secret_is_good_until_the_secret_goes() {
         who["status"]["userInfo"]["username"],
         "system:serviceaccount:default:robot"
     );
-    let (code, _) = admin.json(Method::DELETE, &path, &Value::Null).await;
+    let (code, _) = admin.delete(&path).await;
     assert_eq!(code, 200);
     assert_eq!(robot.post(reviews, json!({})).await.0, 401);
     // A Secret is deleted with its account.
@@ -194,7 +170,7 @@ async fn a_token_in_a_secret_is_good_until_the_secret_goes() {
     })
     .await;
     let account = format!("{accounts}/robot");
-    assert_eq!(admin.json(Method::DELETE, &account, &Value::Null).await.0, 200);
+    assert_eq!(admin.delete(&account).await.0, 200);
     until("the Secret is deleted", async || admin.get(&path).await.0 == 404).await;
 }
 
@@ -280,17 +256,13 @@ async fn a_node_reads_only_what_its_pods_refer_to() {
             )
             .await;
     }
-    node.create("/api/v1/nodes", json!({"metadata": {"name": "n1"}}))
-        .await;
+    node.create_named("/api/v1/nodes", "n1").await;
     let (code, _) = node
         .post("/api/v1/nodes", json!({"metadata": {"name": "n2"}}))
         .await;
     assert_eq!(code, 403);
     admin
-        .create(
-            "/api/v1/namespaces/default/serviceaccounts",
-            json!({"metadata": {"name": "default"}}),
-        )
+        .create_named("/api/v1/namespaces/default/serviceaccounts", "default")
         .await;
     let pod = json!({"metadata": {"name": "p"}, "spec": {"nodeName": "n1", "containers": [{"name": "c", "image": "i"}],
         "volumes": [{"name": "v", "secret": {"secretName": "mine"}}]}});

@@ -29,7 +29,7 @@ async fn a_list_is_paged_at_one_revision_and_narrowed_by_selectors() {
     assert_eq!(first["metadata"]["remainingItemCount"], 3);
     let revision = first["metadata"]["resourceVersion"].clone();
     // An object that is created after the first page isn't in the later pages.
-    client.create(MAPS, json!({"metadata": {"name": "m9"}})).await;
+    client.create_named(MAPS, "m9").await;
     let token = first["metadata"]["continue"]
         .as_str()
         .expect("a token")
@@ -145,7 +145,7 @@ async fn a_compaction_ends_lists_of_the_past() {
     assert_eq!(names(&client.get(&next).await.1), ["b"]);
 
     // The store is compacted below, as another replica would do it.
-    let later = client.create(MAPS, json!({"metadata": {"name": "d"}})).await;
+    let later = client.create_named(MAPS, "d").await;
     let revision = later["metadata"]["resourceVersion"].as_str().expect("a revision");
     cluster.etcd.etcdctl(&["put", "compact_rev_key", revision]);
     cluster.etcd.etcdctl(&["compaction", revision]);

@@ -16,9 +16,7 @@ fn owned(object: &Value) -> Vec<&Value> {
 async fn nobody_owns_what_the_server_adds_and_the_strategy_sees_what_admission_adds() {
     let cluster = Cluster::start().await;
     let client = cluster.client();
-    let namespace = client
-        .create("/api/v1/namespaces", json!({"metadata": {"name": "n"}}))
-        .await;
+    let namespace = client.create_named("/api/v1/namespaces", "n").await;
     assert_eq!(namespace["spec"]["finalizers"], json!(["kubernetes"]));
     assert_eq!(owned(&namespace)[0].get("f:spec"), None);
 

@@ -89,9 +89,7 @@ async fn a_pod_is_bound_once_and_leaves_with_grace_unless_a_budget_holds_it() {
         "{status}"
     );
     assert_eq!(status["details"]["causes"][0]["reason"], "DisruptionBudget");
-    client
-        .json(Method::DELETE, &format!("{budgets}/b"), &Value::Null)
-        .await;
+    client.delete(&format!("{budgets}/b")).await;
     let (code, _) = client.post(&format!("{PODS}/p/eviction"), eviction).await;
     assert_eq!(code, 201);
     let (_, leaving) = client.get(&format!("{PODS}/p")).await;
@@ -266,9 +264,7 @@ async fn with_node(cluster: &Cluster) {
 
 async fn with_node_as(cluster: &Cluster, identity: &Identity) {
     let (client, port) = (cluster.client(), agent(cluster, identity).await);
-    client
-        .create("/api/v1/nodes", json!({"metadata": {"name": "n1"}}))
-        .await;
+    client.create_named("/api/v1/nodes", "n1").await;
     let status = json!({"status": {"addresses": [{"type": "InternalIP", "address": "127.0.0.1"}],
         "daemonEndpoints": {"kubeletEndpoint": {"Port": port}}}});
     let (code, _) = client.merge("/api/v1/nodes/n1/status", &status).await;

@@ -91,5 +91,5 @@ async fn a_private_image_of_the_registry_runs_only_in_its_namespace() {
         json!({"metadata": {"labels": {"a": "b"}}}),
     );
     assert_eq!(client.merge(&older, &label).await.0, 200);
-    assert_eq!(client.json(Method::DELETE, &older, &Value::Null).await.0, 200);
+    assert_eq!(client.delete(&older).await.0, 200);
 }

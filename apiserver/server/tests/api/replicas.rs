@@ -40,7 +40,7 @@ async fn what_one_replica_writes_the_other_lists_at_once_and_watches() {
         .as_str()
         .expect("text")
         .to_owned();
-    second.create(MAPS, json!({"metadata": {"name": "later"}})).await;
+    second.create_named(MAPS, "later").await;
     for client in [&first, &second] {
         let mut resumed = client
             .watch(&format!("{MAPS}?watch=1&resourceVersion={revision}"))

@@ -13,7 +13,7 @@ const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 async fn caches_serve_nothing_without_the_store_and_watches_resume_when_it_is_back() {
     let mut cluster = Cluster::start().await;
     let client = cluster.client();
-    client.create(MAPS, json!({"metadata": {"name": "before"}})).await;
+    client.create_named(MAPS, "before").await;
     let mut watch = client.watch(&format!("{MAPS}?watch=1")).await;
     let added = watch.next().await.expect("an event");
     let version = added["object"]["metadata"]["resourceVersion"].as_str();
@@ -63,9 +63,7 @@ async fn a_server_never_uses_the_store_of_another_cluster() {
     cluster.stores = Some(vec![cluster.etcd.address.clone(), other.address.clone()]);
     cluster.add_server().await;
     let client = cluster.client();
-    client
-        .create(MAPS, json!({"metadata": {"name": "precious"}}))
-        .await;
+    client.create_named(MAPS, "precious").await;
     let rejected = format!("refused {}: it belongs to another store", other.address);
     let text = readiness(&client, "?verbose", &rejected).await;
     assert!(text.contains("[+]etcd ok"), "{text}");
@@ -76,7 +74,7 @@ async fn a_server_never_uses_the_store_of_another_cluster() {
     let second = cluster.client_to(1, Some(&admin));
     assert_eq!(second.get(&format!("{MAPS}/precious")).await.0, 200);
     // This fills the caches of admission, without which a write doesn't get as far as the store.
-    second.create(MAPS, json!({"metadata": {"name": "second"}})).await;
+    second.create_named(MAPS, "second").await;
 
     cluster.etcd.kill();
     let refuses = async |client: &Client| {
@@ -103,9 +101,9 @@ async fn a_server_never_uses_the_store_of_another_cluster() {
 async fn a_restored_store_is_followed_without_an_operator() {
     let mut cluster = Cluster::start().await;
     let client = cluster.client();
-    client.create(MAPS, json!({"metadata": {"name": "kept"}})).await;
+    client.create_named(MAPS, "kept").await;
     cluster.etcd.save();
-    client.create(MAPS, json!({"metadata": {"name": "lost"}})).await;
+    client.create_named(MAPS, "lost").await;
     cluster.etcd.restore().await;
     eventually(async || {
         let (code, list) = client.get(MAPS).await;
@@ -120,7 +118,7 @@ async fn a_restored_store_is_followed_without_an_operator() {
         Ok(())
     })
     .await;
-    client.create(MAPS, json!({"metadata": {"name": "new"}})).await;
+    client.create_named(MAPS, "new").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -161,7 +159,7 @@ async fn members_that_join_are_used_and_those_that_leave_are_not() {
     cluster.stores = Some(vec![first.clone()]);
     cluster.add_server_with(ApiServer::with_member_sync).await;
     let client = cluster.client();
-    client.create(MAPS, json!({"metadata": {"name": "before"}})).await;
+    client.create_named(MAPS, "before").await;
     let mut watch = client.watch(&format!("{MAPS}?watch=1")).await;
     assert_eq!(watch.next_name().await, ("ADDED".to_owned(), "before".to_owned()));
 
@@ -171,7 +169,7 @@ async fn members_that_join_are_used_and_those_that_leave_are_not() {
     second.remove("default").await;
     members(&client, &[&second.address]).await;
     cluster.etcd.kill();
-    client.create(MAPS, json!({"metadata": {"name": "after"}})).await;
+    client.create_named(MAPS, "after").await;
     assert_eq!(watch.next_name().await, ("ADDED".to_owned(), "after".to_owned()));
     assert_eq!(client.get(&format!("{MAPS}/before")).await.0, 200);
 }

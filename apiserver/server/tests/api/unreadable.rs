@@ -27,7 +27,7 @@ async fn an_unreadable_value_fails_only_the_reads_that_could_contain_it_until_it
             format!("/registry/{resource}/default/bad"),
         );
         let bad = format!("{all}/bad");
-        admin.create(&all, json!({"metadata": {"name": "bad"}})).await;
+        admin.create_named(&all, "bad").await;
         assert_eq!(force_delete(&admin, &bad).await, 422, "it is still readable");
         let mut watch = admin.watch(&format!("{all}?watch=1")).await;
         assert_eq!(watch.next_name().await.0, "ADDED");
@@ -35,7 +35,7 @@ async fn an_unreadable_value_fails_only_the_reads_that_could_contain_it_until_it
         assert_eq!(watch.next_name().await.0, "ERROR");
         assert_eq!(watch.next().await, None);
 
-        let good = admin.create(&all, json!({"metadata": {"name": "good"}})).await;
+        let good = admin.create_named(&all, "good").await;
         let revision = good["metadata"]["resourceVersion"].as_str().expect("a revision");
         let past = format!("?resourceVersionMatch=Exact&resourceVersion={revision}");
         cluster.launch("127.0.0.1", |server| server).await;

@@ -21,7 +21,7 @@ async fn get_as(client: &Client, path: &str, accept: &str) -> (u16, Value) {
 async fn list_items_have_no_type_and_subresources_have_tables() {
     let cluster = Cluster::start().await;
     let client = cluster.client();
-    let mut map = client.create(MAPS, json!({"metadata": {"name": "a"}})).await;
+    let mut map = client.create_named(MAPS, "a").await;
     let fields = map.as_object_mut().expect("an object");
     fields.retain(|name, _| name != "kind" && name != "apiVersion");
     for query in ["", "?pretty=1"] {
@@ -58,7 +58,7 @@ async fn list_items_have_no_type_and_subresources_have_tables() {
 async fn a_watched_table_has_current_ages_and_marks_the_end_of_its_initial_rows() {
     let cluster = Cluster::start().await;
     let client = cluster.client();
-    client.create(MAPS, json!({"metadata": {"name": "a"}})).await;
+    client.create_named(MAPS, "a").await;
     let query = "watch=1&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true";
     let watch = client
         .open(
@@ -79,9 +79,7 @@ async fn a_watched_table_has_current_ages_and_marks_the_end_of_its_initial_rows(
         age(&get_as(&client, MAPS, TABLE).await.1) >= Some(2)
     })
     .await;
-    client
-        .json(Method::DELETE, &format!("{MAPS}/a"), &Value::Null)
-        .await;
+    client.delete(&format!("{MAPS}/a")).await;
     let (mut body, mut text) = (watch.into_body(), String::new());
     while text.matches('\n').count() < 3 {
         let frame = body.frame().await.expect("an event").expect("a frame");

@@ -45,9 +45,7 @@ async fn a_watch_resumes_after_its_revision_and_follows_its_selector() {
         gone["object"]["metadata"]["resourceVersion"],
         relabelled["metadata"]["resourceVersion"]
     );
-    client
-        .json(Method::DELETE, &format!("{MAPS}/a"), &Value::Null)
-        .await;
+    client.delete(&format!("{MAPS}/a")).await;
     let deleted = all.next().await.expect("an event");
     assert_eq!(deleted["type"], "DELETED");
     let at = |value: &Value| {
@@ -68,7 +66,7 @@ async fn a_watch_resumes_after_its_revision_and_follows_its_selector() {
 async fn initial_events_end_with_a_bookmark_and_a_lost_past_with_410() {
     let mut cluster = Cluster::start().await;
     let client = cluster.client();
-    client.create(MAPS, json!({"metadata": {"name": "a"}})).await;
+    client.create_named(MAPS, "a").await;
     let streaming =
         "watch=1&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true";
     let mut watch = client.watch(&format!("{MAPS}?{streaming}")).await;
@@ -128,7 +126,7 @@ async fn a_watch_counts_as_a_long_running_request_until_it_is_closed() {
 async fn a_browser_watches_over_a_websocket() {
     let cluster = Cluster::start().await;
     let client = cluster.client();
-    client.create(MAPS, json!({"metadata": {"name": "a"}})).await;
+    client.create_named(MAPS, "a").await;
     let headers = [
         ("connection", "Upgrade"),
         ("upgrade", "websocket"),
@@ -151,13 +149,7 @@ async fn a_browser_watches_over_a_websocket() {
     let mut socket = WebSocketStream::from_raw_socket(TokioIo::new(upgraded), Role::Client, None).await;
     for (change, deleted) in [("ADDED", false), ("DELETED", true)] {
         if deleted {
-            assert_eq!(
-                client
-                    .json(Method::DELETE, &format!("{MAPS}/a"), &Value::Null)
-                    .await
-                    .0,
-                200
-            );
+            assert_eq!(client.delete(&format!("{MAPS}/a")).await.0, 200);
         }
         let message = tokio::time::timeout(DEADLINE, socket.next())
             .await
@@ -193,7 +185,7 @@ async fn a_client_can_ask_for_a_current_bookmark_and_for_objects_without_managed
     let metadata = map["metadata"].as_object_mut().expect("metadata");
     assert!(metadata.remove("managedFields").is_some());
     let secrets = "/api/v1/namespaces/default/secrets";
-    let other = client.create(secrets, json!({"metadata": {"name": "s"}})).await;
+    let other = client.create_named(secrets, "s").await;
     let headers = [("trireme-omit", "managedFields"), ("trireme-bookmark", "now")];
     let only = format!("{MAPS}?fieldSelector=metadata.name%3Da");
 

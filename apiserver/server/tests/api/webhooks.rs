@@ -103,7 +103,7 @@ async fn a_webhook_rejects_and_is_told_everything() {
         ),
         (Some("UPDATE"), Some("v"))
     );
-    let (code, _) = client.json(Method::DELETE, &one, &Value::Null).await;
+    let (code, _) = client.delete(&one).await;
     assert_eq!(code, 200);
     let asked = server.seen().pop().expect("a call");
     assert_eq!(
@@ -212,7 +212,7 @@ async fn a_webhook_that_has_side_effects_is_not_called_for_a_dry_run() {
     .await;
     until(&client, CONFIG_MAPS, |code, _| code == 400).await;
     let path = format!("{GROUP}/validatingwebhookconfigurations/all");
-    let (code, _) = client.json(Method::DELETE, &path, &Value::Null).await;
+    let (code, _) = client.delete(&path).await;
     assert_eq!(code, 200);
     until(&client, CONFIG_MAPS, |code, _| code == 201).await;
 }

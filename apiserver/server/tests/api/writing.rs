@@ -11,7 +11,7 @@ const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 async fn a_write_with_an_old_resource_version_conflicts_and_a_dry_run_writes_nothing() {
     let cluster = Cluster::start().await;
     let client = cluster.client();
-    let old = client.create(MAPS, json!({"metadata": {"name": "a"}})).await;
+    let old = client.create_named(MAPS, "a").await;
     let mut new = old.clone();
     new["data"] = json!({"k": "v"});
     let (code, updated) = client.json(Method::PUT, &format!("{MAPS}/a"), &new).await;
@@ -37,9 +37,7 @@ async fn a_write_with_an_old_resource_version_conflicts_and_a_dry_run_writes_not
     assert_eq!(client.get(&format!("{MAPS}/{name}")).await.0, 404);
     let held = json!({"metadata": {"name": "held", "finalizers": ["example.com/hold"]}});
     client.create(MAPS, held).await;
-    let (_, waiting) = client
-        .json(Method::DELETE, &format!("{MAPS}/held"), &Value::Null)
-        .await;
+    let (_, waiting) = client.delete(&format!("{MAPS}/held")).await;
     assert!(waiting["metadata"]["deletionTimestamp"].is_string());
     let release = json!({"metadata": {"finalizers": null}});
     let (code, _) = client.merge(&format!("{MAPS}/held"), &release).await;
@@ -50,7 +48,7 @@ async fn a_write_with_an_old_resource_version_conflicts_and_a_dry_run_writes_not
         client.json(Method::DELETE, &format!("{MAPS}/a"), &wrong).await.0,
         409
     );
-    assert_eq!(client.json(Method::DELETE, MAPS, &Value::Null).await.0, 200);
+    assert_eq!(client.delete(MAPS).await.0, 200);
     assert_eq!(client.get(MAPS).await.1["items"], json!([]));
 }
 
@@ -122,13 +120,7 @@ async fn a_service_gets_an_address_of_its_own_and_gives_it_back() {
     let mut taken = service("b");
     taken["spec"]["ports"][0]["nodePort"] = port;
     assert_eq!(client.post(services, taken.clone()).await.0, 422);
-    assert_eq!(
-        client
-            .json(Method::DELETE, &format!("{services}/a"), &Value::Null)
-            .await
-            .0,
-        200
-    );
+    assert_eq!(client.delete(&format!("{services}/a")).await.0, 200);
     assert_eq!(client.get(&format!("{addresses}/{ip}")).await.0, 404);
     client.create(services, taken).await;
 }
@@ -156,7 +148,7 @@ async fn a_quota_rejects_what_goes_beyond_it() {
         assert!(tokio::time::Instant::now() < deadline, "{list}");
         tokio::time::sleep(std::time::Duration::from_millis(5)).await;
     }
-    client.create(MAPS, json!({"metadata": {"name": "a"}})).await;
+    client.create_named(MAPS, "a").await;
     let (code, status) = client.post(MAPS, json!({"metadata": {"name": "b"}})).await;
     assert_eq!(
         (code, &status["message"]),

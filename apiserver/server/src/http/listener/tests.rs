@@ -8,6 +8,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use std::sync::Arc;
 use support::shortcut::{self, SendError, Shortcuts};
 use support::{Env, panics};
+use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 struct Faulty;
@@ -25,6 +26,18 @@ impl Handler for Faulty {
     }
 }
 
+async fn start(handler: impl Handler, env: &Env, stop: CancellationToken) -> (String, JoinHandle<()>) {
+    let listener = env.net.listen("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let serving = serve(listener, None, Arc::new(handler), None, env.clone(), stop);
+    (address, tokio::spawn(serving))
+}
+
+fn request(address: &str, path: &str) -> Request<Empty<Bytes>> {
+    let url = format!("http://{address}{path}");
+    Request::get(url).body(Empty::new()).unwrap()
+}
+
 async fn is_complete(response: hyper::Result<http::Response<Incoming>>) -> bool {
     let Ok(response) = response else { return false };
     response.into_body().collect().await.is_ok()
@@ -34,22 +47,9 @@ async fn is_complete(response: hyper::Result<http::Response<Incoming>>) -> bool 
 #[allow(clippy::disallowed_methods, reason = "the test controls the connection")]
 async fn a_panic_in_a_body_ends_only_its_stream_and_is_counted() {
     let env = Env::production();
-    let listener = env.net.listen("127.0.0.1:0").await.unwrap();
-    let address = listener.local_addr().unwrap().to_string();
-    tokio::spawn(serve(
-        listener,
-        None,
-        Arc::new(Faulty),
-        None,
-        env.clone(),
-        CancellationToken::new(),
-    ));
+    let (address, _) = start(Faulty, &env, CancellationToken::new()).await;
     let connect = async || TokioIo::new(env.net.connect(&address).await.unwrap());
-    let get = |path| {
-        Request::get(format!("http://{address}{path}"))
-            .body(Empty::<Bytes>::new())
-            .unwrap()
-    };
+    let get = |path| request(&address, path);
 
     let (mut client, connection) = http1::handshake(connect().await).await.unwrap();
     tokio::spawn(connection);
@@ -74,22 +74,9 @@ async fn a_panic_in_a_body_ends_only_its_stream_and_is_counted() {
 #[allow(clippy::disallowed_methods, reason = "the test controls the connection")]
 async fn a_connection_from_before_the_stop_gets_its_first_response() {
     let (env, stop) = (Env::production(), CancellationToken::new());
-    let listener = env.net.listen("127.0.0.1:0").await.unwrap();
-    let address = listener.local_addr().unwrap().to_string();
-    let serving = tokio::spawn(serve(
-        listener,
-        None,
-        Arc::new(Faulty),
-        None,
-        env.clone(),
-        stop.clone(),
-    ));
+    let (address, serving) = start(Faulty, &env, stop.clone()).await;
     let connect = async || TokioIo::new(env.net.connect(&address).await.unwrap());
-    let get = || {
-        Request::get(format!("http://{address}/"))
-            .body(Empty::<Bytes>::new())
-            .unwrap()
-    };
+    let get = || request(&address, "/");
     let slow = connect().await;
     // Connections are accepted in their order, so the server has the slow one once it responds on this one.
     let (mut client, idle) = http1::handshake(connect().await).await.unwrap();
@@ -122,25 +109,12 @@ async fn a_shortcut_closes_with_its_connection_and_a_revocation_still_ends_its_r
         shortcuts: Some(Arc::clone(&shortcuts)),
         ..Env::production()
     };
-    let listener = env.net.listen("127.0.0.1:0").await.unwrap();
-    let address = listener.local_addr().unwrap().to_string();
-    let ((peers, mut seen), stop) = (tokio::sync::mpsc::unbounded_channel(), CancellationToken::new());
-    tokio::spawn(serve(
-        listener,
-        None,
-        Arc::new(Endless(peers)),
-        None,
-        env.clone(),
-        stop,
-    ));
+    let (peers, mut seen) = tokio::sync::mpsc::unbounded_channel();
+    let (address, _) = start(Endless(peers), &env, CancellationToken::new()).await;
     let stream = TokioIo::new(env.net.connect(&address).await.unwrap());
     let (mut client, connection) = http2::handshake(TokioExecutor::new(), stream).await.unwrap();
     let connection = tokio::spawn(connection);
-    let get = || {
-        Request::get(format!("http://{address}/"))
-            .body(Empty::<Bytes>::new())
-            .unwrap()
-    };
+    let get = || request(&address, "/");
     let mut ask = get();
     ask.headers_mut().insert(shortcut::HEADER, shortcut::ASK);
     let ordinary = client.send_request(ask.clone()).await.unwrap().into_parts().0;
