@@ -1,9 +1,16 @@
 //! Hand-written helper methods for pods, in addition to the generated field accessors.
 
-use crate::View;
 use crate::core_v1::{Container, PodSpec};
+use crate::{Field, View};
 
 impl<'a> PodSpec<'a> {
+    /// The fields that [`Self::all_containers`] reads.
+    pub const CONTAINER_LISTS: [Field<Self>; 3] = [
+        Self::INIT_CONTAINERS,
+        Self::CONTAINERS,
+        Self::EPHEMERAL_CONTAINERS,
+    ];
+
     /// Returns the init, regular and ephemeral containers, in this order.
     pub fn all_containers(self) -> impl Iterator<Item = Container<'a>> {
         let ephemeral = self.ephemeral_containers().iter().map(View::cast);

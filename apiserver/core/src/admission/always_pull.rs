@@ -54,11 +54,7 @@ pub(super) fn validate(request: &Request<'_>, object: Option<&Value>, _: &mut Co
         let path = FieldPath::new("spec").child(list).index(index).child(field);
         Err(request.forbidden(FieldError::not_supported(&path, policy, &[ALWAYS])))
     };
-    for list in [
-        PodSpec::INIT_CONTAINERS,
-        PodSpec::CONTAINERS,
-        PodSpec::EPHEMERAL_CONTAINERS,
-    ] {
+    for list in PodSpec::CONTAINER_LISTS {
         for (index, container) in spec.get_as::<List<Container>>(list).iter().enumerate() {
             if container.image_pull_policy() != ALWAYS {
                 return refuse(list, index, "imagePullPolicy", container.image_pull_policy());

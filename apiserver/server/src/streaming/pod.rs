@@ -173,11 +173,7 @@ fn container(pod: &Value, query: &str) -> Result<String, ApiError> {
         containers.iter().map(|container| container.name()).collect()
     };
     let containers = named(PodSpec::CONTAINERS);
-    let all = [
-        PodSpec::INIT_CONTAINERS,
-        PodSpec::CONTAINERS,
-        PodSpec::EPHEMERAL_CONTAINERS,
-    ];
+    let all = PodSpec::CONTAINER_LISTS;
     let all = all.map(named).concat();
     let requested = query_value(query, "container").unwrap_or_default();
     if requested.is_empty() {

@@ -101,11 +101,7 @@ pub fn references(pod: &Value) -> Vec<Reference<'_>> {
     for volume in spec.volumes() {
         found.volume(pod, volume);
     }
-    for list in [
-        PodSpec::INIT_CONTAINERS,
-        PodSpec::CONTAINERS,
-        PodSpec::EPHEMERAL_CONTAINERS,
-    ] {
+    for list in PodSpec::CONTAINER_LISTS {
         for container in spec.get_as::<List<Container>>(list) {
             found.environment(list.name(), container);
         }
