@@ -2,7 +2,9 @@
 
 use crate::config::Config;
 use controllers_runtime::invalid_writes::InvalidWrites;
-use controllers_runtime::runner::{Brake, Controller, Executor, Fence, Informers, QueueMetrics, Runner};
+use controllers_runtime::runner::{
+    Brake, Controller, Executor, Fence, Informers, QueueMetrics, Runner, bound_waiting_keys,
+};
 use futures::future::BoxFuture;
 use futures::future::{join, join_all};
 use kubeclient::{ClientError, EventRecorder, LeaderElection, LeaseLane};
@@ -122,6 +124,8 @@ impl ControllerManager {
                         .or_else(|| runners.iter().find_map(|runner| runner.degraded(led_for)))
                 }
             });
+        let bounding = bound_waiting_keys(runners.clone(), Arc::clone(&informers));
+        let _bounding = AbortOnDropHandle::new(support::spawn(bounding));
         let has_led = AtomicBool::new(false);
         election
             .run(&cancel, |leadership| {
@@ -135,7 +139,7 @@ impl ControllerManager {
                         // Without a refresh, a plan could combine a current owner with outdated pods.
                         informers.refreshed().await;
                     }
-                    // Before the first term, no key was processed. So all keys since the first list are still waiting.
+                    // Before the first term, no key was processed. So the keys of all objects are still waiting.
                     let replay = async {
                         if has_led {
                             supervise("controller", || informers.replay()).await;

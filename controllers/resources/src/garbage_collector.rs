@@ -157,6 +157,10 @@ impl Controller for GarbageCollector {
         self.monitor.start(watches.queue());
     }
 
+    fn is_obsolete(&self, key: &Key) -> bool {
+        self.monitor.read(|graph| graph.state(&key.name).is_none())
+    }
+
     fn sync<'a>(&'a self, key: &'a Key, context: &'a Context) -> BoxFuture<'a, Result<Plan, SyncError>> {
         Box::pin(async move {
             let is_complete = self.monitor.is_complete();

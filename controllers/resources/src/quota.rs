@@ -130,6 +130,9 @@ impl Controller for QuotaController {
         let recounts = Arc::clone(&self.recounts);
         watches.on(&self.quotas, move |change| {
             let Some(quota) = &change.new else {
+                if let Some(old) = &change.old {
+                    recounts.lock().remove(&Key::of(&old.metadata));
+                }
                 return Vec::new();
             };
             let key = Key::of(&quota.metadata);
@@ -159,6 +162,10 @@ impl Controller for QuotaController {
                 queue.add(key);
             }
         }));
+    }
+
+    fn is_obsolete(&self, key: &Key) -> bool {
+        self.quotas.get(key).is_none()
     }
 
     fn sync<'a>(&'a self, key: &'a Key, context: &'a Context) -> BoxFuture<'a, Result<Plan, SyncError>> {

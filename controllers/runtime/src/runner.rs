@@ -22,6 +22,7 @@ mod lookup;
 mod metrics;
 mod outcomes;
 mod planning_time;
+mod standby;
 #[cfg(test)]
 mod tests;
 mod urgency;
@@ -36,6 +37,7 @@ pub use fence::Fence;
 pub use informers::Informers;
 pub use lookup::{Children, Labeled, Selectors, Stems, distinct};
 pub use metrics::QueueMetrics;
+pub use standby::bound_waiting_keys;
 pub use urgency::Urgency;
 pub use watches::Watches;
 pub use worker::Runner;
@@ -113,6 +115,11 @@ pub trait Controller: Send + Sync + 'static {
     /// Like [`Controller::plan`], for controllers that also read from the API server.
     fn sync<'a>(&'a self, key: &'a Key, context: &'a Context) -> BoxFuture<'a, Result<Plan, SyncError>> {
         futures::future::ready(Ok(self.plan(key, context))).boxed()
+    }
+
+    /// Whether a standby may drop a key that was added to [`Watches::queue`], because its object is gone.
+    fn is_obsolete(&self, _key: &Key) -> bool {
+        false
     }
 
     /// The message to log for each object that this controller deletes. Unlike events, logs don't expire in an hour.

@@ -39,6 +39,18 @@ impl Backlog {
         }
     }
 
+    pub(super) fn len(&self) -> usize {
+        self.ranks.len()
+    }
+
+    pub(super) fn keep_highest(&mut self, count: usize) {
+        let mut all = Vec::from_iter(std::mem::take(self).ranks);
+        all.sort_by_key(|(_, rank)| *rank);
+        for (key, rank) in all.into_iter().rev().take(count) {
+            self.insert(key, rank);
+        }
+    }
+
     /// Takes the highest key among the namespaces for which `is_wanted` is true.
     pub(super) fn pop_highest(&mut self, is_wanted: impl Fn(&str) -> bool) -> Option<Key> {
         let (_, namespace) = self.heads.iter().rfind(|(_, namespace)| is_wanted(namespace))?;

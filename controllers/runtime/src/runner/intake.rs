@@ -11,12 +11,15 @@ use super::Urgency;
 use super::backlog::{Backlog, Rank};
 use super::write_rate::WriteRate;
 use crate::object::Key;
+use futures::FutureExt as _;
 use kubeclient::{Processing, Queue};
 use parking_lot::Mutex;
 use std::sync::Arc;
 
 /// A busy queue gets a key of the backlog each time that this many keys have been taken.
 const BACKLOG_INTERVAL: u64 = 4;
+/// How many of its latest keys a backlog keeps when it is rebuilt. The leader may not have got to them.
+pub(super) const RECENT_KEYS: usize = 512;
 
 /// Where a change comes from.
 #[derive(Clone, Copy)]
@@ -103,6 +106,32 @@ impl Intake {
         Some(work)
     }
 
+    /// The number of keys that wait for this process to lead.
+    pub(super) fn standby_keys(&self) -> usize {
+        let state = self.state.lock();
+        if state.is_leading {
+            return 0;
+        }
+        state.backlog.len() + self.queue.len()
+    }
+
+    /// Drops the older keys of the backlog and the obsolete ones of the queue. The caches must be replayed afterwards.
+    pub(super) fn shed_keys(&self, is_obsolete: impl Fn(&Key) -> bool) {
+        self.state.lock().backlog.keep_highest(RECENT_KEYS);
+        // `is_obsolete` runs without the queue's lock, because controllers add keys while they hold their own.
+        let mut keys = Vec::new();
+        let ready = std::iter::from_fn(|| self.queue.next().now_or_never().flatten());
+        for work in ready.take(self.queue.len()) {
+            keys.push(work.key().clone());
+            work.succeeded();
+        }
+        for key in keys.into_iter().filter(|key| !is_obsolete(key)) {
+            self.queue.add(key);
+        }
+        // The process may have begun to lead.
+        self.refill(&mut self.state.lock());
+    }
+
     fn refill(&self, state: &mut State) {
         // A key that is being processed doesn't become ready, so one may not be enough.
         while state.is_leading
@@ -161,6 +190,19 @@ mod tests {
             take(&intake).await;
         }
         assert!(intake.queue.is_empty());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_obsolete_keys_are_shed_from_the_queue() {
+        let intake = intake(0);
+        for name in ["first", "gone", "last"] {
+            intake.queue.add(Key::cluster(name));
+        }
+        intake.shed_keys(|key| key.name == "gone");
+        assert_eq!(intake.standby_keys(), 2);
+        let _leading = intake.lead();
+        assert_eq!(intake.standby_keys(), 0);
+        assert_eq!([take(&intake).await, take(&intake).await], ["first", "last"]);
     }
 
     #[tokio::test(start_paused = true)]

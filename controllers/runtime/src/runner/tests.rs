@@ -1,6 +1,8 @@
 //! The runner with small controllers that misbehave.
 
-use super::{Cache, Context, Controller, Executor, Fence, Informers, Runner, Watches};
+use super::intake::RECENT_KEYS;
+use super::standby::MIN_KEYS;
+use super::{Cache, Context, Controller, Executor, Fence, Informers, Runner, Watches, bound_waiting_keys};
 use crate::action::{Action, Plan};
 use crate::object::Key;
 use crate::testing::object;
@@ -28,6 +30,13 @@ impl Controller for Scripted {
     fn watch(&self, watches: &mut Watches<'_>) {
         watches.on(&self.maps, |change| {
             assert_ne!(change.key, "default/bad-change");
+            if change.key == "default/owner" && change.new.is_none() {
+                return Vec::from_iter(
+                    (1..=MIN_KEYS)
+                        .rev()
+                        .map(|age| Key::new("default", &format!("gone-{age}"))),
+                );
+            }
             change.new.iter().map(|map| Key::of(&map.metadata)).collect()
         });
     }
@@ -44,6 +53,11 @@ impl Controller for Scripted {
 
 /// Runs for a simulated minute. Returns the server and the number of plans.
 fn run(names: &[&str], script: fn(&str, &Api) -> Plan) -> (Api, usize) {
+    run_after_standby(names, None, script)
+}
+
+/// Like [`run`]. With `deleted`, the process first stands by while that ConfigMap is deleted.
+fn run_after_standby(names: &[&str], deleted: Option<&str>, script: fn(&str, &Api) -> Plan) -> (Api, usize) {
     World::run(0, &[], None, |world| async move {
         for name in names {
             world.api.create(
@@ -62,7 +76,13 @@ fn run(names: &[&str], script: fn(&str, &Api) -> Plan) -> (Api, usize) {
         let events = EventRecorder::new(client.clone(), &env, "test", None);
         let executor = Arc::new(Executor::new(client, events, env.injected_bug));
         let runner = Runner::new(controller.clone(), executor, Arc::clone(&informers), &env, None);
-        let _dispatchers = informers.start();
+        let (runner, _dispatchers) = (Arc::new(runner), informers.start());
+        if let Some(name) = deleted {
+            tokio::spawn(bound_waiting_keys(vec![Arc::clone(&runner)], informers));
+            tokio::time::sleep(Duration::from_secs(10)).await;
+            world.api.delete("configmaps", "default", name, None);
+            tokio::time::sleep(Duration::from_secs(90)).await;
+        }
         tokio::time::timeout(Duration::from_secs(60), runner.run(Fence::Open))
             .await
             .unwrap_err();
@@ -123,4 +143,14 @@ fn a_plan_may_ask_for_any_delay() {
         ..Plan::default()
     });
     assert_eq!(plans, 2);
+}
+
+#[test]
+fn a_standby_keeps_only_recent_keys_and_those_of_existing_objects() {
+    let (api, plans) = run_after_standby(&["kept", "owner"], Some("owner"), |name, api| match name {
+        "kept" | "owner" | "gone-1" => Vec::from_iter(ensure(api, name)).into(),
+        _ => Plan::nothing(),
+    });
+    let planned = ["kept", "owner", "gone-1"].map(|name| api.get("secrets", "default", name).is_some());
+    assert_eq!((planned, plans), ([true, false, true], RECENT_KEYS + 1));
 }

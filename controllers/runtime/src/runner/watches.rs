@@ -143,7 +143,7 @@ impl<'a> Watches<'a> {
         });
     }
 
-    /// The queue itself, for controllers with their own watches.
+    /// The queue itself, for controllers with their own watches. They must implement `Controller::is_obsolete`.
     pub fn queue(&self) -> Queue<Key> {
         self.intake.queue.clone()
     }

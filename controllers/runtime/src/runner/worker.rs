@@ -83,6 +83,14 @@ impl Runner {
         )
     }
 
+    pub(super) fn standby_keys(&self) -> usize {
+        self.intake.standby_keys()
+    }
+
+    pub(super) fn shed_keys(&self) {
+        self.intake.shed_keys(|key| self.controller.is_obsolete(key));
+    }
+
     /// Processes keys until the future is dropped.
     pub async fn run(&self, fence: Fence) {
         let meters = self
