@@ -42,7 +42,8 @@ pub(crate) struct InFlight {
 
 #[derive(Default)]
 struct Open {
-    users: BTreeMap<String, Arc<AtomicUsize>>,
+    /// Each user's unread bytes, and watches. Those hold no seat, so they need no check while all has been read.
+    users: BTreeMap<String, (Arc<AtomicUsize>, Vec<Weak<Transfer>>)>,
     transfers: Vec<Weak<Transfer>>,
 }
 
@@ -86,13 +87,15 @@ impl InFlight {
         hang_up: CancellationToken,
     ) -> Result<Arc<Transfer>, ApiError> {
         let mut open = self.open.lock();
+        let Open { users, transfers } = &mut *open;
+        let (unread, watches) = users.entry(user.username.clone()).or_default();
         let transfer = Arc::new(Transfer {
             kind,
             is_system: user.in_group("system:masters")
                 || user.in_group("system:nodes")
                 || user.username.starts_with("system:kube-"),
             own: AtomicUsize::new(0),
-            user: Arc::clone(open.users.entry(user.username.clone()).or_default()),
+            user: Arc::clone(unread),
             total: Arc::clone(&self.total),
             stalled_seconds: AtomicU32::new(0),
             seat: Mutex::new(None),
@@ -101,7 +104,8 @@ impl InFlight {
         if kind == Kind::Write && transfer.exceeds_limit_by(MARGIN_BYTES) {
             return Err(overloaded());
         }
-        open.transfers.push(Arc::downgrade(&transfer));
+        let list = if kind == Kind::Watch { watches } else { transfers };
+        list.push(Arc::downgrade(&transfer));
         Ok(transfer)
     }
 
@@ -115,9 +119,15 @@ impl InFlight {
 
     fn tick(&self) {
         let mut open = self.open.lock();
-        open.transfers
-            .retain(|transfer| transfer.upgrade().inspect(|transfer| transfer.tick()).is_some());
-        open.users.retain(|_, bytes| Arc::strong_count(bytes) > 1);
+        let check = |transfer: &Weak<Transfer>| transfer.upgrade().inspect(|open| open.tick()).is_some();
+        open.transfers.retain(check);
+        open.users.retain(|_, (unread, watches)| {
+            // Each open transfer has a reference, so a longer list has ended watches.
+            if unread.load(Relaxed) > 0 || watches.len() >= Arc::strong_count(unread) {
+                watches.retain(check);
+            }
+            Arc::strong_count(unread) > 1
+        });
     }
 
     pub(crate) fn metrics(&self) -> String {

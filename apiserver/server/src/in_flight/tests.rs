@@ -81,13 +81,14 @@ fn only_a_client_that_reads_nothing_is_disconnected() {
     let all = InFlight::default();
     let [stalled, slow, idle, pager] =
         [Kind::Read, Kind::Read, Kind::Watch, Kind::Stream].map(|kind| begin(&all, "ann", kind).unwrap());
-    let _unread = [&stalled, &slow, &pager].map(|transfer| transfer.charge(LARGE));
+    let watch = begin(&all, "bob", Kind::Watch).unwrap();
+    let _unread = [&stalled, &slow, &pager, &watch].map(|transfer| transfer.charge(LARGE));
     for _ in 0..=STALL_SECONDS {
         drop(slow.charge(1));
         all.tick();
     }
     assert_eq!(
-        [stalled, slow, idle, pager].map(|transfer| transfer.hang_up.is_cancelled()),
-        [true, false, false, false]
+        [stalled, slow, idle, pager, watch].map(|transfer| transfer.hang_up.is_cancelled()),
+        [true, false, false, false, true]
     );
 }
