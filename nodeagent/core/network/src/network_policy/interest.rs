@@ -139,19 +139,32 @@ fn requirements(source: &LabelSelector) -> BTreeSet<Requirement> {
 /// Widens the watches until there are at most [`MAX_PEER_WATCHES`], and drops those that another one covers.
 fn bounded(exact: BTreeSet<PeerWatch>) -> BTreeSet<PeerWatch> {
     let fits = |watches: &BTreeSet<PeerWatch>| watches.len() <= MAX_PEER_WATCHES;
-    let watches = if fits(&exact) {
+    let mut watches = if fits(&exact) {
         exact
     } else {
         let wider = [one_for_each_namespace(&exact), across_namespaces(&exact)];
         let fitting = wider.into_iter().find(fits);
         fitting.unwrap_or_else(|| [PeerWatch::default()].into())
     };
-    let is_covered = |watch: &PeerWatch| watches.iter().any(|other| other != watch && other.covers(watch));
+    // The watches of all namespaces sort first. Only they and those of its own namespace can cover a watch.
+    let sorted = Vec::from_iter(&watches);
+    let wide = &sorted[..sorted.partition_point(|watch| watch.namespace.is_none())];
+    let mut covered = Vec::new();
+    for group in sorted.chunk_by(|one, other| one.namespace == other.namespace) {
+        for &watch in group {
+            if wide
+                .iter()
+                .chain(group)
+                .any(|&other| other != watch && other.covers(watch))
+            {
+                covered.push(watch.clone());
+            }
+        }
+    }
+    for watch in &covered {
+        watches.remove(watch);
+    }
     watches
-        .iter()
-        .filter(|watch| !is_covered(watch))
-        .cloned()
-        .collect()
 }
 
 /// Merges the watches of each namespace into one.

@@ -34,13 +34,16 @@ impl LocalPod {
     /// Whether the policy selects this pod, or may do so because the pod is unknown.
     pub fn is_isolated_by(&self, policy: &NetworkPolicy) -> bool {
         let selector = policy.spec.as_ref().and_then(|spec| spec.pod_selector.as_ref());
-        match &self.pod {
-            Some(pod) => {
-                namespace(&pod.metadata) == namespace(&policy.metadata)
-                    && selector.is_none_or(|selector| selects(selector, pod.metadata.labels.as_ref()))
-            }
-            None => self.namespace == namespace(&policy.metadata),
-        }
+        self.policy_namespace() == namespace(&policy.metadata)
+            && selector
+                .zip(self.pod.as_ref())
+                .is_none_or(|(selector, pod)| selects(selector, pod.metadata.labels.as_ref()))
+    }
+
+    fn policy_namespace(&self) -> &str {
+        self.pod
+            .as_ref()
+            .map_or(self.namespace.as_str(), |pod| namespace(&pod.metadata))
     }
 }
 
@@ -78,21 +81,20 @@ impl<'a> Selection<'a> {
     pub fn new(all: &'a [Arc<NetworkPolicy>], local: &'a [LocalPod]) -> Self {
         let mut policies: BTreeMap<&str, Vec<(&NetworkPolicy, Vec<usize>)>> = BTreeMap::new();
         let mut isolated = BTreeSet::new();
+        let mut by_namespace = Vec::from_iter(local.iter().map(LocalPod::policy_namespace).zip(0_usize..));
+        by_namespace.sort_unstable();
         for policy in all {
+            let own = namespace(&policy.metadata);
+            let first = by_namespace.partition_point(|(name, _)| *name < own);
+            let neighbours = by_namespace[first..].iter().take_while(|(name, _)| *name == own);
+            let neighbours = neighbours.map(|&(_, index)| (index, &local[index]));
             let mut selected = Vec::new();
-            for (index, local) in local
-                .iter()
-                .enumerate()
-                .filter(|(_, local)| local.is_isolated_by(policy))
-            {
+            for (index, local) in neighbours.filter(|(_, local)| local.is_isolated_by(policy)) {
                 selected.extend(local.pod.as_ref().map(|_| index));
                 isolated.extend(Direction::of(policy).map(|direction| (index, direction)));
             }
             if !selected.is_empty() {
-                policies
-                    .entry(namespace(&policy.metadata))
-                    .or_default()
-                    .push((policy, selected));
+                policies.entry(own).or_default().push((policy, selected));
             }
         }
         for list in policies.values_mut() {
