@@ -51,6 +51,8 @@ const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 /// The same for an agent's first rules. They wait longer, because they replace rules that allow the peers of all
 /// running pods.
 const FIRST_PEER_TIMEOUT: Duration = Duration::from_secs(20);
+/// While only peers change, the runtime's list of sandboxes is reused for this long.
+const SANDBOX_REUSE: Duration = Duration::from_secs(2);
 
 /// The pods that this node runs.
 #[derive(Clone)]
@@ -77,6 +79,7 @@ pub fn enforce(context: Arc<Context>, sink: Arc<dyn RulesetSink>, own: OwnPods) 
             rejections: RejectionEvents::default(),
             planned: None,
             incomplete_since: None,
+            listed_at: None,
             table_state: TableState::Lost,
         };
         let requests = Arc::clone(&requests);
@@ -121,6 +124,8 @@ struct Writer {
     planned: Option<(Arc<PolicyInput>, PolicyPlan)>,
     /// Since when a list of peers has been missing.
     incomplete_since: Option<Instant>,
+    /// When the sandboxes were listed. `None` if that has failed, or a container has asked to start since.
+    listed_at: Option<Instant>,
     table_state: TableState,
 }
 
@@ -174,7 +179,7 @@ impl Writer {
                     self.table_state = self.table_state.min(network_rules::state_after(&self.context, Rules::NetworkPolicies, seen));
                 }
                 _ = self.context.switches.changed(Part::NetworkPolicy, is_on) => {}
-                _ = requests.recv_many(&mut waiting, BACKLOG) => {}
+                _ = requests.recv_many(&mut waiting, BACKLOG) => self.listed_at = None,
                 () = async { self.watches.changed().await; sleep(debounce).await; } => {}
                 () = sleep(pause) => {}
             }
@@ -184,16 +189,22 @@ impl Writer {
     /// Writes the rules and replies to the requests, unless the rules wait for their peers.
     async fn sync(&mut self, has_policies: bool, requests: &mut Vec<Request>) -> Round {
         let mut listed = Ok(());
-        if has_policies {
+        let is_current = !std::mem::take(&mut self.watches.has_local_change)
+            && has_policies
+            && self.listed_at.is_some_and(|at| at.elapsed() < SANDBOX_REUSE);
+        if !has_policies {
+            self.sandboxes = Sandboxes::default();
+            self.listed_at = None;
+        } else if !is_current {
+            let began = Instant::now();
             listed = self
                 .sandboxes
                 .refresh(&self.context, self.sink.as_ref(), &self.watches.own)
                 .await;
-        } else {
-            self.sandboxes = Sandboxes::default();
+            self.listed_at = listed.is_ok().then_some(began);
         }
         let local = self.sandboxes.pods();
-        if listed.is_ok() || self.sandboxes.were_listed() {
+        if !is_current && (listed.is_ok() || self.sandboxes.were_listed()) {
             self.watches.choose_namespaces(&self.context, &local);
         }
         let (input, is_complete) = self.watches.snapshot(&self.context, has_policies, local);

@@ -1,8 +1,9 @@
 //! Watches the pods and Namespaces that the policies of this node's pods refer to.
 
 use super::sandboxes::have_same_pods;
-use futures::FutureExt as _;
-use futures::future::select_all;
+use futures::StreamExt as _;
+use futures::future::OptionFuture;
+use futures::stream::FuturesUnordered;
 use k8s_openapi::api::core::v1::{Namespace, Pod};
 use kube::runtime::watcher;
 use kube::{Api, ResourceExt as _};
@@ -27,11 +28,16 @@ const HAS_ADDRESS: &str = "status.podIP!=,status.phase!=Succeeded,status.phase!=
 
 #[derive(Default)]
 pub(super) struct Peers {
-    pods: BTreeMap<PeerWatch, (Watch<Peer>, WatchSlot)>,
+    pods: BTreeMap<PeerWatch, PodWatch>,
     namespaces: Option<Watch<Namespace>>,
-    interest: PeerInterest,
-    /// The input from which `interest` was computed.
-    interest_of: PolicyInput,
+    /// The input for which the watches were chosen. `None` unless all of them have started.
+    adapted_to: Option<PolicyInput>,
+}
+
+struct PodWatch {
+    watch: Watch<Peer>,
+    is_wanted: bool,
+    _slot: WatchSlot,
 }
 
 /// A trimmed pod. Its version decides between the copies that several watches have.
@@ -52,15 +58,55 @@ impl Peers {
     /// whether those are complete.
     pub fn fill(&mut self, context: &Context, input: &mut PolicyInput) -> bool {
         input.namespaces = self.namespaces.as_mut().map(Watch::take).unwrap_or_default();
-        let is_known = have_same_pods(&self.interest_of.local, &input.local)
-            && are_shared(&self.interest_of.policies, &input.policies)
-            && are_shared(&self.interest_of.namespaces, &input.namespaces);
-        let interest = if is_known {
-            std::mem::take(&mut self.interest)
-        } else {
-            self.interest_of.clone_from(input);
-            peer_interest(input)
-        };
+        let is_adapted = self.adapted_to.as_ref().is_some_and(|known| {
+            have_same_pods(&known.local, &input.local)
+                && are_shared(&known.policies, &input.policies)
+                && are_shared(&known.namespaces, &input.namespaces)
+        });
+        if !is_adapted {
+            self.adapted_to = self.adapt(context, peer_interest(input)).then(|| input.clone());
+        }
+        // Look at the watches before their objects are taken, so that the objects are at least as complete.
+        let is_complete = self.adapted_to.is_some()
+            && self
+                .pods
+                .values()
+                .all(|pods| !pods.is_wanted || pods.watch.is_synced())
+            && self.namespaces.iter().all(|watch| watch.was_synced);
+        // Watches that aren't wanted stay until the others are complete, because those may be their replacements.
+        let mut spare = if is_complete { 0 } else { MAX_PEER_WATCHES };
+        self.pods.retain(|_, pods| {
+            let is_spare = !pods.is_wanted && spare > 0 && pods.watch.is_synced();
+            spare -= usize::from(is_spare);
+            pods.is_wanted || is_spare
+        });
+        let mut peers = Vec::from_iter(self.pods.values_mut().flat_map(|pods| pods.watch.take()));
+        peers.sort_by(|one, other| (one.key(), other.version).cmp(&(other.key(), one.version)));
+        peers.dedup_by(|older, newest| older.key() == newest.key());
+        input.pods = peers.iter().map(|peer| Arc::clone(&peer.pod)).collect();
+        is_complete
+    }
+
+    /// Waits until a list is complete, or a field changes that rules depend on. This method is cancel safe.
+    pub async fn changed(&mut self) {
+        let mut pods = FuturesUnordered::new();
+        for PodWatch { watch, .. } in self.pods.values_mut() {
+            pods.push(watch.changed(|old, new| old.pod == new.pod));
+        }
+        let namespaces = self
+            .namespaces
+            .as_mut()
+            .map(|watch| watch.changed(|old, new| old == new));
+        tokio::select! {
+            biased;
+            Some(()) = pods.next() => {}
+            Some(()) = OptionFuture::from(namespaces) => {}
+            () = std::future::pending::<()>() => {}
+        }
+    }
+
+    /// Marks the wanted watches, and starts the missing ones. Returns whether all have started.
+    fn adapt(&mut self, context: &Context, mut interest: PeerInterest) -> bool {
         if !interest.reads_namespaces {
             self.namespaces = None;
         } else if self.namespaces.is_none() {
@@ -68,38 +114,13 @@ impl Peers {
             let informer = Informer::converting(api, all, &context.env, trim_namespace);
             self.namespaces = Some(Watch::new(informer));
         }
-        for wanted in &interest.pods {
-            if !self.pods.contains_key(wanted) {
-                self.watch_pods(context, wanted);
-            }
+        for (selection, pods) in &mut self.pods {
+            pods.is_wanted = interest.pods.remove(selection);
         }
-        // Look at the watches before their objects are taken, so that the objects are at least as complete.
-        let is_listed = |wanted| self.pods.get(wanted).is_some_and(|(watch, _)| watch.is_synced());
-        let is_complete =
-            interest.pods.iter().all(is_listed) && self.namespaces.iter().all(|watch| watch.was_synced);
-        // Watches that aren't wanted stay until the others are complete, because those may be their replacements.
-        let mut spare = if is_complete { 0 } else { MAX_PEER_WATCHES };
-        self.pods.retain(|selection, (watch, _)| {
-            let is_wanted = interest.pods.contains(selection);
-            let is_spare = !is_wanted && spare > 0 && watch.is_synced();
-            spare -= usize::from(is_spare);
-            is_wanted || is_spare
-        });
-        let mut peers = Vec::from_iter(self.pods.values_mut().flat_map(|(watch, _)| watch.take()));
-        peers.sort_by(|one, other| (one.key(), other.version).cmp(&(other.key(), one.version)));
-        peers.dedup_by(|older, newest| older.key() == newest.key());
-        input.pods = peers.iter().map(|peer| Arc::clone(&peer.pod)).collect();
-        self.interest = interest;
-        is_complete
-    }
-
-    /// Waits until a list is complete, or a field changes that rules depend on. This method is cancel safe.
-    pub async fn changed(&mut self) {
-        let pods = self.pods.values_mut();
-        let pods = pods.map(|(watch, _)| watch.changed(|old, new| old.pod == new.pod).boxed());
-        let namespaces = self.namespaces.iter_mut();
-        let namespaces = namespaces.map(|watch| watch.changed(|old, new| old == new).boxed());
-        select_all(pods.chain(namespaces).chain([std::future::pending().boxed()])).await;
+        for missing in &interest.pods {
+            self.watch_pods(context, missing);
+        }
+        interest.pods.iter().all(|wanted| self.pods.contains_key(wanted))
     }
 
     fn watch_pods(&mut self, context: &Context, wanted: &PeerWatch) {
@@ -122,7 +143,12 @@ impl Peers {
                 pod: Arc::new(trim_peer(&pod)),
             }
         });
-        self.pods.insert(wanted.clone(), (Watch::new(informer), slot));
+        let pods = PodWatch {
+            watch: Watch::new(informer),
+            is_wanted: true,
+            _slot: slot,
+        };
+        self.pods.insert(wanted.clone(), pods);
     }
 }
 
@@ -147,7 +173,7 @@ impl<K: Send + Sync + 'static> Watch<K> {
     }
 
     fn is_synced(&self) -> bool {
-        self.informer.store().is_synced()
+        self.was_synced || self.informer.store().is_synced()
     }
 
     /// Returns the objects, and marks all changes so far as seen.

@@ -6,7 +6,7 @@ use super::sandboxes::have_same_pods;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::networking::v1::{NetworkPolicy, NetworkPolicySpec};
 use kube::core::ObjectMeta;
-use kubeclient::{Changes, Namespaces, NarrowInformer, is_unreadable};
+use kubeclient::{Change, Changes, Namespaces, NarrowInformer, is_unreadable};
 use nodeagent_core::{LocalPod, PolicyInput, trim_peer};
 use nodeagent_server_runtime::context::Context;
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,6 +23,8 @@ const SPARE_NAMESPACES: usize = 8;
 pub(super) struct Watches {
     pub policies: NarrowInformer<NetworkPolicy>,
     pub own: OwnPods,
+    /// Whether policies or the node's own pods have changed since the writer has reset this.
+    pub has_local_change: bool,
     policy_changes: Changes<NetworkPolicy>,
     held: watch::Receiver<Namespaces>,
     /// A watched namespace with a policy. It proves that the cluster has one, so that all pods' addresses are checked.
@@ -46,6 +48,7 @@ impl Watches {
         Self {
             policy_changes: policies.store().subscribe().with_unseen_deletions(),
             held: policies.held(),
+            has_local_change: true,
             witness: None,
             own_changes: own.bound.subscribe(),
             policies,
@@ -64,12 +67,15 @@ impl Watches {
     /// it is known which pods are isolated.
     pub fn begin_round(&mut self) -> Option<bool> {
         while let Some(change) = self.policy_changes.try_recv() {
+            self.has_local_change = true;
             if let Some(tenant) = self.tenants.get_mut(namespace_of(&change.key)) {
                 tenant.isolating = None;
             }
         }
-        while self.own_changes.try_recv().is_some() {}
-        self.held.mark_unchanged();
+        while let Some(change) = self.own_changes.try_recv() {
+            self.has_local_change = self.has_local_change || calls_for_round(change, &self.tenants);
+        }
+        self.has_local_change |= self.held.borrow_and_update().has_changed();
         let is_synced = self.policies.store().is_synced();
         let has_policies = is_synced.then(|| !self.policies.is_cluster_empty())?;
         (!has_policies || self.own.bound.is_synced()).then_some(has_policies)
@@ -90,14 +96,14 @@ impl Watches {
             let chosen = all.get(context.env.random.u64() as usize % all.len().max(1));
             self.witness = chosen.and_then(|policy| policy.metadata.namespace.clone());
         }
-        let Some(witness) = self.witness.clone() else {
+        let Some(witness) = self.witness.as_deref() else {
             return self.policies.want(Namespaces::All);
         };
-        let mut names = BTreeSet::from([witness]);
-        names.extend(local.iter().map(|pod| pod.namespace.clone()));
         let bound = self.own.bound.list();
-        names.extend(bound.iter().filter_map(|pod| pod.metadata.namespace.clone()));
-        let wanted = with_spare(names, &self.held.borrow());
+        let mut names = BTreeSet::from([witness]);
+        names.extend(local.iter().map(|pod| pod.namespace.as_str()));
+        names.extend(bound.iter().filter_map(|pod| pod.metadata.namespace.as_deref()));
+        let wanted = with_spare(&names, &self.held.borrow());
         self.policies.want(wanted);
     }
 
@@ -144,22 +150,29 @@ impl Watches {
 
     /// Waits until something changes that the rules may depend on. This method is cancel safe.
     pub async fn changed(&mut self) {
+        // Most changes of own pods are ignored, and must not restart the wait for all peers.
+        let mut peers = std::pin::pin!(self.peers.changed());
         loop {
             let change = tokio::select! {
                 biased;
-                () = self.policy_changes.ready() => return,
-                Ok(()) = self.held.changed() => return,
-                () = self.peers.changed() => return,
+                () = self.policy_changes.ready() => break,
+                Ok(()) = self.held.changed() => break,
+                () = &mut peers => return,
                 change = self.own_changes.recv() => change,
             };
-            let [old, new] = [change.old, change.new].map(|pod| pod.as_deref().map(trim_peer));
-            let tenant = self.tenants.get(namespace_of(&change.key));
-            let local = tenant.map(|tenant| tenant.pods.as_slice()).unwrap_or_default();
-            if may_change_rules(old, new, local) && !self.policies.store().is_empty() {
-                return;
+            if !self.policies.store().is_empty() && calls_for_round(change, &self.tenants) {
+                break;
             }
         }
+        self.has_local_change = true;
     }
+}
+
+fn calls_for_round(change: Change<Pod>, tenants: &BTreeMap<String, Tenant>) -> bool {
+    let [old, new] = [change.old, change.new].map(|pod| pod.as_deref().map(trim_peer));
+    let tenant = tenants.get(namespace_of(&change.key));
+    let local = tenant.map(|tenant| tenant.pods.as_slice()).unwrap_or_default();
+    may_change_rules(old, new, local)
 }
 
 fn namespace_of(key: &str) -> &str {
@@ -169,17 +182,15 @@ fn namespace_of(key: &str) -> &str {
 /// Whether a change of one of the node's pods calls for a round. The pods are trimmed, and `local` has the known
 /// sandboxes of their namespace.
 fn may_change_rules(old: Option<Pod>, new: Option<Pod>, local: &[LocalPod]) -> bool {
-    let Some(new) = new else {
-        return true;
-    };
-    let mut own = local.iter().filter(|local| {
-        local
-            .pod
-            .as_ref()
-            .is_none_or(|pod| pod.metadata.name == new.metadata.name)
-    });
-    let Some(mut old) = old else {
-        // A new pod has no rules before it has a sandbox, and its first container asks for them.
+    let name = new
+        .as_ref()
+        .or(old.as_ref())
+        .and_then(|pod| pod.metadata.name.clone());
+    let mut own = local
+        .iter()
+        .filter(|local| local.pod.as_ref().is_none_or(|pod| pod.metadata.name == name));
+    let (Some(mut old), Some(new)) = (old, new) else {
+        // A pod has rules only while it has a sandbox, and its first container asks for them.
         return own.next().is_some();
     };
     // The first address in the status is no news if the runtime has reported it.
@@ -195,14 +206,15 @@ fn may_change_rules(old: Option<Pod>, new: Option<Pod>, local: &[LocalPod]) -> b
 }
 
 /// Returns `held` if it has the `needed` namespaces and few others.
-fn with_spare(needed: BTreeSet<String>, held: &Namespaces) -> Namespaces {
+fn with_spare(needed: &BTreeSet<&str>, held: &Namespaces) -> Namespaces {
     match held {
         Namespaces::Only(names)
-            if needed.is_subset(names) && names.len() <= needed.len() + SPARE_NAMESPACES =>
+            if needed.iter().all(|name| names.contains(*name))
+                && names.len() <= needed.len() + SPARE_NAMESPACES =>
         {
             held.clone()
         }
-        _ => Namespaces::Only(needed),
+        _ => Namespaces::Only(needed.iter().map(|name| (*name).to_owned()).collect()),
     }
 }
 
@@ -244,7 +256,7 @@ mod tests {
     use serde_json::{Value, json};
 
     #[test]
-    fn neither_a_new_pod_nor_its_known_address_causes_a_round() {
+    fn neither_a_pod_without_a_sandbox_nor_a_known_address_causes_a_round() {
         let pod = |app: &str, status: Value| -> Option<Pod> {
             let pod = json!({"metadata": {"name": "p", "labels": {"app": app}}, "status": status});
             Some(serde_json::from_value(pod).expect("a pod"))
@@ -257,6 +269,7 @@ mod tests {
             port: None,
         }];
         assert!(!may_change_rules(None, bound.clone(), &[]));
+        assert!(!may_change_rules(bound.clone(), None, &[]));
         assert!(may_change_rules(None, bound.clone(), &local));
         for (new, matters) in [
             (pod("a", json!({"podIP": "10.0.0.1"})), false),
@@ -275,7 +288,10 @@ mod tests {
         let most = 2 + SPARE_NAMESPACES;
         for (held, wanted) in [(1, 2), (most, most), (most + 1, 2)] {
             let held = Namespaces::Only(names(held));
-            assert_eq!(with_spare(names(2), &held), Namespaces::Only(names(wanted)));
+            assert_eq!(
+                with_spare(&BTreeSet::from(["0", "1"]), &held),
+                Namespaces::Only(names(wanted))
+            );
         }
     }
 }

@@ -144,6 +144,17 @@ async fn the_first_pod_of_a_namespace_starts_with_its_policies() {
 }
 
 #[tokio::test]
+async fn a_container_is_not_judged_by_an_earlier_list_of_sandboxes() {
+    let world = World::new().await;
+    let kernel = narrowed_agent(&world, "default").await;
+    world.pod(one_container());
+    event(&world, "Pod", "Started").await;
+    assert_eq!(kernel.containers_at_first(ISOLATES), Some(0));
+    let events = world.api.list("events");
+    assert!(events.iter().all(|event| event["reason"] != "NetworkNotReady"));
+}
+
+#[tokio::test]
 async fn a_sandbox_is_closed_until_its_namespace_is_known_to_have_no_policy() {
     let world = World::new().await;
     let kernel = narrowed_agent(&world, "elsewhere").await;
