@@ -17,6 +17,7 @@ use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use netlink::nftables::{Batch, Tuple};
 use nodeagent_network_core::{Family, Frontend, FrontendOwners, Refusals, Reservations};
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::sync::{Arc, OnceLock};
@@ -169,13 +170,15 @@ impl Ruleset {
         let mut added = String::new();
         for (map, elements) in &touched {
             let now = self.elements.get(map);
-            let now = |key: &Tuple| now.and_then(|now| now.get(key)).map(value);
-            let differs = |(key, old): &(&Tuple, &Option<Value>)| now(key) != old.as_ref();
-            let differing = elements.iter().filter(differs);
+            let mut differing = Vec::with_capacity(elements.len());
+            for (key, old) in elements {
+                let new = now.and_then(|now| now.get(key)).map(value);
+                if new != old.as_ref() {
+                    differing.push((key, old.as_ref(), new));
+                }
+            }
             // Deletions in all maps come first, because a changed element is deleted and then added again.
-            let gone = differing
-                .clone()
-                .filter_map(|(key, old)| Some((key, old.as_ref()?)));
+            let gone = differing.iter().filter_map(|&(key, old, _)| Some((key, old?)));
             let keys = Vec::from_iter(gone.clone().flat_map(|(key, old)| old.kernel_keys(key)));
             for batch in keys.chunks(BATCH) {
                 let _ = writeln!(
@@ -184,7 +187,7 @@ impl Ruleset {
                     batch.join(", ")
                 );
             }
-            let new = differing.filter_map(|(key, _)| Some((key, now(key)?)));
+            let new = differing.iter().filter_map(|&(key, _, new)| Some((key, new?)));
             let mut both = gone.clone().chain(new.clone());
             if both.any(|(_, value)| matches!(value, Value::Ranges(_))) {
                 messages = None;
@@ -405,14 +408,14 @@ impl Ruleset {
                         wanted.remove(&key);
                         continue;
                     }
-                    self.touch(&mut touched, &map, &key, |claims| {
+                    self.touch(&mut touched, &map, key, |claims| {
                         claims.retain(|(claimant, _)| *claimant != service);
                     });
                 }
             }
             for (map, elements) in new.elements {
                 for (key, value) in elements {
-                    self.touch(&mut touched, &map, &key, |claims| {
+                    self.touch(&mut touched, &map, key, |claims| {
                         let position = claims.partition_point(|(claimant, _)| *claimant < service);
                         // Nearly all elements have one claim.
                         claims.reserve_exact(usize::from(claims.is_empty()));
@@ -425,7 +428,7 @@ impl Ruleset {
     }
 
     /// Applies `change` to the list of Services that need one element. Records the element's old value in `touched`.
-    fn touch(&mut self, touched: &mut Touched, map: &str, key: &Tuple, change: impl FnOnce(&mut Claims)) {
+    fn touch(&mut self, touched: &mut Touched, map: &str, key: Tuple, change: impl FnOnce(&mut Claims)) {
         if !touched.contains_key(map) {
             touched.insert(map.to_owned(), BTreeMap::new());
             self.elements.entry(map.to_owned()).or_default();
@@ -433,14 +436,24 @@ impl Ruleset {
         let (Some(touched), Some(elements)) = (touched.get_mut(map), self.elements.get_mut(map)) else {
             return;
         };
-        let claims = elements.entry(key.clone()).or_default();
-        if !touched.contains_key(key) {
-            let old = claims.last().map(|(_, value)| value.clone());
-            touched.insert(key.clone(), old);
-        }
-        change(claims);
-        if claims.is_empty() {
-            elements.remove(key);
+        match elements.entry(key) {
+            Entry::Vacant(place) => {
+                touched.entry(place.key().clone()).or_default();
+                let mut claims = Claims::new();
+                change(&mut claims);
+                if !claims.is_empty() {
+                    place.insert(claims);
+                }
+            }
+            Entry::Occupied(mut place) => {
+                let old = value(place.get()).clone();
+                change(place.get_mut());
+                let key = match place.get().is_empty() {
+                    true => place.remove_entry().0,
+                    false => place.key().clone(),
+                };
+                touched.entry(key).or_insert(Some(old));
+            }
         }
     }
 
