@@ -58,7 +58,8 @@ pub fn addresses(pod: &Pod) -> Vec<&str> {
 
 /// The form of an address that an EndpointSlice requires, such as `fd00::1` for `FD00:0::1`.
 pub fn canonical(address: &str) -> String {
-    let parsed = address.parse::<std::net::IpAddr>();
+    // An IPv4 address has only one valid form.
+    let parsed = address.parse::<std::net::Ipv6Addr>();
     parsed.map_or_else(|_| address.to_owned(), |address| address.to_string())
 }
 

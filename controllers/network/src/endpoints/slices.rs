@@ -74,9 +74,10 @@ fn one_group(
     actions: &mut Actions,
 ) {
     let placeholder = endpoints.is_empty();
-    let mut missing: BTreeMap<String, Endpoint> = endpoints
+    // An endpoint has hundreds of bytes, and the map moves its values at each removal.
+    let mut missing: BTreeMap<String, Box<Endpoint>> = endpoints
         .into_iter()
-        .map(|endpoint| (identity(&endpoint), endpoint))
+        .map(|endpoint| (identity(&endpoint), Box::new(endpoint)))
         .collect();
     let mut kept: Vec<(&Arc<EndpointSlice>, Vec<Endpoint>)> = Vec::new();
     for slice in mine {
@@ -85,7 +86,7 @@ fn one_group(
             .iter()
             .flatten()
             .filter_map(|endpoint| missing.remove(&identity(endpoint)));
-        kept.push((slice, stay.collect()));
+        kept.push((slice, stay.map(|endpoint| *endpoint).collect()));
     }
     // Put new endpoints first into slices that are updated anyway, then into the fullest slices that are still below
     // the size limit, and then into new slices.
@@ -100,7 +101,7 @@ fn one_group(
         while stay.len() < MAX_ENDPOINTS
             && let Some((_, endpoint)) = missing.pop_first()
         {
-            stay.push(endpoint);
+            stay.push(*endpoint);
         }
     }
     let mut nonempty = 0;
@@ -115,7 +116,7 @@ fn one_group(
         nonempty += 1;
         actions.extend(update(slice_template, slice, endpoints));
     }
-    let mut rest: Vec<Endpoint> = missing.into_values().collect();
+    let mut rest: Vec<Endpoint> = missing.into_values().map(|endpoint| *endpoint).collect();
     while !actions.is_truncated() && (!rest.is_empty() || (placeholder && nonempty == 0)) {
         let later = rest.split_off(rest.len().min(MAX_ENDPOINTS));
         let new = new_slice(slice_template, group, std::mem::replace(&mut rest, later));
@@ -154,20 +155,27 @@ fn put(slice_template: &SliceTemplate, mut new: EndpointSlice, gone: &mut Vec<Ar
 }
 
 fn update(slice_template: &SliceTemplate, slice: &EndpointSlice, endpoints: Vec<Endpoint>) -> Option<Action> {
-    let mut updated = slice.clone();
-    updated.endpoints = Some(endpoints).filter(|all| !all.is_empty());
-    updated.metadata.labels = Some(slice_template.labels.clone());
-    if let Some(annotations) = &slice_template.annotations {
-        updated.metadata.annotations = Some(annotations.clone()).filter(|all| !all.is_empty());
+    let annotations = match &slice_template.annotations {
+        Some(annotations) => Some(annotations).filter(|all| !all.is_empty()),
+        None => slice.metadata.annotations.as_ref(),
+    };
+    if slice.endpoints.as_deref().unwrap_or_default() == endpoints.as_slice()
+        && slice.metadata.labels.as_ref() == Some(&slice_template.labels)
+        && slice.metadata.annotations.as_ref() == annotations
+    {
+        return None;
     }
-    let same = updated.endpoints.as_deref().unwrap_or_default()
-        == slice.endpoints.as_deref().unwrap_or_default()
-        && updated.metadata.labels == slice.metadata.labels
-        && updated.metadata.annotations == slice.metadata.annotations;
-    // The `endpoints` field is required, even if it is empty.
-    updated.endpoints.get_or_insert_default();
+    let mut updated = EndpointSlice {
+        metadata: slice.metadata.clone(),
+        address_type: slice.address_type.clone(),
+        // The field is required, even if it is empty.
+        endpoints: Some(endpoints),
+        ports: slice.ports.clone(),
+    };
+    updated.metadata.labels = Some(slice_template.labels.clone());
+    updated.metadata.annotations = annotations.cloned();
     trigger_time::annotate(&mut updated.metadata, slice_template.trigger_time);
-    (!same).then(|| Action::update(&updated))
+    Some(Action::update(&updated))
 }
 
 fn new_slice(slice_template: &SliceTemplate, group: &Group, endpoints: Vec<Endpoint>) -> EndpointSlice {
@@ -223,5 +231,5 @@ fn identity(endpoint: &Endpoint) -> String {
         .as_ref()
         .and_then(|target| target.uid.as_deref())
         .unwrap_or_default();
-    format!("{} {uid}", endpoint.addresses.join(","))
+    [endpoint.addresses.join(",").as_str(), uid].join(" ")
 }
