@@ -84,15 +84,15 @@ pub(super) struct Pending {
 }
 
 struct Dirty {
-    order: VecDeque<ObjectKey>,
+    order: VecDeque<Arc<str>>,
     /// The object that the subscriber last saw for each dirty key.
-    seen: BTreeMap<ObjectKey, Option<Object>>,
+    seen: BTreeMap<Arc<str>, Option<Object>>,
     reports_unseen: bool,
 }
 
 impl Pending {
-    pub(super) fn new(existing: impl Iterator<Item = ObjectKey>) -> Self {
-        let order: VecDeque<ObjectKey> = existing.collect();
+    pub(super) fn new(existing: impl Iterator<Item = Arc<str>>) -> Self {
+        let order: VecDeque<Arc<str>> = existing.collect();
         let seen = order.iter().map(|key| (key.clone(), None)).collect();
         Self {
             dirty: Mutex::new(Dirty {
@@ -106,27 +106,28 @@ impl Pending {
 
     /// Takes the next changed key, with its old and its new object.
     fn take(&self, table: &Table) -> Option<(ObjectKey, Option<Object>, Option<Object>)> {
+        if self.dirty.lock().order.is_empty() {
+            return None;
+        }
         table.read(|objects| {
             let mut dirty = self.dirty.lock();
             while let Some(key) = dirty.order.pop_front() {
                 let old = dirty.seen.remove(&key).flatten();
-                let new = objects
-                    .get(key.as_str())
-                    .map(|entry| table.compactor.read(&entry.slot));
+                let new = objects.get(&key).map(|entry| table.compactor.read(&entry.slot));
                 // An object that was created and deleted between two calls isn't reported by default.
                 if old.is_some() || new.is_some() {
-                    return Some((key, old, new));
+                    return Some((String::from(&*key), old, new));
                 }
             }
             None
         })
     }
 
-    pub(super) fn changed(&self, key: &str, old: Option<&Object>, is_deleted: bool) {
+    pub(super) fn changed(&self, key: &Arc<str>, old: Option<&Object>, is_deleted: bool) {
         let mut dirty = self.dirty.lock();
         if !dirty.seen.contains_key(key) {
-            dirty.order.push_back(key.to_owned());
-            dirty.seen.insert(key.to_owned(), old.cloned());
+            dirty.order.push_back(Arc::clone(key));
+            dirty.seen.insert(Arc::clone(key), old.cloned());
         } else if is_deleted
             && dirty.reports_unseen
             && let Some(seen @ None) = dirty.seen.get_mut(key)

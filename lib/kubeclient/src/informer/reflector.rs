@@ -264,8 +264,17 @@ impl Reflector {
             .watch(after, position.texts.is_some(), &position.namespaces)
             .await?;
         let began = Instant::now();
-        while let Some(line) = timeout(SILENCE, reader.line()).await.unwrap_or(Ok(None))? {
+        // Postponing a timer is cheaper than starting one for each line.
+        let mut silence = std::pin::pin!(sleep(SILENCE));
+        loop {
+            let line = tokio::select! {
+                biased;
+                line = reader.line() => line?,
+                () = &mut silence => None,
+            };
+            let Some(line) = line else { break };
             self.apply(position, &line)?;
+            silence.as_mut().reset(Instant::now() + SILENCE);
         }
         if began.elapsed() < SHORT_WATCH && position.revision.as_deref() == Some(after) {
             sleep(position.backoff.delay()).await;
@@ -318,8 +327,19 @@ impl Reflector {
         if line.trim_ascii().is_empty() {
             return Ok(());
         }
-        let Event { kind, object } = serde_json::from_slice(line)?;
-        let revision = match kind {
+        let revision = match written_object(line).map(|json| self.put(position, json)) {
+            Some(Ok(revision)) => revision,
+            _ => self.apply_event(position, serde_json::from_slice(line)?)?,
+        };
+        let revision = revision.filter(|revision| !revision.is_empty());
+        self.advance(position, revision.ok_or(Error::NoResourceVersion)?);
+        Ok(())
+    }
+
+    /// Applies an event, and returns its revision.
+    fn apply_event(&self, position: &mut Position, event: Event<'_>) -> Result<Option<String>, Error> {
+        let Event { kind, object } = event;
+        Ok(match kind {
             EventKind::Error => return Err(serde_json::from_str::<kube::core::Status>(object.get())?.into()),
             EventKind::Bookmark => serde_json::from_str::<Bookmark>(object.get())?.metadata.version,
             EventKind::Added | EventKind::Modified => self.put(position, object.get())?,
@@ -343,10 +363,7 @@ impl Reflector {
                 }
                 object.meta().resource_version.clone()
             }
-        };
-        let revision = revision.filter(|revision| !revision.is_empty());
-        self.advance(position, revision.ok_or(Error::NoResourceVersion)?);
-        Ok(())
+        })
     }
 
     /// Stores an object, and returns its revision.
@@ -372,6 +389,16 @@ impl Reflector {
         position.catching_up_since = None;
         self.progress.done.send_replace(number);
     }
+}
+
+/// Cuts the object out of an `ADDED` or `MODIFIED` event in its usual form, so that it is scanned only once. If further
+/// members follow the object, the result can't be decoded.
+fn written_object(line: &[u8]) -> Option<&str> {
+    let starts = [r#"{"type":"MODIFIED","object":"#, r#"{"type":"ADDED","object":"#];
+    let rest = starts
+        .iter()
+        .find_map(|start| line.strip_prefix(start.as_bytes()))?;
+    Some(str::from_utf8(rest).ok()?.strip_suffix("}\n")?.trim_ascii())
 }
 
 fn as_number(revision: &str) -> Option<u64> {

@@ -119,6 +119,11 @@ impl<K> Store<K> {
         self.len() == 0
     }
 
+    /// Whether the stored object could be decoded only in part. This needs no lookup unless the store has had such an object.
+    pub fn is_unreadable(&self, key: &str) -> bool {
+        self.table.is_unreadable(key)
+    }
+
     pub fn is_synced(&self) -> bool {
         self.table.is_synced()
     }

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::num::NonZeroU64;
 use std::ops::Bound;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Weak};
 use tokio::sync::watch;
 
@@ -24,7 +24,7 @@ pub type ObjectKey = String;
 pub(super) fn key_of(meta: &ObjectMeta) -> ObjectKey {
     let name = meta.name.as_deref().unwrap_or_default();
     match meta.namespace.as_deref() {
-        Some(namespace) if !namespace.is_empty() => format!("{namespace}/{name}"),
+        Some(namespace) if !namespace.is_empty() => [namespace, name].join("/"),
         _ => name.to_owned(),
     }
 }
@@ -38,6 +38,8 @@ pub(super) struct Table {
     synced: watch::Sender<bool>,
     /// The number of lists that have begun.
     lists: AtomicU32,
+    /// Whether an unreadable object was ever stored.
+    had_unreadable: AtomicBool,
 }
 
 pub(super) struct Entry {
@@ -102,6 +104,7 @@ impl Table {
             subscribers: Mutex::default(),
             synced: watch::Sender::new(false),
             lists: AtomicU32::new(0),
+            had_unreadable: AtomicBool::new(false),
         })
     }
 
@@ -112,6 +115,14 @@ impl Table {
     pub(super) fn get(&self, key: &str) -> Option<Object> {
         let objects = self.objects.read();
         objects.get(key).map(|entry| self.compactor.read(&entry.slot))
+    }
+
+    pub(super) fn is_unreadable(&self, key: &str) -> bool {
+        self.had_unreadable.load(Ordering::SeqCst) && self.stamp(key).is_some_and(|stamp| stamp.is_unreadable)
+    }
+
+    fn stamp(&self, key: &str) -> Option<Stamp> {
+        self.objects.read().get(key).map(|entry| entry.stamp)
     }
 
     pub(super) fn range(&self, from: Bound<&str>, to: Bound<&str>) -> Vec<Object> {
@@ -154,7 +165,7 @@ impl Table {
     pub(super) fn subscribe(&self) -> Arc<Pending> {
         // Writers notify while they hold the write lock, so no change falls between this snapshot and the registration.
         let objects = self.objects.read();
-        let pending = Arc::new(Pending::new(objects.keys().map(|key| String::from(&**key))));
+        let pending = Arc::new(Pending::new(objects.keys().cloned()));
         let mut subscribers = self.subscribers.lock();
         subscribers.retain(|subscriber| subscriber.strong_count() > 0);
         subscribers.push(Arc::downgrade(&pending));
@@ -165,8 +176,9 @@ impl Table {
     pub(super) fn put(&self, received: Box<dyn Received + '_>) {
         let key = key_of(received.meta());
         let stamp = Stamp::new(received.meta());
-        let old = self.read(|objects| objects.get(key.as_str()).map(|old| old.stamp));
-        if !old.is_some_and(|old| old.is_last_readable(stamp)) {
+        let keeps_old =
+            stamp.is_unreadable && self.stamp(&key).is_some_and(|old| old.is_last_readable(stamp));
+        if !keeps_old {
             let update = Update::new(received, stamp, self.lists.load(Ordering::Relaxed));
             self.change([(key, Some(update))]);
         }
@@ -205,6 +217,9 @@ impl Table {
                 }
                 continue;
             };
+            if stamp.is_unreadable {
+                self.had_unreadable.store(true, Ordering::SeqCst);
+            }
             let place = objects.entry(Arc::from(key));
             // If the table has this key already, that is the copy to share.
             let key = Arc::clone(place.key());

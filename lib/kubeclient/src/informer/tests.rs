@@ -76,7 +76,9 @@ fn serve() -> (kube::Api<ConfigMap>, Env, Arc<Mutex<Script>>) {
     let served = Arc::clone(&script);
     let service = tower::service_fn(move |request: Request<Body>| {
         let (response, lines, stays_open) = served.lock().respond(&request);
+        // A string is sent as it is.
         let frames = stream::iter(lines)
+            .map(|line: Value| line.as_str().map_or_else(|| line.to_string(), str::to_owned))
             .map(|line| Ok::<_, Infallible>(Frame::data(Bytes::from(format!("{line}\n")))));
         let frames = frames.chain(stream::pending().take(usize::from(stays_open)));
         std::future::ready(response.body(StreamBody::new(frames).boxed_unsync()))
@@ -197,4 +199,28 @@ async fn a_delta_that_does_not_fit_causes_one_list_and_no_further_deltas() {
         assert_eq!(stored.metadata.resource_version.as_deref(), Some(revision));
         assert_eq!(script.lock().lists, lists);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_event_may_have_further_members_and_any_order() {
+    let (informer, script) = start(|_| {});
+    informer.synced().await;
+    let lines = [
+        format!(r#"{{"type":"ADDED","object":{}}}"#, map("c", 3)),
+        format!(r#"{{"type":"ADDED","object":{},"more":{{}}}}"#, map("d", 4)),
+        format!(r#"{{"object":{},"type":"ADDED"}}"#, map("e", 5)),
+    ];
+    script.lock().revision = 5;
+    script.lock().catch_up = Some(lines.map(Value::String).to_vec());
+    informer.refreshed().await;
+    assert_eq!(names(&informer), ["a", "b", "c", "d", "e"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_store_knows_its_unreadable_objects() {
+    let (informer, script) = start(|_| {});
+    script.lock().items[1]["data"] = json!(7);
+    informer.synced().await;
+    let unreadable = ["a", "b", "c"].map(|key| informer.store().is_unreadable(key));
+    assert_eq!(unreadable, [false, true, false]);
 }
