@@ -20,12 +20,14 @@ const PASSES: usize = 8;
 type Job = BoxFuture<'static, ()>;
 
 #[derive(Clone)]
-pub(super) struct Executor(mpsc::UnboundedSender<Job>);
+pub(super) struct Executor(mpsc::UnboundedSender<Job>, Arc<Alarm>);
 
 impl<F: Future + Send + 'static> hyper::rt::Executor<F> for Executor {
     fn execute(&self, future: F) {
         // If the driver is gone, dropping the future fails its request.
         let _closed = self.0.send(Box::pin(future.map(|_| ())));
+        self.1.has_jobs.store(true, Ordering::SeqCst);
+        self.1.wake_by_ref();
     }
 }
 
@@ -33,6 +35,8 @@ impl<F: Future + Send + 'static> hyper::rt::Executor<F> for Executor {
 #[derive(Default)]
 struct Alarm {
     has_rung: AtomicBool,
+    /// Whether the executor has sent a job. Most polls only read from the socket, and needn't touch the channel.
+    has_jobs: AtomicBool,
     task: AtomicWaker,
 }
 
@@ -60,7 +64,8 @@ impl Driver {
             others: FuturesUnordered::new(),
             alarm: Arc::default(),
         };
-        (driver, Executor(sender))
+        let executor = Executor(sender, Arc::clone(&driver.alarm));
+        (driver, executor)
     }
 
     /// Runs until the connection has ended. `dispatcher` is the future that the handshake has returned.
@@ -78,8 +83,10 @@ impl Driver {
         let cx = &mut Context::from_waker(&waker);
         for _ in 0..PASSES {
             self.alarm.has_rung.swap(false, Ordering::SeqCst);
-            while let Poll::Ready(Some(job)) = self.new.poll_recv(cx) {
-                self.others.push(job);
+            if self.alarm.has_jobs.swap(false, Ordering::SeqCst) {
+                while let Ok(job) = self.new.try_recv() {
+                    self.others.push(job);
+                }
             }
             while self.others.poll_next_unpin(cx) == Poll::Ready(Some(())) {}
             self.socket.retain_mut(|job| job.poll_unpin(cx).is_pending());
