@@ -64,6 +64,10 @@ impl Choice {
         self.round_trips.get(server).copied()
     }
 
+    pub(super) fn is_near(&self, server: &str) -> bool {
+        self.near.contains(server)
+    }
+
     pub(super) fn is_suspect(&self, server: &str) -> bool {
         self.suspects.contains_key(server)
     }

@@ -4,6 +4,7 @@
 //! rarely, and a failed server is probed with exponential backoff. A client that is one of many sends no probes while
 //! all servers are slow.
 
+use super::choice::Choice;
 use super::connection::connect_http2;
 use super::{Inner, PING, Transport};
 use futures::future::join_all;
@@ -22,6 +23,9 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 /// How often the round trip to a working server is measured. Each client adds up to as much again, so that clients
 /// that have started together don't probe together.
 const REMEASURE_INTERVAL: Duration = Duration::from_secs(600);
+/// How much less often a client that is one of many measures a near server. A distant one may only have been busy, and
+/// must soon get its share of the clients again.
+const NEAR_SLOWDOWN: u32 = 6;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(15);
 /// The number of pings in a probe. The fastest one gives the round-trip time.
 const PINGS: usize = 3;
@@ -50,12 +54,8 @@ pub(super) async fn run(transport: Weak<Inner>) {
             probes.retain(|server, _| servers.contains(server));
             let due = servers.iter().filter(|server| {
                 probes.get(*server).is_none_or(|(at, pause)| {
-                    at.elapsed()
-                        >= if transport.choice().is_suspect(server) {
-                            *pause
-                        } else {
-                            remeasure_interval
-                        }
+                    let slowdown = slowdown(&transport.choice(), server, is_one_of_many);
+                    at.elapsed() >= slowdown.map_or(*pause, |factor| remeasure_interval * factor)
                 })
             });
             let results = join_all(due.map(|server| async {
@@ -93,6 +93,12 @@ pub(super) async fn run(transport: Weak<Inner>) {
     }
 }
 
+/// Returns how many intervals lie between the measurements of a server, or `None` if it has failed.
+fn slowdown(choice: &Choice, server: &str, is_one_of_many: bool) -> Option<u32> {
+    let is_rare = is_one_of_many && choice.is_near(server);
+    (!choice.is_suspect(server)).then_some(if is_rare { NEAR_SLOWDOWN } else { 1 })
+}
+
 /// Returns the round-trip time to a server if it is ready. A server that denies this client access to `/readyz` counts
 /// as ready.
 async fn probe(transport: &Transport, server: &str) -> Option<Duration> {
@@ -109,4 +115,23 @@ async fn probe(transport: &Transport, server: &str) -> Option<Duration> {
         shortest = shortest.min(sent_at.elapsed());
     }
     Some(shortest)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Choice, Duration, NEAR_SLOWDOWN, slowdown};
+
+    #[test]
+    fn only_the_near_and_working_servers_of_a_large_cluster_are_measured_rarely() {
+        let names = ["near", "far", "failed"];
+        let servers = names.map(str::to_owned);
+        let round_trips = [1, 80, 1].map(|millis| Some(Duration::from_millis(millis)));
+        let mut choice = Choice::new(1);
+        choice.probed(&servers, servers.iter().cloned().zip(round_trips).collect());
+        choice.suspect("failed");
+        for (is_one_of_many, near) in [(true, NEAR_SLOWDOWN), (false, 1)] {
+            let factors = names.map(|name| slowdown(&choice, name, is_one_of_many));
+            assert_eq!(factors, [Some(near), Some(1), None]);
+        }
+    }
 }
