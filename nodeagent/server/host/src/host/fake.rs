@@ -54,6 +54,19 @@ struct State {
     has_sockets: bool,
 }
 
+impl State {
+    fn remove_files(&mut self, directory: &Path) {
+        let following = self.files.range(directory.to_owned()..).map(|(file, _)| file);
+        let below: Vec<PathBuf> = following
+            .take_while(|file| file.starts_with(directory))
+            .cloned()
+            .collect();
+        for file in below {
+            self.files.remove(&file);
+        }
+    }
+}
+
 /// A machine whose files are in memory. Reuse the same `Arc` to keep them across restarts of the agent.
 pub struct FakeHost {
     facts: HostFacts,
@@ -299,7 +312,7 @@ impl NodeHost for FakeHost {
         _version: &str,
     ) -> io::Result<()> {
         let mut state = self.state.lock();
-        state.files.retain(|path, _| !path.starts_with(directory));
+        state.remove_files(directory);
         for (path, file) in files {
             state.files.insert(directory.join(path), file.data.clone());
         }
@@ -422,7 +435,7 @@ impl NodeHost for FakeHost {
     async fn remove_tree(&self, path: &Path) -> io::Result<()> {
         self.write_to_disk().await?;
         let mut state = self.state.lock();
-        state.files.retain(|file, _| !file.starts_with(path));
+        state.remove_files(path);
         state.filled.retain(|dir, _| !dir.starts_with(path));
         Ok(())
     }
@@ -451,6 +464,7 @@ impl NodeHost for FakeHost {
         let below = state
             .cgroups
             .iter()
+            .filter(|(_, usage)| usage.working_set_bytes != 0 || usage.processes != 0)
             .filter(|(path, _)| Path::new(path).starts_with(group));
         below.fold(GroupUsage::default(), |sum, (_, usage)| GroupUsage {
             working_set_bytes: sum.working_set_bytes + usage.working_set_bytes,
