@@ -47,7 +47,7 @@ impl Builder<'_> {
     fn status(&self, container: &PodContainer) -> ContainerStatus {
         let name = container.name();
         let old = self.reported(container);
-        if let Some(old) = old.as_ref().filter(|old| self.gets_new_image(container, old)) {
+        if let Some(old) = old.filter(|old| self.gets_new_image(container, old)) {
             return old.clone();
         }
         // A container is being created until its postStart hook has ended.
@@ -55,7 +55,7 @@ impl Builder<'_> {
             latest.attempt == 0 && latest.state != Observed::Exited && self.state.starting.contains(name)
         };
         let Some(latest) = self.observed.latest(name).filter(|latest| !is_new(latest)) else {
-            return self.never_observed(container, old);
+            return self.never_observed(container, old.cloned());
         };
         let ended = (latest.state == Observed::Exited).then(|| self.terminated(latest));
         let mut last = self.observed.previous(name).map(|c| self.terminated(c));
@@ -71,7 +71,7 @@ impl Builder<'_> {
             last = ended.or(last);
         }
         if last.is_none() && latest.attempt > 0 {
-            last = self.removed_attempt(old.as_ref(), latest);
+            last = self.removed_attempt(old, latest);
         }
         let (started, ready) = self.started_and_ready(container, latest);
         ContainerStatus {
@@ -140,8 +140,10 @@ impl Builder<'_> {
     fn volume_mounts(&self, container: &PodContainer) -> Option<Vec<VolumeMountStatus>> {
         // After a restart of the agent, only the reported status tells what the runtime has done.
         let was_recursive = |path: &str| {
-            let mounts = self.reported(container).and_then(|status| status.volume_mounts);
-            let mut mounts = mounts.iter().flatten();
+            let mounts = self
+                .reported(container)
+                .and_then(|status| status.volume_mounts.as_ref());
+            let mut mounts = mounts.into_iter().flatten();
             mounts.any(|m| m.mount_path == path && m.recursive_read_only.as_deref() == Some("Enabled"))
         };
         let mounts = container.spec.volume_mounts.iter().flatten().map(|mount| {
@@ -344,17 +346,14 @@ impl Builder<'_> {
         }
     }
 
-    fn reported(&self, container: &PodContainer) -> Option<ContainerStatus> {
+    fn reported(&self, container: &PodContainer) -> Option<&ContainerStatus> {
         let status = self.model.pod.status.as_ref()?;
         let list = match container.kind {
             ContainerKind::Init | ContainerKind::Sidecar => &status.init_container_statuses,
             ContainerKind::Regular => &status.container_statuses,
             ContainerKind::Ephemeral => &status.ephemeral_container_statuses,
         };
-        list.iter()
-            .flatten()
-            .find(|s| s.name == container.name())
-            .cloned()
+        list.iter().flatten().find(|s| s.name == container.name())
     }
 }
 

@@ -27,12 +27,12 @@ use std::time::Duration;
 use support::panics::{self, Panicked};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, Interval, sleep_until};
 use tracing::Instrument as _;
 
 /// The delay before a retry when the runtime or the API server fails.
 const RETRY: Duration = Duration::from_secs(1);
-/// How often to plan without any event, because a lost notification must not block a pod.
+/// How often to plan without any event. That needs no observation, because the manager reports the runtime's changes.
 const RESYNC: Duration = Duration::from_secs(60);
 /// How long a status may stay unwritten while it only says that containers are being created, or that the agent has seen
 /// the pod's deletion.
@@ -175,9 +175,12 @@ impl Worker {
             self.context.config.volume_refresh,
         );
         loop {
-            // Handle all pending commands before planning.
+            // Handle all pending commands and results before planning.
             while let Ok(command) = commands.try_recv() {
                 self.handle_command(command);
+            }
+            while let Some(done) = self.tasks.try_join_next() {
+                self.handle_result(done.unwrap_or(Err(Panicked { unit: UNIT }))?);
             }
             self.observe().await;
             self.record_interruptions().await;
@@ -194,36 +197,74 @@ impl Worker {
             if self.finalized && self.state.removed && !self.refreshing {
                 return Ok(());
             }
-            let resync = RESYNC * self.context.config.recheck_slowdown;
-            let wake = wake
-                .and_then(|w| Duration::try_from(w).ok())
-                .unwrap_or(resync)
-                .min(resync);
-            let mut wake = Instant::now() + wake;
-            if let Some(retry) = self.retry_at.take() {
-                wake = wake.min(retry);
-            }
-            for later in [self.write_after, self.plan_after, self.observe_at]
-                .into_iter()
-                .flatten()
-            {
-                if later > now {
-                    wake = wake.min(later);
-                }
-            }
-            tokio::select! {
-                biased;
-                command = commands.recv() => match command {
-                    Some(command) => self.handle_command(command),
-                    None => return Ok(()),
-                },
-                Some(done) = self.tasks.join_next(), if !self.tasks.is_empty() => {
-                    self.handle_result(done.unwrap_or(Err(Panicked { unit: UNIT }))?);
-                }
-                _ = refresh.tick() => self.refresh_volumes(),
-                () = sleep_until(wake) => self.stale = true,
+            let planned = wake.and_then(|w| Duration::try_from(w).ok());
+            let planned = planned.map(|after| Instant::now() + after.min(self.resync()));
+            let postponed = [self.write_after, self.plan_after, self.observe_at];
+            let postponed = postponed.into_iter().flatten().filter(|later| *later > now);
+            let wake = postponed.chain(planned).chain(self.retry_at.take()).min();
+            if !self.wait(commands, &mut refresh, wake).await? {
+                return Ok(());
             }
         }
+    }
+
+    /// Waits for a reason to plan, and refreshes the volumes meanwhile. Returns false if no command can come any more.
+    async fn wait(
+        &mut self,
+        commands: &mut mpsc::Receiver<Command>,
+        refresh: &mut Interval,
+        wake: Option<Instant>,
+    ) -> Result<bool, Panicked> {
+        let until = wake.unwrap_or_else(|| Instant::now() + self.resync());
+        loop {
+            let needs_plan = tokio::select! {
+                biased;
+                command = commands.recv() => match command {
+                    Some(command) => self.receive(command),
+                    None => return Ok(false),
+                },
+                Some(done) = self.tasks.join_next(), if !self.tasks.is_empty() => {
+                    let done = done.unwrap_or(Err(Panicked { unit: UNIT }))?;
+                    let is_refresh = matches!(done, ActionResult::Refreshed);
+                    self.handle_result(done);
+                    !is_refresh || self.finalized
+                }
+                _ = refresh.tick() => {
+                    self.refresh_volumes();
+                    // A plan's deadlines are in wall time, which may have jumped.
+                    wake.is_some()
+                }
+                () = sleep_until(until) => {
+                    self.stale |= wake.is_some();
+                    true
+                }
+            };
+            if needs_plan {
+                return Ok(true);
+            }
+        }
+    }
+
+    /// Handles a command. Returns false if it only repeats the response to a status write.
+    fn receive(&mut self, command: Command) -> bool {
+        let is_echo = matches!(&command, Command::Pod { pod, granted, resize_pending }
+            if *pod == self.model.pod
+                && granted.spec == self.granted.spec
+                && *resize_pending == self.state.resize_pending);
+        self.handle_command(command);
+        if is_echo {
+            // This frees the response's copy of the pod.
+            self.view.send_modify(|view| {
+                if let Some(view) = view {
+                    view.model = Arc::clone(&self.model);
+                }
+            });
+        }
+        !is_echo
+    }
+
+    fn resync(&self) -> Duration {
+        RESYNC * self.context.config.recheck_slowdown
     }
 
     fn refresh_delay(&self) -> Duration {
