@@ -112,6 +112,11 @@ impl Connections {
         Ok(())
     }
 
+    /// Whether the cluster is large.
+    pub fn is_one_of_many(&self) -> bool {
+        self.further.lock().is_one_of_many
+    }
+
     /// Applies [`ClientHandle::set_one_of_many`] to all connections.
     pub fn set_one_of_many(&self, is_one_of_many: bool) {
         let mut further = self.further.lock();

@@ -37,6 +37,8 @@ const RESYNC: Duration = Duration::from_secs(60);
 /// How long a status may stay unwritten while it only says that containers are being created, or that the agent has seen
 /// the pod's deletion.
 const STATUS_DELAY: Duration = Duration::from_secs(1);
+/// The same in a large cluster. Slow servers make pods start slowly, which must not cause further writes.
+const LONG_STATUS_DELAY: Duration = Duration::from_secs(5);
 /// The exit code after SIGKILL.
 const KILLED: i32 = 137;
 /// The label under which panics of a worker and its actions are counted.
@@ -484,14 +486,19 @@ impl Worker {
     /// Returns the time until which a status may wait for the next one. A pod that starts or stops quickly then needs
     /// one write for that, and not one for each step.
     fn status_delay(&mut self, status: &PodStatus) -> Option<Instant> {
+        let has_failure = self.state.containers.values().any(|c| c.waiting.is_some());
+        let delay = match self.context.connections.is_one_of_many() && !has_failure {
+            true => LONG_STATUS_DELAY,
+            false => STATUS_DELAY,
+        };
         if self.model.is_deleted()
             && let Some(stored) = &self.model.pod.status
             && status_writer::only_acknowledges(stored, status)
         {
-            let until = *self.deleted_since.get_or_insert_with(Instant::now) + STATUS_DELAY;
+            let until = *self.deleted_since.get_or_insert_with(Instant::now) + delay;
             return (until > Instant::now()).then_some(until);
         }
-        let until = self.pending_since? + STATUS_DELAY;
+        let until = self.pending_since? + delay;
         let mut containers = self.observed.containers.iter();
         let is_creating = status.phase.as_deref() == Some("Pending")
             && containers

@@ -256,6 +256,28 @@ async fn a_pod_that_starts_within_a_second_has_no_status_written_before_its_cont
 async fn a_pod_that_stops_within_a_second_has_only_its_end_written() {
     let mut world = World::new().await;
     let _agent = world.start();
+    stops_with_one_write(&world, Duration::from_secs(1)).await;
+}
+
+#[tokio::test]
+async fn in_a_large_cluster_a_slower_stop_has_only_its_end_written() {
+    let mut world = World::new().await;
+    // At this interval, one node exceeds the rate of renewals for a whole cluster.
+    world.config.lease_renewal = Duration::from_millis(9);
+    world.runtime.set_behaviour(super::FakeBehaviour {
+        stop: Duration::from_millis(1500),
+        ..Default::default()
+    });
+    let _agent = world.start();
+    eventually("a longer lease", || {
+        let lease = world.api.get("leases", "kube-node-lease", "n1");
+        lease.is_some_and(|lease| lease["spec"]["leaseDurationSeconds"] == 4)
+    })
+    .await;
+    stops_with_one_write(&world, Duration::from_secs(5)).await;
+}
+
+async fn stops_with_one_write(world: &World, delay: Duration) {
     world.run_pod(json!([])).await;
     world.ready("True").await;
     let (before, began) = (world.requests("PATCH pods/status"), Instant::now());
@@ -266,7 +288,7 @@ async fn a_pod_that_stops_within_a_second_has_only_its_end_written() {
         world.api.get("pods", "default", "p").is_none()
     })
     .await;
-    if began.elapsed() < Duration::from_secs(1) {
+    if began.elapsed() < delay {
         assert_eq!(world.requests("PATCH pods/status") - before, 1);
     }
 }
