@@ -19,6 +19,7 @@ mod csi_staging;
 mod device_maps;
 mod error;
 mod files;
+mod freshness;
 mod local;
 mod maintenance;
 mod provisioned;
@@ -55,6 +56,7 @@ pub(super) struct PodVolumes {
     table: Mutex<VolumeTable>,
     tokens: Tokens,
     limits: files::FileLimits,
+    freshness: freshness::Freshness,
     maintenance: Maintenance,
     /// Set if the node can't attach a further volume. The pod then fails, so that it is replaced on another node.
     rejection: Mutex<Option<String>>,
@@ -115,7 +117,10 @@ impl PodVolumes {
         }
         self.restore(context, model, &mut round).await;
         // A pod that an older agent started has no `volumes.json`, so its volumes count as missing.
-        self.set_up_missing(context, model, pod_ips, pulls).await;
+        let is_incomplete = self.table.lock().missing(model).is_some();
+        if self.freshness.begin_refresh(context.config.recheck_slowdown) || is_incomplete {
+            self.set_up_missing(context, model, pod_ips, pulls).await;
+        }
         let due = self.table.lock().to_refresh(model);
         self.set_up_all(context, model, due, pod_ips, pulls).await;
         let mut problems = Vec::new();
@@ -234,6 +239,7 @@ impl PodVolumes {
         );
         if let Err(error) = context.host.sync_state(&file, &mounted).await {
             tracing::warn!( %error, "failed to write the record of a pod's volumes");
+            self.freshness.doubt();
         }
     }
 }
@@ -302,6 +308,14 @@ async fn set_up(
     };
     let sources = sources::of_volume(context, model, pod_ips, volume).await?;
     let (name, group) = (&volume.name, model.fs_group());
+    let inputs = freshness::inputs(model, &sources);
+    if all.freshness.has(name, inputs)
+        && !tokens.are_due()
+        && let Some(mounted) = all.table.lock().get(name)
+    {
+        return Ok(mounted.clone());
+    }
+    all.freshness.forget(name);
     let dir = || PodDirectory::create(context, &model.uid);
     match volume_plan(model, volume, &sources)? {
         VolumePlan::EmptyDir(medium) => {
@@ -338,6 +352,7 @@ async fn set_up(
             let mount_points = MountPoints::new(model, name, &files);
             limits.reserve(name, &files, &mount_points)?;
             let in_memory = files::write(context, &path, &files, &mount_points, group, medium).await?;
+            all.freshness.note(name, inputs);
             Ok(mounted_at(&path, in_memory))
         }
         VolumePlan::Claim { name: claim, .. } => {

@@ -25,6 +25,14 @@ struct Token {
 }
 
 impl Tokens {
+    /// Whether a token has to be rotated.
+    pub fn are_due(&self) -> bool {
+        self.0
+            .lock()
+            .values()
+            .any(|token| token.rotate_at <= Instant::now())
+    }
+
     /// Adds the current tokens to a volume's `files`.
     pub async fn add(
         &self,
