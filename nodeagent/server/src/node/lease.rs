@@ -135,6 +135,8 @@ async fn renew(context: &Context, held: Option<Lease>, wanted: Duration) -> kube
         let stored = stored.filter(|_| context.config.lease_renewal_adapts);
         let interval = next_interval(wanted, stored.unwrap_or(0));
         lease.spec = Some(spec(context, interval));
+        // A server keeps the stored ones.
+        lease.metadata.managed_fields = None;
         interval
     };
     // Try the cached lease first. If there is none, or somebody else has changed it, read it below.

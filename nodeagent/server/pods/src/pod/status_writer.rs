@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use kube::Resource as _;
 use kube::api::{Api, Patch, PatchParams};
-use kube::core::Request;
+use kube::core::{ObjectMeta, Request};
 use kubeclient::is_unreadable;
 use kuberules::status::is_terminal;
 use nodeagent_core::is_own_condition;
@@ -54,7 +54,8 @@ pub(super) async fn write(context: &Context, pod: &Pod, status: &PodStatus) -> S
     for _ in 0..ATTEMPTS {
         let mut next = status.clone();
         keep_foreign(base.status.as_ref(), &mut next);
-        match send(context, namespace, name, patch(&base, &next)).await {
+        let old = base.status.take().unwrap_or_default();
+        match send(context, namespace, name, patch(&base.metadata, old, next)).await {
             Ok(patched) => {
                 base.metadata.resource_version = patched.metadata.resource_version;
                 base.status = patched.status;
@@ -103,11 +104,27 @@ async fn send(context: &Context, namespace: &str, name: &str, patch: Value) -> k
     context.client.request(request).await
 }
 
-/// Returns a JSON merge patch that applies only to this version of the pod.
-fn patch(base: &Pod, next: &PodStatus) -> Value {
-    let meta = &base.metadata;
+fn patch(meta: &ObjectMeta, mut old: PodStatus, mut next: PodStatus) -> Value {
+    trim(&mut old.conditions, &mut next.conditions);
+    trim(&mut old.container_statuses, &mut next.container_statuses);
+    trim(
+        &mut old.init_container_statuses,
+        &mut next.init_container_statuses,
+    );
+    status_patch(meta, json!(old), json!(next))
+}
+
+/// Drops the versions of a list that needn't be serialized, because a patch has all of a list or nothing.
+fn trim<T: PartialEq>(old: &mut Option<Vec<T>>, next: &mut Option<Vec<T>>) {
+    if next.is_some() && old.take() == *next {
+        *next = None;
+    }
+}
+
+/// Returns a JSON merge patch between two statuses that applies only to this version of the object.
+pub fn status_patch(meta: &ObjectMeta, old: Value, next: Value) -> Value {
     let mut patch = json!({"metadata": {"uid": meta.uid, "resourceVersion": meta.resource_version}});
-    patch["status"] = difference(json!(base.status), json!(next));
+    patch["status"] = difference(old, next);
     patch
 }
 
@@ -180,15 +197,18 @@ mod tests {
     fn a_patch_has_the_preconditions_and_only_what_changes() {
         let metadata = json!({"uid": "u", "resourceVersion": "7"});
         let pod = json!({"metadata": metadata, "status": {"phase": "Pending", "podIP": "a", "reason": "r",
+            "conditions": [], "containerStatuses": [{"name": "c"}], "initContainerStatuses": [],
             "podIPs": [{"ip": "a"}], "allocatedResources": {"cpu": "1", "memory": "1"}}});
         let next = json!({"phase": "Running", "podIP": "a", "hostIP": "h",
+            "conditions": [], "containerStatuses": [],
             "podIPs": [{"ip": "a"}, {"ip": "b"}], "allocatedResources": {"cpu": "1"}});
         let changed = json!({"phase": "Running", "reason": null, "hostIP": "h",
+            "containerStatuses": [], "initContainerStatuses": null,
             "podIPs": [{"ip": "a"}, {"ip": "b"}], "allocatedResources": {"memory": null}});
-        let pod = serde_json::from_value(pod).expect("a pod");
+        let pod: super::Pod = serde_json::from_value(pod).expect("a pod");
         let next = serde_json::from_value(next).expect("a status");
         assert_eq!(
-            patch(&pod, &next),
+            patch(&pod.metadata, pod.status.expect("a status"), next),
             json!({"metadata": metadata, "status": changed})
         );
     }

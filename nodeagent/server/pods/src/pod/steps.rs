@@ -14,8 +14,10 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Pod, PodStatus, ResourceRequirements};
 use k8s_openapi::api::node::v1::RuntimeClass;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kube::Resource as _;
 use kube::api::{Api, DeleteParams, Preconditions};
-use kubeclient::EventKind;
+use kube::core::Request;
+use kubeclient::{EventKind, Unadapted};
 use nodeagent_core::{
     LogOptions, ObservedContainer, PodCgroups, PodModel, PodObservation, QosClass, SandboxConfig, StopCause,
     UserRange, Waiting, cgroup_resources, dns_warnings, handler_target, has_strict_groups, parse_stream,
@@ -577,7 +579,7 @@ pub(super) async fn finalize(
 pub(super) async fn delete_now(context: &Context, pod: &ObjectMeta) -> bool {
     let namespace = pod.namespace.as_deref().unwrap_or_default();
     let name = pod.name.as_deref().unwrap_or_default();
-    let pods: Api<Pod> = Api::namespaced(context.client.clone(), namespace);
+    let pods = Request::new(Pod::url_path(&(), Some(namespace)));
     let params = DeleteParams {
         grace_period_seconds: Some(0),
         preconditions: Some(Preconditions {
@@ -586,7 +588,12 @@ pub(super) async fn delete_now(context: &Context, pod: &ObjectMeta) -> bool {
         }),
         ..DeleteParams::default()
     };
-    match pods.delete(name, &params).await {
+    let deletion = async {
+        let mut request = pods.delete(name, &params).map_err(kube::Error::BuildRequest)?;
+        request.extensions_mut().insert(Unadapted);
+        context.client.request_text(request).await
+    };
+    match deletion.await {
         Ok(_) => true,
         Err(kube::Error::Api(status)) if status.is_not_found() || status.is_conflict() => true,
         Err(error) => {
