@@ -12,20 +12,21 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use kube::api::{Api, PostParams};
-use kubeclient::{EventKind, Store};
+use kube::api::{Api, Patch, PatchParams};
+use kubeclient::{EventKind, Store, is_unreadable};
 use kuberules::status::{NETWORK_PLUGIN_FAILS, reports_ready};
 use nodeagent_core::admission::PressureCondition;
 use nodeagent_server_host::host::network::cni;
-use nodeagent_server_pods::pod::volumes_in_use;
+use nodeagent_server_pods::pod::{status_patch, volumes_in_use};
 use nodeagent_server_runtime::context::Context;
 use nodeagent_server_runtime::runtime::{self, HandlerFeatures, RuntimeError, RuntimeHealth, external};
 use nodeagent_server_runtime::trials::{TrialState, awake_for};
+use serde_json::json;
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout_at};
 
 pub(crate) const KUBELET_VERSION: &str = "v1.36.0";
 /// The longest time between two reports.
@@ -54,9 +55,19 @@ pub(crate) async fn report_status(context: Arc<Context>, nodes: Store<Node>) {
     let mut is_cordoned = false;
     let mut ending = false;
     let mut wait = Duration::ZERO;
+    let mut changes = nodes.subscribe();
+    // After `wait`, only a change of the Node causes a check before this time.
+    let mut quiet_until: Option<Instant> = None;
     loop {
+        let quiet = quiet_until.take();
+        let pause = async {
+            sleep(wait).await;
+            if let Some(until) = quiet.filter(|until| *until > Instant::now()) {
+                let _unchanged = timeout_at(until, changes.ready()).await;
+            }
+        };
         tokio::select! {
-            () = sleep(wait) => {}
+            () = pause => {}
             // Report a shutdown immediately.
             () = context.shutting_down.cancelled(), if !ending => ending = true,
             () = context.status_due.notified() => {}
@@ -70,6 +81,7 @@ pub(crate) async fn report_status(context: Arc<Context>, nodes: Store<Node>) {
             Some(status) = without_disk(&context, old) => status,
             status = compute(&context, old) => status,
         };
+        while changes.try_recv().is_some() {}
         let stored = nodes.get(&context.config.node_name);
         if let Some(node) = stored
             .as_deref()
@@ -84,15 +96,18 @@ pub(crate) async fn report_status(context: Arc<Context>, nodes: Store<Node>) {
         );
         let changed = last.as_ref().is_none_or(|(old, _)| differs(old, &status))
             || stored
-                .is_some_and(|node| is_contradicted(&node, &status) || has_new_resources(&node, &status));
+                .as_deref()
+                .is_some_and(|node| is_contradicted(node, &status) || has_new_resources(node, &status));
         let now_ready = reports_ready(&status);
         if now_ready && !(due || changed) {
             wait = context.config.status_interval;
+            let recheck = Instant::now() + wait * context.config.recheck_slowdown;
+            quiet_until = last.as_ref().map(|(_, due)| recheck.min(*due));
         }
         if !due && !changed {
             continue;
         }
-        match write(&context, &status).await {
+        match write(&context, &status, stored).await {
             Ok(()) => {
                 announce(&context, transitions::of_conditions(old, &status));
                 let volumes = status.volumes_in_use.clone();
@@ -143,35 +158,44 @@ fn note_zone(context: &Context, node: Option<&Node>) {
 }
 
 /// Writes the node's status, and retries on conflicts. Conditions and resources that others have set are kept.
-async fn write(context: &Context, status: &NodeStatus) -> kube::Result<()> {
+async fn write(context: &Context, status: &NodeStatus, cached: Option<Arc<Node>>) -> kube::Result<()> {
+    let mut cached = cached.filter(|node| !is_unreadable(&node.metadata));
     let mut attempts = 0;
     loop {
         attempts += 1;
-        match try_write(context, status).await {
+        match try_write(context, status, cached.take()).await {
             // Controllers also write to Nodes, so read the object again and retry.
-            Err(kube::Error::Api(response)) if response.is_conflict() && attempts < MAX_ATTEMPTS => {}
+            Err(kube::Error::Api(response))
+                if (response.is_conflict() || response.is_not_found()) && attempts < MAX_ATTEMPTS => {}
             result => return result,
         }
     }
 }
 
-async fn try_write(context: &Context, status: &NodeStatus) -> kube::Result<()> {
+async fn try_write(context: &Context, status: &NodeStatus, mut node: Option<Arc<Node>>) -> kube::Result<()> {
     let nodes: Api<Node> = Api::all(context.client.clone());
-    let Some(mut node) = nodes.get_opt(&context.config.node_name).await? else {
+    if node.is_none() {
+        node = nodes.get_opt(&context.config.node_name).await?.map(Arc::new);
+    }
+    let Some(node) = node else {
         // Somebody deleted the node, so a running agent registers it again.
         super::register(context).await;
         return Ok(());
     };
-    let old = node.status.take().unwrap_or_default();
+    let old = node.status.clone().unwrap_or_default();
     let mut next = status.clone();
     // The cloud controller manager owns the addresses once the node has any.
     if context.config.has_cloud_provider && old.addresses.as_ref().is_some_and(|all| !all.is_empty()) {
         next.addresses.clone_from(&old.addresses);
     }
     let reboot = transitions::reboot(&old, status);
-    node.status = Some(merged(next, old));
+    let patch = status_patch(&node.metadata, json!(node.status), json!(merged(next, old)));
     nodes
-        .replace_status(&context.config.node_name, &PostParams::default(), &node)
+        .patch_status(
+            &context.config.node_name,
+            &PatchParams::default(),
+            &Patch::Merge(patch),
+        )
         .await?;
     if let Some(id) = reboot {
         let text = format!(

@@ -310,3 +310,27 @@ async fn routes_follow_the_nodes_and_leave_out_simulated_ones() {
     node("real", 4, json!({}));
     eventually("the new route", || routed() == ["192.0.2.4"]).await;
 }
+
+#[tokio::test]
+async fn a_node_that_rarely_polls_corrects_its_status_from_its_cache() {
+    const ROUNDS: usize = 3;
+    let mut world = World::new().await;
+    world.config.recheck_slowdown = 1000;
+    let _agent = world.start();
+    let is_ready = || {
+        let node = world.api.get("nodes", "", "n1").unwrap_or_default();
+        node["status"]["conditions"][3]["status"] == "True"
+    };
+    eventually("a ready node", is_ready).await;
+    let mut rounds_with_reads = 0;
+    for _ in 0..ROUNDS {
+        // Let the agent come to rest.
+        tokio::time::sleep(world.config.status_interval * 3).await;
+        let reads = world.requests("GET nodes");
+        let unknown = json!({"status": {"conditions": [{"type": "Ready", "status": "Unknown"}]}});
+        world.api.change("nodes", "", "n1", unknown);
+        eventually("the correction", is_ready).await;
+        rounds_with_reads += usize::from(world.requests("GET nodes") > reads);
+    }
+    assert!(rounds_with_reads < ROUNDS, "only a conflict causes a read");
+}
