@@ -191,13 +191,21 @@ pub struct ClassShares {
     pub best_effort: i64,
 }
 
-/// Computes the CPU shares of the QoS classes from the node's active `pods`.
-pub fn class_shares<'a>(pods: impl Iterator<Item = &'a Pod>) -> ClassShares {
-    let burstable = pods.filter(|pod| qos_class(pod) == QosClass::Burstable);
-    let requested = burstable.map(|pod| cgroup_resources(pod).cpu_shares);
+/// Computes the CPU shares of the QoS classes from what the node's active pods have `requested`.
+pub fn class_shares(requested: impl Iterator<Item = i64>) -> ClassShares {
     ClassShares {
         burstable: saturating_sum(requested).clamp(MIN_SHARES, MAX_SHARES),
         best_effort: MIN_SHARES,
+    }
+}
+
+impl ClassShares {
+    /// Returns a pod's input to [`class_shares`].
+    pub fn requested_by(pod: &Pod) -> i64 {
+        match qos_class(pod) {
+            QosClass::Burstable => cgroup_resources(pod).cpu_shares,
+            _ => 0,
+        }
     }
 }
 
@@ -283,7 +291,7 @@ mod tests {
             pod(json!({"requests": {"cpu": "250m"}})),
             pod(json!({})),
         ];
-        let shares = super::class_shares(pods.iter());
+        let shares = super::class_shares(pods.iter().map(super::ClassShares::requested_by));
         assert_eq!((shares.burstable, shares.best_effort), (768, 2));
         assert_eq!(cgroup_resources(&pods[0]).cpu_shares, 2048);
     }

@@ -46,6 +46,8 @@ struct Handle {
     /// The pod with the resources that are allocated to it. They differ from its current requests while a resize is
     /// pending.
     pod: Arc<Pod>,
+    /// Caches [`ClassShares::requested_by`] for `pod`.
+    shares: Option<i64>,
     resize: Option<Resize>,
     standing: Standing,
     commands: mpsc::Sender<Command>,
@@ -71,6 +73,16 @@ enum Standing {
 type WorkerTask = BoxFuture<'static, String>;
 
 impl Handle {
+    fn grant(&mut self, pod: Arc<Pod>) {
+        (self.pod, self.shares) = (pod, None);
+    }
+
+    fn shares(&mut self) -> i64 {
+        *self
+            .shares
+            .get_or_insert_with(|| ClassShares::requested_by(&self.pod))
+    }
+
     fn holds_resources(&self) -> bool {
         let view = self.view.borrow();
         let status = view
@@ -269,8 +281,12 @@ impl PodManager {
 
     /// Updates the CPU shares of the QoS classes if they have changed.
     async fn set_cpu_shares(&self, given: &mut Option<ClassShares>) {
-        let active = self.active();
-        let Ok(wanted) = panics::contain(ADMISSION, || class_shares(active.iter().map(AsRef::as_ref))) else {
+        let sum = || {
+            let mut workers = self.workers.lock();
+            let active = workers.values_mut().filter(|handle| handle.holds_resources());
+            class_shares(active.map(Handle::shares))
+        };
+        let Ok(wanted) = panics::contain(ADMISSION, sum) else {
             return;
         };
         if *given == Some(wanted) {
@@ -319,6 +335,7 @@ impl PodManager {
         }
         let handle = Handle {
             pod,
+            shares: None,
             resize: None,
             standing,
             commands,

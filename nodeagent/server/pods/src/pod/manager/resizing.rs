@@ -34,7 +34,7 @@ impl PodManager {
         if let Ok(Some(earlier)) = panics::contain(ADMISSION, earlier)
             && let Some(handle) = self.workers.lock().get_mut(uid(&desired))
         {
-            handle.pod = Arc::new(earlier);
+            handle.grant(Arc::new(earlier));
             handle.resize = Some(Resize { desired, told: None });
         }
     }
@@ -83,7 +83,7 @@ impl PodManager {
                 told: Some(pending),
             });
             if handle.resize.is_none() {
-                handle.pod = Arc::clone(pod);
+                handle.grant(Arc::clone(pod));
             }
             Arc::clone(&handle.pod)
         });
