@@ -230,10 +230,7 @@ impl<K: Object> AnyCache for Cache<K> {
     }
 
     fn is_unreadable(&self, key: &str) -> bool {
-        self.0
-            .store
-            .get(key)
-            .is_some_and(|object| kubeclient::is_unreadable(object.meta()))
+        self.0.store.is_unreadable(key)
     }
 
     fn replay(&self) -> BoxFuture<'static, ()> {
