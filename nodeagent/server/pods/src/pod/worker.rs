@@ -32,7 +32,7 @@ use tracing::Instrument as _;
 
 /// The delay before a retry when the runtime or the API server fails.
 const RETRY: Duration = Duration::from_secs(1);
-/// How often to plan without any event. That needs no observation, because the manager reports the runtime's changes.
+/// How often to observe and plan without any event. The manager misses a state that comes and goes between two lists.
 const RESYNC: Duration = Duration::from_secs(60);
 /// How long a status may stay unwritten while it only says that containers are being created, or that the agent has seen
 /// the pod's deletion.
@@ -237,7 +237,7 @@ impl Worker {
                     wake.is_some()
                 }
                 () = sleep_until(until) => {
-                    self.stale |= wake.is_some();
+                    self.stale = true;
                     true
                 }
             };
