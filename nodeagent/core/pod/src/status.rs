@@ -136,12 +136,17 @@ pub(crate) fn pod_status(
             api.qos_class
                 .unwrap_or_else(|| qos_class(&model.pod).as_str().to_owned()),
         ),
-        start_time: state.start_time.map(Time),
+        start_time: state.start_time.map(api_time),
         observed_generation: model.pod.metadata.generation,
         resources: was_admitted.then(|| reported_resources(model, actual, phase)),
         allocated_resources: wanted.requests.clone().filter(|_| was_admitted),
         ..api
     }
+}
+
+/// The API keeps whole seconds. With a finer time, a status would never equal the stored one.
+fn api_time(at: Timestamp) -> Time {
+    Time(Timestamp::from_second(at.as_second()).unwrap_or(at))
 }
 
 /// Whether the stored status has the pod's end, and the containers that could add to it are gone or being removed.

@@ -4,7 +4,6 @@ use crate::admission::ResizePending;
 use crate::pod_model::{ContainerKind, PodModel};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ContainerStatus, PodCondition};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 pub(super) struct Inputs<'a> {
     pub model: &'a PodModel,
@@ -150,7 +149,7 @@ fn condition(
         message: value.message,
         last_transition_time: Some(
             old.and_then(|c| c.last_transition_time.clone())
-                .unwrap_or(Time(now)),
+                .unwrap_or_else(|| super::api_time(now)),
         ),
         last_probe_time: None,
         observed_generation: inputs.model.pod.metadata.generation,

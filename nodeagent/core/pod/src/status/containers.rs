@@ -1,6 +1,6 @@
 //! One `ContainerStatus` for each container of the pod.
 
-use super::StatusInputs;
+use super::{StatusInputs, api_time};
 use crate::observation::{ContainerState as Observed, ObservedContainer, PodObservation};
 use crate::pod_model::{ContainerKind, PodContainer, PodModel};
 use crate::pod_state::{KILLED, PodState, STATUS_UNKNOWN, is_lost};
@@ -9,7 +9,6 @@ use k8s_openapi::api::core::v1::{
     ContainerState, ContainerStateRunning, ContainerStateTerminated, ContainerStateWaiting, ContainerStatus,
     ContainerUser, ResourceRequirements, VolumeMountStatus,
 };
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 /// The termination and waiting reason of a container that was removed for a restart of the whole pod.
 pub(super) const RESTARTING_ALL: &str = "RestartingAllContainers";
@@ -327,8 +326,8 @@ impl Builder<'_> {
             reason: Some(container.termination_reason().to_owned()),
             message: Some(message).filter(|message| !message.is_empty()),
             // The kubelet reports the epoch for a container that couldn't be started.
-            started_at: Some(Time(container.started_at.unwrap_or_default())),
-            finished_at: container.finished_at.map(Time),
+            started_at: Some(api_time(container.started_at.unwrap_or_default())),
+            finished_at: container.finished_at.map(api_time),
             signal: None,
         }
     }
@@ -395,7 +394,7 @@ fn image_name(container: &PodContainer, latest: &ObservedContainer) -> String {
 fn running(container: &ObservedContainer) -> ContainerState {
     ContainerState {
         running: Some(ContainerStateRunning {
-            started_at: container.started_at.map(Time),
+            started_at: container.started_at.map(api_time),
         }),
         ..ContainerState::default()
     }
