@@ -1,6 +1,5 @@
 //! The agent's view of a pod: all its containers in one list, with their restart rules.
 
-use crate::container::pod_resources;
 use crate::limits::MAX_GRACE_SECONDS;
 use fnv::FnvHasher;
 use k8s_openapi::api::core::v1::{
@@ -60,7 +59,7 @@ pub struct PodModel {
     pub restart_policy: RestartPolicy,
     /// Init containers and sidecars in order, then regular, then ephemeral ones.
     pub containers: Vec<PodContainer>,
-    totals: OnceLock<ResourceRequirements>,
+    pub(crate) totals: OnceLock<ResourceRequirements>,
 }
 
 impl PodContainer {
@@ -198,11 +197,6 @@ impl PodModel {
             allocated,
             totals: OnceLock::new(),
         }
-    }
-
-    /// Returns the requests and limits that the node has granted to the whole pod.
-    pub(crate) fn totals(&self) -> &ResourceRequirements {
-        self.totals.get_or_init(|| pod_resources(&self.allocated))
     }
 
     /// Returns the pod-level resources (`spec.resources`).

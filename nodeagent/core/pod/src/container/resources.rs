@@ -2,6 +2,7 @@
 //!
 //! Follows kubelet `pkg/kubelet/cm/helpers_linux.go` and `pkg/kubelet/qos/policy.go`.
 
+use crate::pod_model::PodModel;
 use crate::runtime_spec::LinuxResources;
 use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as ApiQuantity;
@@ -116,6 +117,13 @@ pub fn pod_resources(pod: &Pod) -> ResourceRequirements {
         requests: list(resources::requests(pod, Options::default())),
         limits: list(resources::limits(pod, Options::default())),
         claims: None,
+    }
+}
+
+impl PodModel {
+    /// Returns the requests and limits that the node has granted to the whole pod.
+    pub(crate) fn totals(&self) -> &ResourceRequirements {
+        self.totals.get_or_init(|| pod_resources(&self.allocated))
     }
 }
 
