@@ -97,7 +97,7 @@ impl Target {
     }
 }
 
-/// A whole object to be written, or the patch of [`Action::ReplaceStatus`].
+/// A whole object to be written.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Body {
     pub resource: ResourceType,
@@ -182,8 +182,6 @@ pub enum Action {
     /// Replaces the object at the resourceVersion that it carries.
     Update(Body),
     UpdateStatus(Body),
-    /// Replaces the status like `UpdateStatus`, but the body is a merge patch without the spec.
-    ReplaceStatus(Body),
     /// Replaces the object through a subresource other than `status` (`finalize`, `approval`).
     UpdateSubresource(Body, &'static str),
     /// A merge patch. It contains the object's uid, and also its resourceVersion if concurrent changes must conflict.
@@ -240,22 +238,10 @@ impl Action {
         Self::UpdateStatus(Body::of(object))
     }
 
-    /// Replaces the status `before` of this version of `object`. No field of the status may be a map or a struct,
-    /// because those would be merged.
-    pub fn replace_status<K: Object, S: serde::Serialize>(object: &K, before: &S, after: &S) -> Self {
-        let (before, mut status) = (json!(before), json!(after));
-        for (field, _) in before.as_object().into_iter().flatten() {
-            if status.get(field).is_none() {
-                status[field] = Value::Null;
-            }
-        }
-        let mut value = with_version(object, json!({"metadata": {"uid": object.meta().uid()}}));
-        value["status"] = status;
-        Self::ReplaceStatus(Body {
-            resource: ResourceType::of::<K>(),
-            key: Key::of(object.meta()),
-            value,
-        })
+    /// Patches the fields that differ between `before`, the status of this version of `object`, and `after`.
+    pub fn change_status<K: Object, S: serde::Serialize>(object: &K, before: Option<&S>, after: &S) -> Self {
+        let patch = kubeclient::status_patch(object.meta(), json!(before), json!(after));
+        Self::patch(object, patch, Some("status"))
     }
 
     pub fn verify<K: Object>(object: &K) -> Self {
@@ -367,9 +353,7 @@ impl Action {
                 named("create", &body.resource, &key)
             }
             Self::Update(body) => named("update", &body.resource, &body.key),
-            Self::UpdateStatus(body) | Self::ReplaceStatus(body) => {
-                named("status", &body.resource, &body.key)
-            }
+            Self::UpdateStatus(body) => named("status", &body.resource, &body.key),
             Self::UpdateSubresource(body, subresource) => named(subresource, &body.resource, &body.key),
             Self::Patch { target, .. } => named("patch", &target.resource, &target.key),
             Self::Delete(deletion) => named("delete", &deletion.target.resource, &deletion.target.key),

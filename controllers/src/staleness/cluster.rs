@@ -134,10 +134,7 @@ impl Cluster {
     /// Every later view contains the successful write.
     fn shows(&mut self, controller: &'static str, action: &Action) {
         let resource = match action {
-            Action::Create(body)
-            | Action::Update(body)
-            | Action::UpdateStatus(body)
-            | Action::ReplaceStatus(body) => &body.resource,
+            Action::Create(body) | Action::Update(body) | Action::UpdateStatus(body) => &body.resource,
             Action::Patch { target, .. } => &target.resource,
             Action::Delete(deletion) => &deletion.target.resource,
             _ => return,

@@ -107,7 +107,7 @@ fn siblings(observed: &Observed) -> Vec<Arc<Pod>> {
 fn status_update(set: &ReplicaSet, observed: &Status, now: Timestamp) -> Option<Action> {
     let before = set.status.clone().unwrap_or_default();
     let after = status::next(&before, observed, now)?;
-    Some(Action::replace_status(set, &before, &after))
+    Some(Action::change_status(set, set.status.as_ref(), &after))
 }
 
 pub struct ReplicaSetController {

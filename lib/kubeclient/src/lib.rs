@@ -23,6 +23,7 @@ mod queue;
 mod request_error;
 mod server_discovery;
 mod servers;
+mod status;
 mod term;
 mod transport;
 
@@ -44,4 +45,5 @@ pub use lanes::Lanes;
 pub use queue::{Measured, Processing, Queue, QueueMeters};
 pub use request_error::RequestError;
 pub use servers::Servers;
+pub use status::status_patch;
 pub use term::add_fence;

@@ -146,7 +146,6 @@ fn body(action: &Action) -> Option<&Value> {
         Action::Create(body)
         | Action::Update(body)
         | Action::UpdateStatus(body)
-        | Action::ReplaceStatus(body)
         | Action::UpdateSubresource(body, _) => Some(&body.value),
         Action::Patch { patch, .. } => Some(patch),
         _ => None,

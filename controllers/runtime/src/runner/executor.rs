@@ -182,7 +182,6 @@ impl Executor {
                 Action::Create(_)
                 | Action::Update(_)
                 | Action::UpdateStatus(_)
-                | Action::ReplaceStatus(_)
                 | Action::UpdateSubresource(..)
                 | Action::Patch { .. } => {
                     let _permit = match action.new_pods() {
@@ -266,16 +265,11 @@ impl Executor {
             dry_run: false,
             field_manager: Some(FIELD_MANAGER.to_owned()),
         };
-        let params = PatchParams {
-            field_manager: Some(FIELD_MANAGER.to_owned()),
-            ..PatchParams::default()
-        };
         let (resource, namespace) = match action {
             Action::Patch { target, .. } => (&target.resource, &target.key.namespace),
             Action::Create(body)
             | Action::Update(body)
             | Action::UpdateStatus(body)
-            | Action::ReplaceStatus(body)
             | Action::UpdateSubresource(body, _) => (&body.resource, &body.key.namespace),
             _ => return Ok(Written::new()),
         };
@@ -286,9 +280,6 @@ impl Executor {
             Action::UpdateStatus(body) => {
                 urls.replace_subresource("status", &body.key.name, &post, body.to_bytes())?
             }
-            Action::ReplaceStatus(body) => {
-                urls.patch_subresource("status", &body.key.name, &params, &Patch::Merge(&body.value))?
-            }
             Action::UpdateSubresource(body, name) => {
                 urls.replace_subresource(name, &body.key.name, &post, body.to_bytes())?
             }
@@ -297,6 +288,10 @@ impl Executor {
                 patch,
                 subresource,
             } => {
+                let params = PatchParams {
+                    field_manager: Some(FIELD_MANAGER.to_owned()),
+                    ..PatchParams::default()
+                };
                 let patch: Patch<&Value> = Patch::Merge(patch);
                 match subresource {
                     Some(name) => urls.patch_subresource(name, &target.key.name, &params, &patch)?,

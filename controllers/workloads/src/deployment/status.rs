@@ -37,7 +37,11 @@ pub fn write(
         updated.status = Some(after);
         plan.push(Action::update_status(&updated));
     } else if normalized(&before) != normalized(&after) {
-        plan.push(Action::replace_status(deployment, &before, &after));
+        plan.push(Action::change_status(
+            deployment,
+            deployment.status.as_ref(),
+            &after,
+        ));
     }
 }
 

@@ -81,7 +81,7 @@ impl World {
                 }
                 self.sets.insert(name, set);
             }
-            Action::Patch { patch, .. } | Action::ReplaceStatus(Body { value: patch, .. }) => {
+            Action::Patch { patch, .. } => {
                 let whole = merged(serde_json::to_value(&self.deployment).unwrap(), patch.clone());
                 self.deployment = serde_json::from_value(whole).unwrap();
             }
@@ -397,7 +397,7 @@ fn a_rejected_replica_set_is_told_in_the_condition() {
     };
     let plan = plan(&rejected);
     let written = plan.actions.iter().find_map(|action| match action {
-        Action::ReplaceStatus(body) => Some(&body.value["status"]["conditions"]),
+        Action::Patch { patch, .. } => patch.pointer("/status/conditions"),
         _ => None,
     });
     let conditions = written.unwrap().as_array().unwrap();

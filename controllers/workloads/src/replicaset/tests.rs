@@ -64,13 +64,13 @@ fn the_status_tells_what_was_observed_before_pods_are_touched() {
     let plan = plan(&observed(set(2, json!({})), vec![mine("a", json!({}))]));
     assert_eq!(
         story(&plan),
-        ["status ReplicaSet default/web", "create Pod default/web-*"]
+        ["patch ReplicaSet default/web", "create Pod default/web-*"]
     );
-    let Action::ReplaceStatus(body) = &plan.actions[0] else {
+    let Action::Patch { patch, .. } = &plan.actions[0] else {
         panic!("a status")
     };
     assert_eq!(
-        body.value["status"],
+        patch["status"],
         json!({"replicas": 1, "fullyLabeledReplicas": 1, "readyReplicas": 1, "availableReplicas": 1,
             "terminatingReplicas": 0, "observedGeneration": 1})
     );
@@ -175,11 +175,11 @@ fn a_terminating_set_neither_creates_nor_adopts() {
 fn a_pod_counts_as_available_only_after_min_ready_seconds_and_is_looked_at_then() {
     let patient = set(1, json!({"spec": {"minReadySeconds": 90}}));
     let plan = plan(&observed(patient, vec![mine("a", json!({}))]));
-    let Action::ReplaceStatus(body) = &plan.actions[0] else {
+    let Action::Patch { patch, .. } = &plan.actions[0] else {
         panic!("a status")
     };
-    assert_eq!(body.value["status"]["readyReplicas"], 1);
-    assert_eq!(body.value["status"]["availableReplicas"], Value::Null);
+    assert_eq!(patch["status"]["readyReplicas"], 1);
+    assert_eq!(patch["status"]["availableReplicas"], Value::Null);
     assert_eq!(plan.requeue_after, Some(Duration::from_secs(30)));
 }
 
@@ -188,23 +188,23 @@ fn a_failure_becomes_a_condition_and_leaves_with_its_cause() {
     let mut failing = observed(set(2, settled(1)), vec![mine("a", json!({}))]);
     failing.failed = Some("quota exceeded".into());
     let told = plan(&failing);
-    let Action::ReplaceStatus(body) = &told.actions[0] else {
+    let Action::Patch { patch, .. } = &told.actions[0] else {
         panic!("a status")
     };
-    let condition = &body.value["status"]["conditions"][0];
+    let condition = &patch["status"]["conditions"][0];
     assert_eq!(
         (&condition["type"], &condition["reason"]),
         (&json!("ReplicaFailure"), &json!("FailedCreate"))
     );
-    let told_set = set(2, body.value.clone());
+    let told_set = set(2, patch.clone());
     let healed = plan(&observed(
         told_set,
         vec![mine("a", json!({})), mine("b", json!({}))],
     ));
-    let Action::ReplaceStatus(body) = &healed.actions[0] else {
+    let Action::Patch { patch, .. } = &healed.actions[0] else {
         panic!("a status")
     };
-    assert_eq!(body.value["status"]["conditions"], Value::Null);
+    assert_eq!(patch["status"].get("conditions"), Some(&Value::Null));
 }
 
 #[test]
@@ -264,7 +264,7 @@ fn the_count_of_terminating_pods_falls_when_they_are_gone() {
     let stale = merged(settled(0), json!({"status": {"terminatingReplicas": 1}}));
     assert_eq!(
         story(&plan(&observed(set(0, stale), Vec::new()))),
-        ["status ReplicaSet default/web"]
+        ["patch ReplicaSet default/web"]
     );
 }
 
@@ -297,12 +297,12 @@ fn a_status_write_is_conditional_and_removes_what_is_gone() {
     let metadata = json!({"uid": "u", "resourceVersion": "7"});
     let stored = json!({"metadata": metadata, "status": {"replicas": 1, "readyReplicas": 1}});
     let stored = serde_json::from_value(stored).unwrap();
-    let Some(Action::ReplaceStatus(body)) = super::status_update(&stored, &super::Status::default(), now())
+    let Some(Action::Patch { patch, .. }) = super::status_update(&stored, &super::Status::default(), now())
     else {
         panic!("a status")
     };
     assert_eq!(
-        body.value,
+        patch,
         json!({"metadata": metadata, "status": {"replicas": 0, "readyReplicas": null}})
     );
 }

@@ -29,7 +29,6 @@ pub use manifests::watch_manifests;
 pub use mirrors::sync_mirror_pods;
 pub use port_check::check_ports;
 pub use sources::pod_network;
-pub use status_writer::status_patch;
 pub use steps::{sandbox_of, without_ids};
 pub use volumes::{
     RemovalError, driver_of as volume_driver, in_use as volumes_in_use,

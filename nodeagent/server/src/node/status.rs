@@ -13,11 +13,11 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::api::{Api, Patch, PatchParams};
-use kubeclient::{EventKind, Store, is_unreadable};
+use kubeclient::{EventKind, Store, is_unreadable, status_patch};
 use kuberules::status::{NETWORK_PLUGIN_FAILS, reports_ready};
 use nodeagent_core::admission::PressureCondition;
 use nodeagent_server_host::host::network::cni;
-use nodeagent_server_pods::pod::{status_patch, volumes_in_use};
+use nodeagent_server_pods::pod::volumes_in_use;
 use nodeagent_server_runtime::context::Context;
 use nodeagent_server_runtime::runtime::{self, HandlerFeatures, RuntimeError, RuntimeHealth, external};
 use nodeagent_server_runtime::trials::{TrialState, awake_for};

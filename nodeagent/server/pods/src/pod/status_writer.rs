@@ -4,12 +4,12 @@ use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use kube::Resource as _;
 use kube::api::{Api, Patch, PatchParams};
 use kube::core::{ObjectMeta, Request};
-use kubeclient::is_unreadable;
+use kubeclient::{is_unreadable, status_patch};
 use kuberules::status::is_terminal;
 use nodeagent_core::is_own_condition;
 use nodeagent_server_runtime::context::Context;
 use serde::Deserialize;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 use std::error::Error;
 use std::sync::Arc;
 
@@ -118,30 +118,6 @@ fn patch(meta: &ObjectMeta, mut old: PodStatus, mut next: PodStatus) -> Value {
 fn trim<T: PartialEq>(old: &mut Option<Vec<T>>, next: &mut Option<Vec<T>>) {
     if next.is_some() && old.take() == *next {
         *next = None;
-    }
-}
-
-/// Returns a JSON merge patch between two statuses that applies only to this version of the object.
-pub fn status_patch(meta: &ObjectMeta, old: Value, next: Value) -> Value {
-    let mut patch = json!({"metadata": {"uid": meta.uid, "resourceVersion": meta.resource_version}});
-    patch["status"] = difference(old, next);
-    patch
-}
-
-fn difference(old: Value, new: Value) -> Value {
-    match (old, new) {
-        (Value::Object(mut old), Value::Object(new)) => {
-            let mut changed = Map::new();
-            for (key, value) in new {
-                let before = old.remove(&key).unwrap_or_default();
-                if before != value {
-                    changed.insert(key, difference(before, value));
-                }
-            }
-            changed.extend(old.into_iter().map(|(key, _)| (key, Value::Null)));
-            Value::Object(changed)
-        }
-        (_, new) => new,
     }
 }
 
