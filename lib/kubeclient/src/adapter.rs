@@ -20,10 +20,12 @@ mod parameters;
 mod route;
 mod slot;
 mod stand_ins;
+mod status_fallback;
 mod tree;
 
 pub(crate) use decoder::Decoder;
 pub use parameters::pack_parameters;
+pub(crate) use status_fallback::StatusFallback;
 
 use crate::transport::{ResponseBody, Transport};
 use bytes::{Bytes, BytesMut};
@@ -60,6 +62,7 @@ struct Unreadable {
 
 pub(crate) async fn send(
     transport: &Transport,
+    fallback: &StatusFallback,
     request: Request<Body>,
 ) -> Result<Response<ResponseBody>, BoxError> {
     let (parts, body) = request.into_parts();
@@ -72,7 +75,10 @@ pub(crate) async fn send(
         body = restored.into();
     }
     let is_get = parts.method == Method::GET;
-    let response = transport.send(parts, body).await?;
+    let response = match &route {
+        Some(route) if route.merges_status => fallback.send(transport, &route.resource, parts, body).await?,
+        _ => transport.send(parts, body).await?,
+    };
     let Some(route) = route.filter(|_| response.status().is_success()) else {
         return Ok(response);
     };

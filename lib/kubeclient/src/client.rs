@@ -1,8 +1,10 @@
 //! Creates the API client that components use.
 
+use crate::adapter::StatusFallback;
 use crate::config::ClientConfig;
 use crate::credentials::{ClientError, ClientHandle};
 use crate::transport::Transport;
+use std::sync::Arc;
 use support::Env;
 
 /// Creates a client of the API servers. It connects at the first request.
@@ -23,9 +25,10 @@ pub fn replaceable_client(
 ) -> Result<(kube::Client, ClientHandle), ClientError> {
     let transport = Transport::new(env, config)?;
     let handle = transport.handle();
+    let fallback = Arc::new(StatusFallback::default());
     let service = tower::service_fn(move |request| {
-        let transport = transport.clone();
-        async move { crate::adapter::send(&transport, request).await }
+        let (transport, fallback) = (transport.clone(), Arc::clone(&fallback));
+        async move { crate::adapter::send(&transport, &fallback, request).await }
     });
     Ok((kube::Client::new(service, "default"), handle))
 }

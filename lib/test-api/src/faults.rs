@@ -29,6 +29,8 @@ pub struct Faults {
     pub ignores_fences: bool,
     /// The server has lost its store: it responds with 503, but keeps its watches open.
     pub without_store: bool,
+    /// The requests that get 403, such as `PATCH pods/status`.
+    pub forbidden: &'static [&'static str],
 }
 
 impl Faults {
@@ -47,6 +49,7 @@ impl Faults {
         admission: Duration::ZERO,
         ignores_fences: false,
         without_store: false,
+        forbidden: &[],
     };
 
     /// Returns faults for a long run without crashes, in which some watches lag by minutes.

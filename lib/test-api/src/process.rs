@@ -145,6 +145,9 @@ impl Process {
             true => {
                 request::error_response(&StatusError::new(503, "ServiceUnavailable", "store unavailable"))
             }
+            false if faults.forbidden.iter().any(|kind| call.summary() == **kind) => {
+                request::error_response(&StatusError::new(403, "Forbidden", "no role grants this"))
+            }
             false => self.serve(call).await?,
         };
         if !faults.ignores_fences {

@@ -3,7 +3,7 @@
 use super::slot::Slot;
 use crate::transport::is_stream;
 use http::Method;
-use http::header::ACCEPT;
+use http::header::{ACCEPT, CONTENT_TYPE};
 use http::request::Parts;
 use kubeschema::Schema;
 
@@ -12,6 +12,8 @@ const STREAMS: [&str; 5] = ["attach", "exec", "log", "portforward", "proxy"];
 
 pub(super) struct Route {
     pub(super) resource: String,
+    /// Whether the request is a JSON merge patch of a status.
+    pub(super) merges_status: bool,
     pub(super) request: Slot,
     /// The type of the response, or of each of its lines for a watch.
     pub(super) response: Slot,
@@ -52,6 +54,11 @@ impl Route {
         };
         Some(Self {
             resource: resource.to_owned(),
+            merges_status: subresource == Some("status")
+                && request
+                    .headers
+                    .get(CONTENT_TYPE)
+                    .is_some_and(|kind| kind == "application/merge-patch+json"),
             request: Slot::root(sent),
             response,
         })

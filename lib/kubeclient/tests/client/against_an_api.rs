@@ -1,12 +1,12 @@
 //! The client, the informer and the election against API servers on loopback (see `test_api`).
 
 use k8s_openapi::api::coordination::v1::Lease;
-use k8s_openapi::api::core::v1::Secret;
+use k8s_openapi::api::core::v1::{Node, Secret};
 use kube::Api;
-use kube::api::PostParams;
+use kube::api::{Patch, PatchParams, PostParams};
 use kubeclient::{
     ClientConfig, Credentials, Degraded, Informer, LeaderElection, LeaderElectionConfig, Leadership,
-    LeaseLane, client, is_unreadable,
+    LeaseLane, client, is_unreadable, status_patch,
 };
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -303,4 +303,53 @@ async fn the_lease_says_why_its_holder_is_degraded_while_that_lasts() {
     assert_eq!(within("the lease", next()).await, Some(expected));
     is_stuck.store(false, Ordering::Relaxed);
     within("its end", async { while next().await.is_some() {} }).await;
+}
+
+/// Patches the phase of this version of the node `n`. An error is the status code.
+async fn set_phase(nodes: &Api<Node>, node: &Node, phase: &str) -> Result<Node, u16> {
+    let patch = status_patch(&node.metadata, json!({}), json!({"phase": phase}));
+    match nodes
+        .patch_status("n", &PatchParams::default(), &Patch::Merge(patch))
+        .await
+    {
+        Ok(node) => Ok(node),
+        Err(kube::Error::Api(status)) => Err(status.code),
+        Err(error) => panic!("no response: {error}"),
+    }
+}
+
+#[tokio::test]
+async fn a_status_is_written_with_the_verb_that_the_role_grants() {
+    const PATCH: &str = "PATCH nodes/status";
+    const PUT: &str = "PUT nodes/status";
+    let env = env();
+    let objects = Objects::with_events(&env);
+    let server = serve(&objects, &env).await;
+    let forbid = |forbidden: &'static [&'static str]| {
+        server.set_faults(Faults {
+            forbidden,
+            ..Faults::NONE
+        })
+    };
+    let sent = || [PATCH, PUT].map(|kind| server.requests().get(kind).copied().unwrap_or(0));
+    objects.put("nodes", "", "n", json!({"status": {"unknown": 1}}));
+    let nodes: Api<Node> = Api::all(connect(&env, &[&server.address]));
+    let first = nodes.get("n").await.unwrap();
+
+    forbid(&[PATCH, PUT]);
+    assert_eq!(set_phase(&nodes, &first, "a").await, Err(403));
+    assert_eq!(sent(), [1, 1]);
+
+    forbid(&[PATCH, "GET nodes/status"]);
+    let node = set_phase(&nodes, &first, "a").await.unwrap();
+    let node = set_phase(&nodes, &node, "b").await.unwrap();
+    assert_eq!(set_phase(&nodes, &first, "outdated").await, Err(409));
+    assert_eq!(sent(), [2, 4], "the refusal is remembered");
+    let stored = objects.get("nodes", "", "n").unwrap();
+    assert_eq!(stored["status"], json!({"phase": "b", "unknown": 1}));
+
+    forbid(&[PUT]);
+    let node = set_phase(&nodes, &node, "c").await.unwrap();
+    set_phase(&nodes, &node, "d").await.unwrap();
+    assert_eq!(sent(), [4, 5], "the refusal is forgotten");
 }
