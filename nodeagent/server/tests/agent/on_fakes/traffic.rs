@@ -5,6 +5,7 @@ use nodeagent_server::{NodeHost as _, RulesetSink};
 use serde_json::{Value, json};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use test_api::Faults;
 use tokio::time::Instant;
 
 /// The last rules that isolate a pod.
@@ -333,4 +334,34 @@ async fn a_node_that_rarely_polls_corrects_its_status_from_its_cache() {
         rounds_with_reads += usize::from(world.requests("GET nodes") > reads);
     }
     assert!(rounds_with_reads < ROUNDS, "only a conflict causes a read");
+}
+
+/// Sets the pod's readiness gate, and waits until the message of its condition `Ready` quotes the value.
+async fn set_gate(world: &World, value: &str) {
+    let pod = || world.api.get("pods", "default", "p").expect("a pod");
+    let mut conditions = pod()["status"]["conditions"].as_array().expect("a list").clone();
+    conditions.retain(|condition| condition["type"] != "gate");
+    conditions.insert(0, json!({"type": "gate", "status": value}));
+    let patch = json!({"status": {"conditions": conditions}});
+    world.api.change("pods", "default", "p", patch);
+    let words = format!("but {value}");
+    eventually(&words, || pod()["status"].to_string().contains(&words)).await;
+}
+
+#[tokio::test]
+async fn a_status_is_written_again_after_another_one_lost_its_response() {
+    let mut world = World::new().await;
+    let _agent = world.start();
+    world.pod(json!({"containers": [{"name": "c", "image": "busybox:1"}],
+        "readinessGates": [{"conditionType": "gate"}]}));
+    world.phase("Running").await;
+    // The pod stays unready, so no transition time makes the third status differ from the first.
+    set_gate(&world, "False").await;
+    world.server.set_faults(Faults {
+        lost_responses: 1,
+        ..Faults::NONE
+    });
+    set_gate(&world, "Unknown").await;
+    world.server.set_faults(Faults::NONE);
+    set_gate(&world, "False").await;
 }
