@@ -108,8 +108,9 @@ impl SimulatedCluster {
             config.size = self.node_size;
             config
         });
+        let configs = futures::stream::iter(Vec::from_iter(configs));
         let simulation = Simulation::new(env).without_taint();
-        let nodes = simulated_nodes::run_all(simulation, Pki::new(&self.pki), Vec::from_iter(configs));
+        let nodes = simulated_nodes::run_all(simulation, Pki::new(&self.pki), configs);
         supervisor.start("nodes", |stop| {
             let nodes = after(api_is_ready(), stop.clone(), nodes);
             async move { stop.run_until_cancelled(nodes).await.unwrap_or(Ok(())) }

@@ -1,18 +1,21 @@
 //! `trireme simulated-nodes`: runs many nodes without containers. They keep nothing on disk.
 
 use anyhow::{Context as _, bail, ensure};
+use futures::{Stream, StreamExt as _, stream};
 use nodeagent_server::{NodeAgentConfig, Simulation};
 use std::net::{IpAddr, SocketAddr};
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::pin::pin;
 use std::time::Duration;
 use support::{Env, telemetry};
 use tokio::task::JoinSet;
 use trireme_config::pki::Pki;
-use trireme_config::simulated_nodes::{SimulatedNodes, node_name};
+use trireme_config::simulated_nodes::{COUNT_FILE, REQUEST_EXTENSION, SimulatedNodes, node_name};
 use trireme_host::{process, runtime};
 
 /// The pause between the starts of two nodes. Each begins with a handshake and several lists.
 const PACE: Duration = Duration::from_millis(20);
+const REQUEST_POLL: Duration = Duration::from_millis(250);
 /// The agents' directory, which exists only in their memory.
 const DIRECTORY: &str = "/var/lib/trireme-simulated";
 
@@ -37,7 +40,10 @@ pub fn run(options: &SimulatedNodes) -> anyhow::Result<()> {
 }
 
 async fn nodes(options: &SimulatedNodes) -> anyhow::Result<()> {
-    let configs = (0..options.count).map(|index| {
+    let count_file = std::env::var_os(COUNT_FILE).map(PathBuf::from);
+    let ports = usize::from(u16::MAX - options.first_port) + 1;
+    let indices = indices(options.count, count_file.as_deref()).take(ports);
+    let configs = indices.map(|index| {
         let listen = SocketAddr::new(IpAddr::V4(options.address), options.first_port + index);
         let mut config = configuration(&node_name(&options.prefix, index + 1), listen, &options.servers);
         config.labels = options.location.labels();
@@ -54,6 +60,22 @@ async fn nodes(options: &SimulatedNodes) -> anyhow::Result<()> {
     .await
 }
 
+/// Yields the indices of `count` nodes, and then of those that are requested through the [`COUNT_FILE`].
+fn indices(count: u16, count_file: Option<&Path>) -> impl Stream<Item = u16> {
+    stream::unfold((0_u16, count), move |(index, mut count)| async move {
+        while index >= count {
+            tokio::time::sleep(REQUEST_POLL).await;
+            count = accept_request(count_file?).unwrap_or(count);
+        }
+        Some((index, (index + 1, count)))
+    })
+}
+
+fn accept_request(count_file: &Path) -> Option<u16> {
+    std::fs::rename(count_file.with_extension(REQUEST_EXTENSION), count_file).ok()?;
+    std::fs::read_to_string(count_file).ok()?.parse().ok()
+}
+
 /// Returns the settings of a node, without its keys.
 pub(crate) fn configuration(name: &str, listen: SocketAddr, servers: &[String]) -> NodeAgentConfig {
     let directory = Path::new(DIRECTORY);
@@ -67,11 +89,17 @@ pub(crate) fn configuration(name: &str, listen: SocketAddr, servers: &[String]) 
 pub(crate) async fn run_all(
     simulation: Simulation,
     pki: Pki,
-    configs: impl IntoIterator<Item = NodeAgentConfig>,
+    configs: impl Stream<Item = NodeAgentConfig>,
 ) -> anyhow::Result<()> {
     let (clock, ca) = (Env::production().clock, pki.ca()?);
-    let mut nodes = JoinSet::new();
-    for mut config in configs {
+    let mut nodes = JoinSet::<(String, anyhow::Result<()>)>::new();
+    let mut configs = pin!(configs);
+    let (name, ended) = loop {
+        let mut config: NodeAgentConfig = tokio::select! {
+            Some(config) = configs.next() => config,
+            Some(ended) = nodes.join_next() => break ended?,
+            else => bail!("there are no nodes"),
+        };
         let (name, now) = (config.node_name.clone(), clock.now());
         config.ca_pem = Some(ca.clone());
         config.identity = Some(pki.node_identity(&name, now)?);
@@ -79,8 +107,29 @@ pub(crate) async fn run_all(
         let node = simulation.node(config, serving);
         nodes.spawn(async move { (name, node.await) });
         tokio::time::sleep(PACE).await;
-    }
-    let (name, ended) = nodes.join_next().await.context("there are no nodes")??;
+    };
     ended.with_context(|| format!("failed to run node {name}"))?;
     bail!("node {name} ended unexpectedly")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{REQUEST_EXTENSION, REQUEST_POLL, indices};
+    use futures::StreamExt as _;
+    use tokio::time::timeout;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_adds_only_the_missing_nodes() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("count");
+        let mut added = Box::pin(indices(1, Some(file.as_path())));
+        let mut next = async || timeout(REQUEST_POLL * 4, added.next()).await.ok().flatten();
+        assert_eq!([next().await, next().await], [Some(0), None]);
+        std::fs::write(file.with_extension(REQUEST_EXTENSION), "3").unwrap();
+        assert_eq!(
+            [next().await, next().await, next().await],
+            [Some(1), Some(2), None]
+        );
+        assert_eq!(std::fs::read_to_string(&file).unwrap(), "3");
+    }
 }

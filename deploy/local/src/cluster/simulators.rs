@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 use trireme_config::api;
-use trireme_config::simulated_nodes::{SIMULATED_LABEL, node_name};
+use trireme_config::simulated_nodes::{COUNT_FILE, REQUEST_EXTENSION, SIMULATED_LABEL, node_name};
 use trireme_host::files;
 use trireme_host::output::explain;
 use trireme_host::process::Launch;
@@ -24,6 +24,8 @@ use trireme_host::steps::Steps;
 const PATIENCE_FOR_EACH: Duration = Duration::from_millis(200);
 /// How much each node adds to the pause between two lists of all nodes.
 const PAUSE_FOR_EACH: Duration = Duration::from_millis(2);
+/// How long a simulator may take to accept more nodes. One of an earlier release never does.
+const GROWTH_PATIENCE: Duration = Duration::from_secs(5);
 const PARALLEL_DELETIONS: usize = 16;
 const LOG: &str = "TRIREME_LOG";
 
@@ -49,7 +51,7 @@ impl Cluster {
         let mut wanted = Wanted::new();
         for simulator in &self.profile.simulators {
             let count = self.profile.share_of(simulator);
-            if files::read(&self.count_file(simulator)).ok() != Some(count.to_string()) {
+            if !self.grow_simulator(simulator, count).await? {
                 self.processes.stop(&simulator.name, STOP_PATIENCE).await?;
             }
             let since = self
@@ -67,6 +69,20 @@ impl Cluster {
         }
         let what = format!("waiting for {} simulated nodes to be ready", wanted.len());
         steps.step(&what, self.wait_for_simulated(&nodes, &wanted)).await
+    }
+
+    /// Asks a running simulator for the nodes that it lacks, because a restart would start all its pods again. Returns
+    /// whether its size is now `count`.
+    async fn grow_simulator(&self, simulator: &Machine, count: u16) -> anyhow::Result<bool> {
+        let file = self.count_file(simulator);
+        let size = || files::read(&file).ok().and_then(|text| text.parse::<u16>().ok());
+        if size().is_none_or(|size| size >= count) || self.processes.find(&simulator.name).is_none() {
+            return Ok(size() == Some(count));
+        }
+        let request = file.with_extension(REQUEST_EXTENSION);
+        files::write(&request, count.to_string().as_bytes(), files::PUBLIC)?;
+        let accepted = || async { Ok(size().filter(|size| *size == count).ok_or_else(String::new)) };
+        Ok(api::wait_for(GROWTH_PATIENCE, accepted).await.is_ok())
     }
 
     /// Starts a simulator's process unless it is running.
@@ -96,17 +112,18 @@ impl Cluster {
             .into_iter()
             .flat_map(|(flag, value)| [flag.to_owned(), value]);
         files::private_directory(&profile.run_directory_of(simulator))?;
-        files::write(
-            &self.count_file(simulator),
-            count.to_string().as_bytes(),
-            files::PUBLIC,
-        )?;
+        let count_file = self.count_file(simulator);
+        files::remove(&count_file.with_extension(REQUEST_EXTENSION))?;
+        files::write(&count_file, count.to_string().as_bytes(), files::PUBLIC)?;
         self.processes.start(&Launch {
             name: &simulator.name,
             entrance: machine::entrance(profile, simulator),
             program: &self.program,
-            // The usual lines about each pod of each node would fill the disk.
-            environment: vec![(LOG, std::env::var(LOG).unwrap_or_else(|_| "warn".to_owned()))],
+            environment: vec![
+                // The usual lines about each pod of each node would fill the disk.
+                (LOG, std::env::var(LOG).unwrap_or_else(|_| "warn".to_owned())),
+                (COUNT_FILE, count_file.to_string_lossy().into_owned()),
+            ],
             args: std::iter::once("simulated-nodes".to_owned())
                 .chain(flags)
                 .collect(),
@@ -114,7 +131,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// The file that says with how many nodes a simulator's process was started.
+    /// The file that says how many nodes a simulator's process runs.
     fn count_file(&self, simulator: &Machine) -> PathBuf {
         self.profile.run_directory_of(simulator).join("count")
     }

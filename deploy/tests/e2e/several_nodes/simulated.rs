@@ -73,6 +73,18 @@ fn simulated_nodes_run_pods_are_killed_by_zone_and_shrink() {
         .last()
         .and_then(|word| word.parse::<u64>().ok());
     assert!(bytes > Some(0), "{metrics}");
+
+    // An agent patches its labels when it starts, so this one shows whether growth has restarted it.
+    let first = format!("node/{}-sim-1-1", world.profile);
+    world.kubectl(&[
+        "label",
+        "--overwrite",
+        &first,
+        "node.kubernetes.io/exclude-from-external-load-balancers=not-restarted",
+    ]);
+    world.trireme(&["up", "--simulated-nodes", "23"]);
+    let labels = world.kubectl(&["get", &first, "--show-labels"]);
+    assert!(labels.contains("not-restarted"), "{labels}");
     world.kubectl(&[
         "delete",
         "deployment/web",
