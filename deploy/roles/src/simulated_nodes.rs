@@ -13,8 +13,8 @@ use trireme_config::pki::Pki;
 use trireme_config::simulated_nodes::{COUNT_FILE, REQUEST_EXTENSION, SimulatedNodes, node_name};
 use trireme_host::{process, runtime};
 
-/// The pause between the starts of two nodes. Each begins with a handshake and several lists.
-const PACE: Duration = Duration::from_millis(20);
+/// The pause between two nodes. Each begins with a handshake, and the last must renew its Lease before that expires.
+const PACE: Duration = Duration::from_millis(10);
 const REQUEST_POLL: Duration = Duration::from_millis(250);
 /// The agents' directory, which exists only in their memory.
 const DIRECTORY: &str = "/var/lib/trireme-simulated";

@@ -9,19 +9,25 @@ mod network;
 use crate::NodeAgent;
 use async_trait::async_trait;
 use futures::future::BoxFuture;
+use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Taint;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
+use kube::api::{Api, Patch, PatchParams};
+use kubeclient::{ClientConfig, ClientError, Credentials};
 use network::NodeNetwork;
 use nodeagent_server_host::config::NodeAgentConfig;
 use nodeagent_server_host::config::SimulatedNode;
 use nodeagent_server_host::host::FakeHost;
 use nodeagent_server_network::nftables::RulesetSink;
 use nodeagent_server_runtime::runtime::FakeRuntime;
+use serde_json::json;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use support::Env;
 use support::tls::Identity;
 use tokio::sync::Semaphore;
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 /// The label and the taint of every simulated node.
@@ -33,6 +39,10 @@ const MEMORY_BYTES: i64 = 128 << 30;
 const PARALLEL_LISTS: usize = 8;
 /// How many nodes of one process may be starting at a time, so that they start no faster than the servers can follow.
 const PARALLEL_STARTS: usize = 8;
+/// The duration of a waiting node's Lease. It is the longest that an agent chooses, which shortens it again.
+const WAITING_LEASE_SECONDS: i32 = 40;
+/// The shortest interval between its renewals, and their timeout.
+const WAITING_RENEWAL: Duration = Duration::from_secs(8);
 
 /// What the simulated nodes of one process share.
 pub struct Simulation {
@@ -100,18 +110,45 @@ impl Simulation {
             config.size.memory_bytes.unwrap_or(MEMORY_BYTES),
         ));
         let runtime = FakeRuntime::of_simulated_node(Arc::clone(&env.clock), Arc::clone(&host));
+        let identity = config.identity.clone();
+        let api = config.api_client(identity.map_or(Credentials::Anonymous, Credentials::Certificate));
+        let heartbeats = keep_lease(env.clone(), api, config.node_name.clone());
         let (name, lists) = (config.node_name.clone(), Arc::clone(&self.lists));
         let agent = NodeAgent::new(config, env, Arc::new(runtime), host)
             .with_service_rules(Arc::new(NoKernel))
             .with_client_layer(move |client| narrowing::client(client, name.clone(), Arc::clone(&lists)));
         let starts = Arc::clone(&self.starts);
         Box::pin(async move {
-            let permit = starts.acquire_owned().await?;
+            let permit = tokio::select! {
+                biased;
+                permit = starts.acquire_owned() => permit?,
+                Err(error) = heartbeats => return Err(anyhow::Error::from(error)),
+            };
             agent
                 .with_start_permit(permit)
                 .run(CancellationToken::new())
                 .await
         })
+    }
+}
+
+/// Renews the Lease from a node's last run, so that the node isn't declared lost while it waits for its start.
+/// Returns if there is none.
+async fn keep_lease(env: Env, api: ClientConfig, name: String) -> Result<(), ClientError> {
+    let leases: Api<Lease> = Api::namespaced(kubeclient::client(&env, &api)?, "kube-node-lease");
+    let params = PatchParams::default();
+    loop {
+        let pause = sleep(env.random.jitter(WAITING_RENEWAL, 0.4));
+        let now = MicroTime(env.clock.now());
+        let spec = json!({"renewTime": now, "leaseDurationSeconds": WAITING_LEASE_SECONDS});
+        let patch = Patch::Merge(json!({"spec": spec}));
+        match timeout(WAITING_RENEWAL, leases.patch(&name, &params, &patch)).await {
+            Ok(Ok(_)) => {}
+            Ok(Err(kube::Error::Api(response))) if response.is_not_found() => return Ok(()),
+            Ok(Err(error)) => tracing::warn!(%error, "failed to renew a waiting node's lease"),
+            Err(_) => tracing::warn!("failed to renew a waiting node's lease in time"),
+        }
+        pause.await;
     }
 }
 
@@ -122,5 +159,41 @@ struct NoKernel;
 impl RulesetSink for NoKernel {
     async fn apply(&self, _transaction: &str) -> io::Result<()> {
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Env, Identity, NodeAgentConfig, PARALLEL_STARTS, Simulation, WAITING_LEASE_SECONDS};
+    use serde_json::json;
+    use std::time::Duration;
+    use test_api::{Api, Faults, Server};
+    use tokio::time::{sleep, timeout};
+
+    #[tokio::test]
+    async fn a_node_that_waits_for_its_start_renews_its_lease() {
+        let env = Env::production();
+        let api = Api::with_events(&env);
+        api.put("leases", "kube-node-lease", "n1", json!({"spec": {}}));
+        let server = Server::start(&api, &env, Faults::NONE).await;
+        let simulation = Simulation::new(env);
+        assert_eq!(simulation.starts.forget_permits(PARALLEL_STARTS), PARALLEL_STARTS);
+        let mut config =
+            NodeAgentConfig::new("n1", "127.0.0.1".parse().unwrap(), "/data".into(), "/run".into());
+        config.api_servers = vec![server.address.clone()];
+        let serving = Identity {
+            cert_pem: String::new(),
+            key_pem: String::new(),
+        };
+        let node = support::spawn(simulation.node(config, serving));
+        let lease = || api.get("leases", "kube-node-lease", "n1").unwrap();
+        let renewed = async {
+            while lease()["spec"]["renewTime"].is_null() {
+                sleep(Duration::from_millis(10)).await;
+            }
+        };
+        timeout(Duration::from_secs(60), renewed).await.unwrap();
+        assert_eq!(lease()["spec"]["leaseDurationSeconds"], WAITING_LEASE_SECONDS);
+        assert!(api.list("nodes").is_empty() && !node.is_finished());
     }
 }
