@@ -20,8 +20,6 @@ use trireme_host::output::explain;
 use trireme_host::process::Launch;
 use trireme_host::steps::Steps;
 
-/// How much longer `up` waits for each simulated node.
-const PATIENCE_FOR_EACH: Duration = Duration::from_millis(200);
 /// How much each node adds to the pause between two lists of all nodes.
 const PAUSE_FOR_EACH: Duration = Duration::from_millis(2);
 /// How long a simulator may take to accept more nodes. One of an earlier release never does.
@@ -31,6 +29,12 @@ const LOG: &str = "TRIREME_LOG";
 
 /// The names of the nodes that should exist. A node whose process was just started has the time of that start.
 type Wanted = BTreeMap<String, Option<Timestamp>>;
+
+/// How many nodes aren't ready at most, and why.
+struct Late {
+    count: usize,
+    reason: String,
+}
 
 impl Cluster {
     /// Stops and forgets the simulators that have no nodes.
@@ -165,13 +169,16 @@ impl Cluster {
 
     async fn wait_for_simulated(&self, nodes: &Api<Node>, wanted: &Wanted) -> anyhow::Result<()> {
         let count = u32::try_from(wanted.len())?;
-        api::wait_for(START_PATIENCE + PATIENCE_FOR_EACH * count, || async {
+        wait_while_progressing(START_PATIENCE, || async {
             for simulator in &self.profile.simulators {
                 self.must_run(&simulator.name)?;
             }
             let state = match api::patiently(|| async { nodes.list(&simulated()).await }).await {
                 Ok(listed) => all_ready(listed.items, wanted, Timestamp::now()),
-                Err(error) => Err(explain(&error)),
+                Err(error) => Err(Late {
+                    count: usize::MAX,
+                    reason: explain(&error),
+                }),
             };
             if state.is_err() {
                 tokio::time::sleep(PAUSE_FOR_EACH * count).await;
@@ -180,6 +187,26 @@ impl Cluster {
         })
         .await
     }
+}
+
+/// Repeats `check` until no node is late. The `patience` begins anew whenever fewer are late than ever before.
+async fn wait_while_progressing<F>(patience: Duration, check: impl Fn() -> F) -> anyhow::Result<()>
+where
+    F: Future<Output = anyhow::Result<Result<(), Late>>>,
+{
+    let mut fewest = usize::MAX;
+    while fewest > 0 {
+        let before = fewest;
+        fewest = api::wait_for(patience, || async {
+            Ok(match check().await? {
+                Ok(()) => Ok(0),
+                Err(late) if late.count < before => Ok(late.count),
+                Err(late) => Err(late.reason),
+            })
+        })
+        .await?;
+    }
+    Ok(())
 }
 
 /// Deletes the pods of a removed node without a grace period, because no agent is left to end them. The pod garbage
@@ -213,7 +240,7 @@ fn simulated() -> ListParams {
 }
 
 /// Checks that each wanted node is ready. A report from before the start of the node's process doesn't count.
-fn all_ready(listed: Vec<Node>, wanted: &Wanted, now: Timestamp) -> Result<(), String> {
+fn all_ready(listed: Vec<Node>, wanted: &Wanted, now: Timestamp) -> Result<(), Late> {
     let condition = |node: Node| {
         let ready = node_readiness(&node).cloned();
         Some((node.metadata.name?, ready?))
@@ -228,11 +255,30 @@ fn all_ready(listed: Vec<Node>, wanted: &Wanted, now: Timestamp) -> Result<(), S
         };
         Some((name, reason))
     });
-    match late.next() {
-        Some((name, reason)) => Err(format!(
-            "{} nodes aren't ready, such as {name}: {reason}",
-            late.count() + 1
-        )),
-        None => Ok(()),
+    let Some((name, reason)) = late.next() else {
+        return Ok(());
+    };
+    let count = late.count() + 1;
+    let reason = format!("{count} nodes aren't ready, such as {name}: {reason}");
+    Err(Late { count, reason })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Duration, Late, wait_while_progressing};
+    use parking_lot::Mutex;
+
+    #[tokio::test]
+    async fn only_a_wait_without_progress_times_out() {
+        for (counts, succeeds) in [([3, 2, 1], true), ([3, 2, 2], false), ([2, 3, 1], false)] {
+            let counts = Mutex::new(counts.into_iter());
+            let check = || {
+                let reason = String::new();
+                let late = counts.lock().next().map(|count| Late { count, reason });
+                std::future::ready(anyhow::Ok(late.map_or(Ok(()), Err)))
+            };
+            let waited = wait_while_progressing(Duration::ZERO, check).await;
+            assert_eq!(waited.is_ok(), succeeds);
+        }
     }
 }
