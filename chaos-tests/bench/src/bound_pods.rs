@@ -12,7 +12,7 @@ pub struct Metadata {
     pub name: String,
     pub namespace: String,
     uid: String,
-    resource_version: String,
+    pub resource_version: String,
     deletion_timestamp: Option<String>,
 }
 

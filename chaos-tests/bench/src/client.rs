@@ -8,15 +8,20 @@ use hyper::body::Incoming;
 use hyper::client::conn::http2::{self, SendRequest};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use serde_json::Value;
+use std::convert::Infallible;
 use std::net::Ipv4Addr;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
+/// kube-apiserver closes a connection after 90 s without a request (`pkg/server/secure_serving.go` in
+/// `k8s.io/apiserver`).
+const LONGEST_IDLE: Duration = Duration::from_secs(30);
 const JSON: &str = "application/json";
 pub const MERGE: &str = "application/merge-patch+json";
 pub const STRATEGIC: &str = "application/strategic-merge-patch+json";
@@ -126,6 +131,14 @@ impl Connection {
         match self.call(Method::POST, path, JSON, object.to_string()).await? {
             (StatusCode::CONFLICT, _) => Ok(()),
             response => success(path, response).map(drop),
+        }
+    }
+
+    /// Sends a small request now and then, so that the server doesn't close the connection as idle.
+    pub(crate) async fn keep_open(self) -> anyhow::Result<Infallible> {
+        loop {
+            tokio::time::sleep(LONGEST_IDLE).await;
+            self.get("/api/v1/namespaces/kube-system").await?;
         }
     }
 

@@ -4,7 +4,7 @@
 
 use crate::bound_pods::{self, Metadata};
 use crate::client::{Client, Connection, MERGE, STRATEGIC};
-use crate::load::{EventLog, Events, Rows, until};
+use crate::load::{EventLog, Events, PATIENCE, Rows};
 use crate::objects::{self, NODES};
 use crate::plane::{PORT, Parts, Plane};
 use crate::servers::Setup;
@@ -12,8 +12,9 @@ use crate::usage::{Memory, Meter, cpu_seconds, figures, memory_mib, percentile_m
 use anyhow::ensure;
 use clap::Args;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::num::{NonZeroU64, NonZeroUsize};
 use std::time::{Duration, Instant};
@@ -22,6 +23,8 @@ use tokio::time::sleep;
 
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
 const RENEWAL: Duration = Duration::from_secs(10);
+/// How long no Node may change before the measurement. It is the period of upstream's node controller.
+const QUIET: Duration = Duration::from_secs(5);
 const NODE_CORES: u32 = 32;
 const NODES_PER_CONNECTION: usize = 250;
 const PODS_PER_NODE: usize = 110;
@@ -65,13 +68,17 @@ pub async fn round(setup: &Setup<'_>, options: &Options) -> anyhow::Result<Rows>
     let client = plane.account().await?;
     let connection = client.connect().await?;
     let mut running = Events::default();
+    running.spawn(connection.clone().keep_open());
     let renewals = start_nodes(&client, options.nodes.get(), &mut running).await?;
+    settle(&connection, &mut running).await?;
     // The queue is full, and the run fails, only if there are more pods than were asked for.
     let (bound, to_start) = mpsc::channel(MOST_STARTING + REPLICAS);
     running.spawn(bound_pods::follow(client.connect().await?, move |pod| {
         Ok(bound.try_send(pod)?)
     }));
-    running.spawn(start_pods(client.connect().await?, to_start, running.log()));
+    let reporter = client.connect().await?;
+    running.spawn(reporter.clone().keep_open());
+    running.spawn(start_pods(reporter, to_start, running.log()));
 
     let mut rows = Rows::new();
     let mut deployments = 0;
@@ -109,7 +116,7 @@ async fn idle_cores(plane: &Plane, interval: Duration) -> anyhow::Result<f64> {
     Ok((cpu_seconds(&pids)? - before) / interval.as_secs_f64())
 }
 
-/// Registers nodes, and waits until they take pods. Returns the log of their renewals.
+/// Registers nodes, and returns the log of their renewals.
 async fn start_nodes(client: &Client, nodes: usize, tasks: &mut Events) -> anyhow::Result<EventLog> {
     let renewals = EventLog::default();
     let connections = client.connections(nodes, NODES_PER_CONNECTION).await?;
@@ -124,16 +131,52 @@ async fn start_nodes(client: &Client, nodes: usize, tasks: &mut Events) -> anyho
     while let Some(number) = registered.try_next().await? {
         tasks.spawn(renew(connections[number].clone(), number, renewals.clone()));
     }
-    for (number, connection) in connections.iter().enumerate() {
-        let path = format!("{NODES}/{}", objects::node_name(number));
-        until("the node controller", async || {
-            let node: Value = serde_json::from_slice(&connection.get(&path).await?)?;
-            ensure!(node["spec"]["taints"][0].is_null(), "{path} has a taint");
-            Ok(())
-        })
-        .await?;
-    }
     Ok(renewals)
+}
+
+/// Waits until all nodes take pods and the controllers have stopped changing them, so that their registration doesn't
+/// count as the cost of pods.
+async fn settle(connection: &Connection, tasks: &mut Events) -> anyhow::Result<()> {
+    let mut before = Vec::new();
+    let (mut fewest, mut progressed) = (usize::MAX, Instant::now());
+    loop {
+        // Fails if a renewal has failed.
+        tasks.reach(0).await?;
+        let list: NodeList = serde_json::from_slice(&connection.get(NODES).await?)?;
+        let left = unsettled(&before, &list.items);
+        if left == 0 {
+            return Ok(());
+        }
+        if left < fewest {
+            (fewest, progressed) = (left, Instant::now());
+        }
+        ensure!(
+            progressed.elapsed() < PATIENCE,
+            "{left} nodes still have a taint or keep changing"
+        );
+        before = list.items;
+        sleep(QUIET).await;
+    }
+}
+
+#[derive(Deserialize)]
+struct NodeList {
+    items: Vec<Node>,
+}
+
+#[derive(Deserialize)]
+struct Node {
+    metadata: Metadata,
+    #[serde(default)]
+    spec: Value,
+}
+
+/// Counts the nodes that have a taint, or have changed since the list `before`.
+fn unsettled(before: &[Node], now: &[Node]) -> usize {
+    let known = BTreeSet::from_iter(before.iter().map(|node| &node.metadata.resource_version));
+    now.iter()
+        .filter(|node| !known.contains(&node.metadata.resource_version) || !node.spec["taints"][0].is_null())
+        .count()
 }
 
 async fn renew(connection: Connection, number: usize, log: EventLog) -> anyhow::Result<Infallible> {
@@ -203,4 +246,24 @@ async fn create_application(connection: &Connection, number: usize) -> anyhow::R
     connection
         .ensure(&format!("/api/v1/namespaces/{namespace}/services"), &service)
         .await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Node, Value, json, unsettled};
+
+    fn node(version: &str, taints: Value) -> Node {
+        let node = json!({"metadata": {"resourceVersion": version}, "spec": {"taints": taints}});
+        serde_json::from_value(node).unwrap()
+    }
+
+    #[test]
+    fn a_node_has_settled_once_it_is_unchanged_and_without_taints() {
+        let tainted = [node("1", Value::Null), node("2", json!([{"key": "not-ready"}]))];
+        let free = [node("1", Value::Null), node("3", json!([]))];
+        assert_eq!(unsettled(&[], &free), 2);
+        assert_eq!(unsettled(&tainted, &tainted), 1);
+        assert_eq!(unsettled(&tainted, &free), 1);
+        assert_eq!(unsettled(&free, &free), 0);
+    }
 }

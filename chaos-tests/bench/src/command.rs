@@ -87,17 +87,19 @@ impl Options {
         let described = sides.iter().map(Programs::describe).collect::<Result<_, _>>()?;
         let mut results = Results::begin(described, parameters)?;
         for (round, side) in turns(self.rounds.get(), sides.len()) {
-            eprintln!("round {}: {}", round + 1, results.sides[side]);
+            let turn = format!("round {}: {}", round + 1, results.sides[side]);
+            eprintln!("{turn}");
             let setup = Setup {
                 side: &sides[side],
                 trireme,
                 directory: &self.directory,
             };
-            for (row, figures) in self.benchmark.round(&setup).await? {
+            let rows = self.benchmark.round(&setup).await;
+            for (row, figures) in rows.with_context(|| format!("failed in {turn}"))? {
                 eprintln!("  {row}: {figures:?}");
                 ensure!(
                     figures.values().all(|value| value.is_finite()),
-                    "`{row}` did no work"
+                    "`{row}` did no work in {turn}"
                 );
                 results.rounds.push(Round { row, side, figures });
             }
