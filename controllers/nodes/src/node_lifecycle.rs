@@ -58,7 +58,6 @@ struct State {
     /// For each zone, the node that was last tainted for eviction, and when.
     evicted: BTreeMap<String, Eviction>,
     was_fully_disrupted: bool,
-    registrations: Registrations,
 }
 
 /// The names of the nodes that the watches have left for the next plans.
@@ -67,6 +66,23 @@ struct Backlog {
     added_or_removed: BTreeSet<String>,
     /// Unreachable nodes that may have ready pods.
     with_ready_pods: BTreeSet<String>,
+    registrations: Registrations,
+}
+
+impl Backlog {
+    /// Notes a node's change. A standby never plans, so a deleted node stays only if it is due an event.
+    fn note(&mut self, name: &str, old: Option<&Node>, new: Option<&Node>) {
+        if new.is_some_and(is_unreachable) {
+            self.with_ready_pods.insert(name.to_owned());
+        } else if new.is_none() {
+            self.with_ready_pods.remove(name);
+        }
+        if new.is_none() && !self.registrations.contains(name) {
+            self.added_or_removed.remove(name);
+        } else if old.is_none() || new.is_none() {
+            self.added_or_removed.insert(name.to_owned());
+        }
+    }
 }
 
 impl NodeLifecycleController {
@@ -208,15 +224,10 @@ impl Controller for NodeLifecycleController {
                 }
                 (None, None) => {}
             }
-            if change.new.as_deref().is_some_and(is_unreachable) {
-                backlog.lock().with_ready_pods.insert(change.key.clone());
-            }
-            match (&change.old, &change.new) {
-                (Some(old), Some(new)) if is_settled(old) && is_settled(new) => return Vec::new(),
-                (Some(_), Some(_)) => {}
-                _ => {
-                    backlog.lock().added_or_removed.insert(change.key.clone());
-                }
+            let (old, new) = (change.old.as_deref(), change.new.as_deref());
+            backlog.lock().note(&change.key, old, new);
+            if old.is_some_and(is_settled) && new.is_some_and(is_settled) {
+                return Vec::new();
             }
             vec![Key::cluster("all")]
         });
@@ -249,8 +260,10 @@ impl Controller for NodeLifecycleController {
         // Put the node registration events first. They are generated only once, and a failed action ends the plan.
         let names = std::iter::from_fn(|| self.backlog.lock().added_or_removed.pop_first());
         let registration_events = names.take(BATCH).filter_map(|name| {
+            // Lock first, so that the handler of a deletion can't run between the read and the registration.
+            let mut backlog = self.backlog.lock();
             let node = self.nodes.get(&Key::cluster(&name));
-            state.registrations.observe(&name, node.as_deref(), context.now)
+            backlog.registrations.observe(&name, node.as_deref(), context.now)
         });
         plan.actions.prepend(registration_events);
         plan

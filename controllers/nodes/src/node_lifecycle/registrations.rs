@@ -14,6 +14,10 @@ const RECENT: SignedDuration = SignedDuration::from_mins(10);
 pub struct Registrations(BTreeMap<String, ObjectReference>);
 
 impl Registrations {
+    pub fn contains(&self, name: &str) -> bool {
+        self.0.contains_key(name)
+    }
+
     /// Notes whether the node with this name exists, and returns an event if that has changed.
     pub fn observe(&mut self, name: &str, node: Option<&Node>, now: Timestamp) -> Option<Action> {
         let (regarding, reason, event) = match node {

@@ -1,6 +1,6 @@
 use super::plan::{Decision, is_settled, is_starting};
 use super::zones::{Census, group};
-use super::{Eviction, Observed, RESTORED};
+use super::{Backlog, Eviction, Observed, RESTORED};
 use crate::config::NodeConfig;
 use controllers_runtime::action::Action;
 use controllers_runtime::object::MetaView as _;
@@ -478,4 +478,20 @@ fn the_nodes_of_a_restored_cluster_get_time_to_report_before_their_pods_count_as
         story(&plan(&world).plan),
         ["patch Node n1; event NodeNotReady: Node n1 status is now: NodeNotReady"]
     );
+}
+
+#[test]
+fn a_deleted_node_is_forgotten_unless_a_plan_has_registered_it() {
+    let lost = node("a", "Unknown", json!({}));
+    let lost = Some(&*lost);
+    let sizes = |backlog: &Backlog| (backlog.added_or_removed.len(), backlog.with_ready_pods.len());
+    let mut backlog = Backlog::default();
+    backlog.note("a", None, lost);
+    assert_eq!(sizes(&backlog), (1, 1));
+    backlog.note("a", lost, None);
+    assert_eq!(sizes(&backlog), (0, 0));
+
+    backlog.registrations.observe("a", lost, now());
+    backlog.note("a", lost, None);
+    assert_eq!(sizes(&backlog), (1, 0), "the event RemovingNode is due");
 }
