@@ -1,5 +1,6 @@
 //! Connects to one member, as configured by etcdctl's flags.
 
+use crate::repeat::repeat_read;
 use proto::etcdserverpb::AuthenticateRequest;
 use proto::etcdserverpb::auth_client::AuthClient;
 use proto::etcdserverpb::maintenance_client::MaintenanceClient;
@@ -90,7 +91,11 @@ impl ConnectOptions {
             name: name.to_owned(),
             password: password.to_owned(),
         };
-        let response = AuthClient::new(channel).authenticate(request).await;
+        let response = repeat_read(move || {
+            let (mut client, request) = (AuthClient::new(channel.clone()), request.clone());
+            async move { client.authenticate(request).await }
+        })
+        .await;
         let token = response.map_err(ConnectError::Authenticate)?.into_inner().token;
         let value = token.parse().map_err(|_| {
             ConnectError::Authenticate(Status::internal("the token isn't a valid header value"))

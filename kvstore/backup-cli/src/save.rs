@@ -2,6 +2,7 @@
 //! (etcd `client/v3/snapshot/v3_snapshot.go`).
 
 use crate::client::Client;
+use crate::repeat::repeat_read;
 use proto::etcdserverpb::SnapshotRequest;
 use sha2::{Digest as _, Sha256};
 use std::fs::File;
@@ -60,12 +61,16 @@ pub async fn save(client: Client, options: &SaveOptions) -> Result<Saved, SaveEr
 ///
 /// # Errors
 /// When the request is rejected or the file can't be written. The file is incomplete then.
-pub async fn save_into(mut client: Client, mut file: &File, path: &Path) -> Result<Saved, SaveError> {
+pub async fn save_into(client: Client, mut file: &File, path: &Path) -> Result<Saved, SaveError> {
     let mut write = |bytes: &[u8]| match file.write_all(bytes) {
         Ok(()) => Ok(bytes.len() as u64),
         Err(source) => Err(failed(path, source)),
     };
-    let response = client.snapshot(SnapshotRequest {}).await;
+    let response = repeat_read(move || {
+        let mut client = client.clone();
+        async move { client.snapshot(SnapshotRequest {}).await }
+    })
+    .await;
     let mut messages = response.map_err(SaveError::Rejected)?.into_inner();
     let mut digest = Sha256::new();
     // Hold back the newest message, because it is the checksum if the stream ends after it.
