@@ -2,18 +2,21 @@
 
 use super::kubeadm::{API_SERVER, Component};
 use anyhow::Context as _;
-use kvstore_backup_cli::ConnectOptions;
+use kvstore_backup_cli::{ConnectOptions, repeat_read, repeat_while};
 use proto::etcdserverpb::cluster_client::ClusterClient;
 use proto::etcdserverpb::kv_client::KvClient;
 use proto::etcdserverpb::{
     Member, MemberAddRequest, MemberListRequest, MemberPromoteRequest, MemberRemoveRequest, RangeRequest,
 };
+use std::error::Error as _;
 use std::fs::File;
+use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::time::Duration;
 use support::Env;
 use support::tls::{ClientTls, Identity};
 use tokio::time::timeout;
+use tonic::{Code, Response, Status};
 
 const ANSWER: Duration = Duration::from_secs(10);
 
@@ -57,33 +60,45 @@ impl Etcd {
         other
     }
 
-    async fn ask<T, E>(&self, what: &str, request: impl Future<Output = Result<T, E>>) -> anyhow::Result<T>
-    where
-        E: std::error::Error + Send + Sync + 'static,
-    {
-        let answer = async { anyhow::Ok(timeout(ANSWER, request).await??) }.await;
-        answer.with_context(|| format!("failed to {what} etcd at {}", self.options.endpoint))
+    /// Sends a change once. It may have been made despite an error, so callers list the members before they repeat it.
+    async fn ask<T>(
+        &self,
+        what: &str,
+        request: impl Future<Output = Result<Response<T>, Status>>,
+    ) -> anyhow::Result<T> {
+        answer(request)
+            .await
+            .with_context(|| format!("failed to {what} etcd at {}", self.options.endpoint))
     }
 
-    /// Lists the members. Fails without a quorum.
+    /// Lists the members. Waits for an election, and fails without a quorum.
     pub async fn members(&self) -> anyhow::Result<Vec<Member>> {
+        let members = repeat_read(|| self.list()).await;
+        members.with_context(|| format!("failed to read from etcd at {}", self.options.endpoint))
+    }
+
+    /// Whether the member runs and has a quorum, at the latest after an election. Fails if that is unknown.
+    pub async fn serves(&self) -> anyhow::Result<bool> {
+        serves(|| self.list()).await.with_context(|| {
+            format!(
+                "failed to find out whether etcd at {} still serves; if it may stop, move etcd.yaml from the \
+                 manifests to the directory above them",
+                self.options.endpoint
+            )
+        })
+    }
+
+    async fn list(&self) -> Result<Vec<Member>, Status> {
         let channel = support::grpc_channel(&self.env, &self.options.endpoint, self.tls.clone());
         // Before etcd 3.5, only a read makes the member catch up.
         let read = RangeRequest {
             key: "health".into(),
             ..RangeRequest::default()
         };
-        self.ask("read from", KvClient::new(channel.clone()).range(read))
-            .await?;
-        let (mut cluster, request) = (
-            ClusterClient::new(channel),
-            MemberListRequest { linearizable: true },
-        );
-        Ok(self
-            .ask("list the members of", cluster.member_list(request))
-            .await?
-            .into_inner()
-            .members)
+        answer(KvClient::new(channel.clone()).range(read)).await?;
+        let request = MemberListRequest { linearizable: true };
+        let listed = answer(ClusterClient::new(channel).member_list(request)).await?;
+        Ok(listed.members)
     }
 
     pub async fn change(&self, change: Change<'_>) -> anyhow::Result<()> {
@@ -126,6 +141,39 @@ impl Etcd {
     }
 }
 
+async fn answer<T>(request: impl Future<Output = Result<Response<T>, Status>>) -> Result<T, Status> {
+    match timeout(ANSWER, request).await {
+        Ok(response) => response.map(Response::into_inner),
+        Err(_) => Err(Status::unavailable(format!(
+            "no answer within {} s",
+            ANSWER.as_secs()
+        ))),
+    }
+}
+
+async fn serves<T, F>(read: impl FnMut() -> F) -> Result<bool, Status>
+where
+    F: Future<Output = Result<T, Status>>,
+{
+    // Any other error may pass. For example, a removed member breaks its connections when it exits.
+    let may_pass = |status: &Status| io_error(status) != Some(ErrorKind::ConnectionRefused);
+    let Err(status) = repeat_while(may_pass, read).await else {
+        return Ok(true);
+    };
+    // A learner answers `FailedPrecondition`. A member that has started without a quorum doesn't answer at all.
+    let is_out = matches!(status.code(), Code::Unavailable | Code::FailedPrecondition);
+    // A rejected certificate tells nothing about the quorum.
+    if is_out && io_error(&status) != Some(ErrorKind::InvalidData) {
+        return Ok(false);
+    }
+    Err(status)
+}
+
+fn io_error(status: &Status) -> Option<ErrorKind> {
+    let mut causes = std::iter::successors(status.source(), |&cause| cause.source());
+    causes.find_map(|cause| cause.downcast_ref::<io::Error>().map(io::Error::kind))
+}
+
 pub enum Change<'a> {
     AddLearner(&'a str),
     Promote(u64),
@@ -147,4 +195,80 @@ pub fn peer_url(etcd: &Component) -> anyhow::Result<&str> {
 pub fn has_url(member: &Member, urls: &str) -> bool {
     urls.split(',')
         .any(|url| member.peer_ur_ls.iter().any(|own| own == url))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{ConnectOptions, Env, ErrorKind, Etcd, Status, io, repeat_read, serves};
+    use std::cell::Cell;
+    use std::future::{Ready, ready};
+    use std::sync::Arc;
+
+    /// Returns a read that fails this many times, and then succeeds.
+    fn failing(times: usize, status: Status) -> impl FnMut() -> Ready<Result<(), Status>> {
+        let mut errors = std::iter::repeat_n(status, times);
+        move || ready(errors.next().map_or(Ok(()), Err))
+    }
+
+    fn unconnected(kind: ErrorKind) -> Status {
+        let mut status = Status::unavailable("failed to connect");
+        status.set_source(Arc::new(io::Error::from(kind)));
+        status
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_read_outlasts_an_election_but_not_the_loss_of_the_quorum() {
+        for (times, status, succeeds) in [
+            (3, Status::unavailable("etcdserver: leader changed"), true),
+            (1000, Status::unavailable("etcdserver: no leader"), false),
+            (
+                1,
+                Status::permission_denied("etcdserver: permission denied"),
+                false,
+            ),
+        ] {
+            let result = repeat_read(failing(times, status.clone())).await;
+            assert_eq!(result.is_ok(), succeeds, "{status}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_member_that_stays_unavailable_does_not_serve() {
+        for (times, status, expected) in [
+            (3, Status::unavailable("etcdserver: leader changed"), Some(true)),
+            (3, unconnected(ErrorKind::ConnectionReset), Some(true)),
+            (1000, Status::unavailable("etcdserver: no leader"), Some(false)),
+            (1000, unconnected(ErrorKind::TimedOut), Some(false)),
+            (1000, unconnected(ErrorKind::InvalidData), None),
+            (
+                1000,
+                Status::permission_denied("etcdserver: permission denied"),
+                None,
+            ),
+        ] {
+            let verdict = serves(failing(times, status.clone())).await;
+            assert_eq!(verdict.ok(), expected, "{status}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_refused_connection_is_not_tried_again() {
+        // The socket holds the port, and doesn't listen.
+        let socket = tokio::net::TcpSocket::new_v4().expect("a socket");
+        socket.bind(([127, 0, 0, 1], 0).into()).expect("a port");
+        let etcd = Etcd {
+            env: Env::production(),
+            options: ConnectOptions::default(),
+            tls: None,
+        }
+        .at(&socket.local_addr().expect("bound").to_string());
+        let attempts = Cell::new(0);
+        let read = || {
+            attempts.set(attempts.get() + 1);
+            etcd.list()
+        };
+        assert!(repeat_read(read).await.is_err());
+        assert_eq!(serves(read).await.ok(), Some(false));
+        assert_eq!(attempts.get(), 2);
+    }
 }

@@ -110,7 +110,7 @@ pub async fn join(env: &Env, options: &Import, first: &str) -> anyhow::Result<()
             .await?;
         let pods = StaticPods(&options.from);
         ensure!(
-            !pods.is_active(ETCD) || Etcd::of(env, &options.from)?.members().await.is_err(),
+            !pods.is_active(ETCD) || !Etcd::of(env, &options.from)?.serves().await?,
             "etcd on this machine still serves, so nothing was changed; stop that cluster first"
         );
         if Progress::read(&options.from)?.is_none() {

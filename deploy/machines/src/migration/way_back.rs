@@ -255,7 +255,7 @@ impl WayBack<'_> {
             )
         };
         if own().await?.is_none() {
-            let is_serving = self.pods.is_active(ETCD) && local.members().await.is_ok();
+            let is_serving = self.pods.is_active(ETCD) && local.serves().await?;
             ensure!(
                 !is_serving,
                 "etcd on this machine serves another cluster than that at {first}, so nothing was changed"
