@@ -16,9 +16,10 @@ use proto::etcdserverpb::{
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use std::error::Error as _;
 use std::time::Duration;
 use support::Env;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
@@ -31,6 +32,9 @@ pub const UPGRADES: &str = "/registry/trireme/upgrades/";
 
 /// Timeout for one request to one member.
 const ANSWER: Duration = Duration::from_secs(5);
+/// How long a linearizable read is repeated. etcd fails the reads that are pending when its leader changes.
+const ELECTION: Duration = Duration::from_secs(5);
+const PAUSE: Duration = Duration::from_millis(100);
 /// Page size for listing keys. A key may have a few hundred bytes, and a response is limited to a few MiB.
 const PAGE: i64 = 2000;
 /// Page size for reading values, each of which may have more than a MiB.
@@ -205,7 +209,7 @@ impl Notes {
     async fn scan(&self, prefix: &str, keys_only: bool, visit: Visitor<'_>) -> anyhow::Result<()> {
         let mut start = prefix.as_bytes().to_vec();
         loop {
-            let page = self.ask(|client| {
+            let page = self.ask_for(ELECTION, |client| {
                 let request = RangeRequest {
                     key: start.clone().into(),
                     range_end: after(prefix).into(),
@@ -229,7 +233,7 @@ impl Notes {
     /// Reads the raw value of a key with a linearizable read.
     pub fn bytes<'a>(&'a self, key: &'a str) -> BoxFuture<'a, anyhow::Result<Option<Note<Bytes>>>> {
         Box::pin(async move {
-            let found = self.ask(|mut client| {
+            let found = self.ask_for(ELECTION, |mut client| {
                 let request = RangeRequest {
                     key: key.to_owned().into(),
                     ..RangeRequest::default()
@@ -247,7 +251,7 @@ impl Notes {
 
     /// Compacts the store at its current revision, which discards all earlier values.
     pub async fn forget_history(&self) -> anyhow::Result<()> {
-        let newest = self.ask(|mut client| async move {
+        let newest = self.ask_for(ELECTION, |mut client| async move {
             let request = RangeRequest {
                 key: "/".into(),
                 count_only: true,
@@ -279,15 +283,38 @@ impl Notes {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
+        self.ask_for(Duration::ZERO, question).await
+    }
+
+    /// Like [`Notes::ask`], but begins again while a member answers `Unavailable`, until `patience` is over.
+    async fn ask_for<T, F>(
+        &self,
+        patience: Duration,
+        question: impl Fn(KvClient<Channel>) -> F,
+    ) -> anyhow::Result<T>
+    where
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
+        let deadline = Instant::now() + patience;
         let mut last = "no member of the store is known".to_owned();
-        for (endpoint, client) in &self.members {
-            match timeout(ANSWER, question(client.clone())).await {
-                Ok(Ok(answer)) => return Ok(answer.into_inner()),
-                Ok(Err(status)) => last = format!("{endpoint}: {}", status.message()),
-                Err(_) => last = format!("{endpoint}: no answer within {} s", ANSWER.as_secs()),
+        loop {
+            let mut may_pass = false;
+            for (endpoint, client) in &self.members {
+                match timeout(ANSWER, question(client.clone())).await {
+                    Ok(Ok(answer)) => return Ok(answer.into_inner()),
+                    Ok(Err(status)) => {
+                        // The status of a failed connection has a source.
+                        may_pass |= status.code() == Code::Unavailable && status.source().is_none();
+                        last = format!("{endpoint}: {}", status.message());
+                    }
+                    Err(_) => last = format!("{endpoint}: no answer within {} s", ANSWER.as_secs()),
+                }
             }
+            if !may_pass || Instant::now() >= deadline {
+                bail!(last);
+            }
+            sleep(PAUSE).await;
         }
-        bail!(last)
     }
 }
 
@@ -306,4 +333,30 @@ fn after(prefix: &str) -> Vec<u8> {
         *last += 1;
     }
     end
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Channel, Duration, KvClient, Notes, Response, Status};
+    use std::cell::Cell;
+
+    #[tokio::test]
+    async fn a_read_is_repeated_after_a_change_of_the_leader_and_a_write_is_not() {
+        // The channel is never used, so it doesn't connect.
+        let channel = Channel::from_static("http://member.invalid").connect_lazy();
+        let notes = Notes {
+            members: vec![("member".to_owned(), KvClient::new(channel))],
+        };
+        let has_failed = Cell::new(false);
+        let question = |_: KvClient<Channel>| {
+            std::future::ready(if has_failed.replace(true) {
+                Ok(Response::new(()))
+            } else {
+                Err(Status::unavailable("etcdserver: leader changed"))
+            })
+        };
+        assert!(notes.ask_for(Duration::from_secs(600), question).await.is_ok());
+        has_failed.set(false);
+        assert!(notes.ask(question).await.is_err());
+    }
 }

@@ -259,14 +259,18 @@ async fn must_be_empty(env: &Env, server: &Server) -> anyhow::Result<()> {
     let tls = store_tls(&options)?;
     let mut last = anyhow::anyhow!("no store endpoint is given");
     for endpoint in &options.stores {
-        let mut client = KvClient::new(support::grpc_channel(env, endpoint, tls.clone()));
+        let client = KvClient::new(support::grpc_channel(env, endpoint, tls.clone()));
         let request = RangeRequest {
             key: "/registry/".into(),
             range_end: "/registry0".into(),
             count_only: true,
             ..RangeRequest::default()
         };
-        match timeout(ANSWER, client.range(request)).await {
+        let counting = kvstore_backup_cli::repeat_read(move || {
+            let (mut client, request) = (client.clone(), request.clone());
+            async move { client.range(request).await }
+        });
+        match timeout(ANSWER, counting).await {
             Ok(Ok(response)) => match response.into_inner().count {
                 0 => return Ok(()),
                 count => bail!(
