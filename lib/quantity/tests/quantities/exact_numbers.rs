@@ -69,6 +69,19 @@ impl Meant {
     }
 }
 
+fn reprinted(text: &str) -> String {
+    text.parse::<Quantity>().expect("a quantity").to_string()
+}
+
+/// Upstream's `CanonicalizeBytes` takes only factors of 1024 out of a binary amount. `ParseQuantity` reads a text without
+/// a suffix as decimal, and doesn't keep one that ends in `000`.
+#[test]
+fn a_binary_amount_that_is_printed_without_a_suffix_reads_as_decimal() {
+    assert_eq!(reprinted("62.5Ki"), "64000");
+    assert_eq!(reprinted("64000"), "64k");
+    assert_eq!(reprinted("64k"), "64k");
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(4096))]
 
@@ -83,7 +96,9 @@ proptest! {
         let quantity: Quantity = meant.text.parse().expect("a quantity");
         let printed = quantity.to_string();
         prop_assert_eq!(printed.parse::<Quantity>(), Ok(quantity));
-        prop_assert_eq!(printed.parse::<Quantity>().expect("a quantity").to_string(), printed);
+        let changes_notation = meant.binary > 0 && printed.ends_with("000");
+        let settled = if changes_notation { reprinted(&printed) } else { printed };
+        prop_assert_eq!(reprinted(&settled), settled);
     }
 
     #[test]
