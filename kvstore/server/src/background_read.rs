@@ -8,14 +8,8 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-/// After each slice, the work pauses for the slice's duration times this factor.
-#[derive(Clone, Copy)]
-pub struct PauseFactor(u32);
-
-/// A quarter of a CPU, for work that a client waits for.
-pub const AWAITED: PauseFactor = PauseFactor(3);
-/// A twelfth of a CPU, for work that all members do at the same moment.
-pub const ROUTINE: PauseFactor = PauseFactor(11);
+/// After each slice, the work pauses for the slice's duration times this factor, so it uses at most a quarter of a CPU.
+const PAUSE_FACTOR: u32 = 3;
 
 /// A read that runs in the background. Dropping it stops the read after the current slice.
 pub struct BackgroundRead<T> {
@@ -39,7 +33,6 @@ impl<T> BackgroundRead<T> {
 /// Starts `work` on the current state.
 pub fn start<T: Send + 'static>(
     state: &StateCache,
-    pause: PauseFactor,
     work: impl FnOnce(&dyn Read, OnSlice<'_>) -> T + Send + 'static,
 ) -> BackgroundRead<T> {
     let (sender, result) = oneshot::channel();
@@ -54,7 +47,6 @@ pub fn start<T: Send + 'static>(
             tokio::task::spawn_blocking(move || {
                 let mut pace = Pace {
                     stopped,
-                    pause,
                     since: Instant::now(),
                 };
                 let _ = sender.send(work(&*view, &mut || pace.rest()));
@@ -67,7 +59,6 @@ pub fn start<T: Send + 'static>(
 /// Limits the CPU time of background work.
 struct Pace {
     stopped: Receiver<()>,
-    pause: PauseFactor,
     since: Instant,
 }
 
@@ -75,7 +66,7 @@ impl Pace {
     /// Pauses after a slice. Returns `false` if the result isn't needed any more.
     fn rest(&mut self) -> bool {
         let worked = self.since.elapsed();
-        let wanted = self.stopped.recv_timeout(worked * self.pause.0) == Err(RecvTimeoutError::Timeout);
+        let wanted = self.stopped.recv_timeout(worked * PAUSE_FACTOR) == Err(RecvTimeoutError::Timeout);
         self.since = Instant::now();
         wanted
     }

@@ -3,7 +3,7 @@
 //! A member takes a view immediately when it applies a checkpoint, before anything after it is applied. Members with
 //! equal data get the same hash, even if they reach the checkpoint at different times.
 
-use crate::background_read::{self, BackgroundRead, ROUTINE};
+use crate::background_read::{self, BackgroundRead};
 use kvstore_core::{ReadError, STATE_HASH_DEFINITION, state_hash};
 use kvstore_storage::StateCache;
 use parking_lot::Mutex;
@@ -67,7 +67,7 @@ impl Checkpoints {
             );
             return;
         }
-        let work = background_read::start(state, ROUTINE, |view, on_slice| state_hash(view, on_slice));
+        let work = background_read::start(state, |view, on_slice| state_hash(view, on_slice));
         stages.insert(index, Stage::Hashing(work));
         while stages.len() > KEPT {
             stages.pop_first();

@@ -36,9 +36,9 @@ const RPC_TIMEOUT: Duration = Duration::from_secs(2);
 /// A member that can't be reached this many times in a row is skipped.
 const FAILURES: u32 = 10;
 /// A member that is still hashing after this time is skipped. Only a store of several terabytes would take longer.
-const HASH_TIMEOUT: Duration = Duration::from_secs(3 * 3600);
+const HASH_TIMEOUT: Duration = Duration::from_secs(3600);
 /// The pause after a consistency check is the check's duration times this factor.
-const PAUSE_FACTOR: u32 = 3;
+const PAUSE_FACTOR: u32 = 10;
 /// A check is inconclusive if no majority has the same hash and some members didn't respond. Alarms are raised only
 /// after this many inconclusive checks in a row.
 const INCONCLUSIVE: u32 = 3;

@@ -32,7 +32,7 @@ impl Default for CompactionPace {
 }
 
 /// The schedule of the checks in which members compare their data. A check reads the whole state in the background.
-/// Long checks are repeated less often, so that they take at most a quarter of the time, and 2 % of a CPU.
+/// Long checks are repeated less often, so that they take at most a tenth of the time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CorruptCheck {
     /// Whether a member requests a check after it has started (etcd feature gate `InitialCorruptCheck`).

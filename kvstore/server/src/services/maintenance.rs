@@ -1,7 +1,7 @@
 //! Maintenance: status, hashes, alarms, snapshots, leader transfer.
 
 use super::{ETCD_VERSION, STORAGE_VERSION, Shared, downgrade};
-use crate::background_read::{self, AWAITED};
+use crate::background_read;
 use crate::reply::expect_response;
 use crate::status;
 use kvstore_core::{Command, MemberId, Meta, ReadError, Revision, alarms, hash_kv, state_hash};
@@ -150,7 +150,7 @@ impl maintenance_server::Maintenance for MaintenanceService {
     async fn hash(&self, request: Request<HashRequest>) -> Result<Response<HashResponse>, Status> {
         self.shared.access.require_admin(&request).await?;
         let begun = Instant::now();
-        let mut work = background_read::start(self.shared.store.state(), AWAITED, |view, on_slice| {
+        let mut work = background_read::start(self.shared.store.state(), |view, on_slice| {
             let revision = Meta::read(view)?.revision;
             Ok::<_, ReadError>((state_hash(view, on_slice)?, revision))
         });
@@ -168,7 +168,7 @@ impl maintenance_server::Maintenance for MaintenanceService {
         self.shared.access.require_admin(&request).await?;
         let begun = Instant::now();
         let revision = Revision(request.into_inner().revision);
-        let mut work = background_read::start(self.shared.store.state(), AWAITED, move |view, on_slice| {
+        let mut work = background_read::start(self.shared.store.state(), move |view, on_slice| {
             hash_kv(view, revision, on_slice)
         });
         let outcome = work.result().await.ok_or_else(status::stopped)?;
