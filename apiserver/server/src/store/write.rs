@@ -123,7 +123,7 @@ impl StoreClient {
             let Err(unknown @ StoreError::Unknown(_)) = result else {
                 return self.outcome(result?, key, guard, Some(value)).await;
             };
-            if let Some(revision) = self.outcome_of(&creation).await.map_err(|_| unknown)? {
+            if let Some(revision) = Box::pin(self.outcome_of(&creation)).await.map_err(|_| unknown)? {
                 return Ok(Put::Done { revision });
             }
         }
@@ -250,7 +250,7 @@ impl StoreClient {
                 true => Err(StoreError::Unavailable(
                     "the store's identity record was changed concurrently".to_owned(),
                 )),
-                false => self.endpoints.reidentify(seen.as_ref()).await,
+                false => Box::pin(self.endpoints.reidentify(seen.as_ref())).await,
             };
             reidentified.map_err(|error| error.after_doubt(in_doubt))?;
         }

@@ -211,7 +211,7 @@ impl Endpoints {
                         && rejected_by
                             .replace(Arc::clone(&chosen.endpoint))
                             .is_none_or(|before| !Arc::ptr_eq(&before, &chosen.endpoint));
-                    match self.choose(&chosen, again).await {
+                    match Box::pin(self.choose(&chosen, again)).await {
                         Found::NoLeader
                             if began.elapsed() >= self.connectivity.scaled_timeout(LEADERLESS) =>
                         {
@@ -220,7 +220,7 @@ impl Endpoints {
                         Found::Member | Found::NoLeader => failure,
                         // A restored copy may have replaced our store, so the store is identified again.
                         Found::Foreign => {
-                            match timeout_at(deadline, self.reidentify(Some(&identity))).await {
+                            match timeout_at(deadline, Box::pin(self.reidentify(Some(&identity)))).await {
                                 Ok(Err(StoreError::Unavailable(why))) => Some(why),
                                 _ => failure,
                             }
@@ -265,7 +265,7 @@ async fn await_reply<T>(
             biased;
             reply = &mut call => return Some(reply),
             () = sleep_until(deadline) => return None,
-            lives = is_alive(member, time_limit(LIVENESS_TIMEOUT)) => if !lives {
+            lives = Box::pin(is_alive(member, time_limit(LIVENESS_TIMEOUT))) => if !lives {
                 return None;
             }
         }

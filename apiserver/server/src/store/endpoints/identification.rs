@@ -20,7 +20,7 @@ impl Endpoints {
     pub(in crate::store) async fn identity(&self) -> Result<Arc<StoreIdentity>, StoreError> {
         match self.known() {
             Some(identity) => Ok(identity),
-            None => self.reidentify(None).await,
+            None => Box::pin(self.reidentify(None)).await,
         }
     }
 
