@@ -34,7 +34,6 @@ use parking_lot::{Mutex, RwLock};
 use quota_queues::QuotaQueues;
 use reachability::Reachability;
 use readings::NodeReadings;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use support::Env;
@@ -81,8 +80,8 @@ pub(crate) struct State {
     /// Ends watches and background work.
     pub cancel: CancellationToken,
     registry: RwLock<Served>,
-    /// The group and the cache of each resource that [`Self::filled`] has looked up. A write needs a dozen.
-    looked_up: RwLock<BTreeMap<String, (String, Arc<WatchCache>)>>,
+    /// The name, group and cache of each resource that [`Self::filled`] has looked up. For these few, a map is slower.
+    looked_up: RwLock<Vec<(String, String, Arc<WatchCache>)>>,
 }
 
 /// The registry of resources, and a counter of its changes.
@@ -240,15 +239,16 @@ impl State {
     }
 
     fn built_in_cache(&self, group: &str, resource: &str) -> Result<Arc<WatchCache>, ApiError> {
-        if let Some((of, cache)) = self.looked_up.read().get(resource)
+        if let Some((_, of, cache)) = self.looked_up.read().iter().find(|known| known.0 == resource)
             && of == group
             && !cache.is_closed()
         {
             return Ok(Arc::clone(cache));
         }
         let cache = self.cache_of(&*self.built_in(group, resource)?);
-        let found = (group.to_owned(), Arc::clone(&cache));
-        self.looked_up.write().insert(resource.to_owned(), found);
+        let mut looked_up = self.looked_up.write();
+        looked_up.retain(|known| known.0 != resource);
+        looked_up.push((resource.to_owned(), group.to_owned(), Arc::clone(&cache)));
         Ok(cache)
     }
 

@@ -134,8 +134,13 @@ impl Watchers {
     /// Returns the topics of an event, each once.
     fn topics(&self, event: &Event) -> Vec<u64> {
         let mut topics = Vec::with_capacity(32);
+        let mut last = None;
         for entry in event.entries() {
             topics.extend(entry.node().map(|node| Topic::Node(node).id()));
+            let selected = (&entry.namespace, &entry.name, Arc::as_ptr(&entry.labels));
+            if last.replace(selected) == Some(selected) {
+                continue;
+            }
             for namespace in [None, Some(entry.namespace.as_str())] {
                 topics.extend([
                     Topic::All(namespace).id(),
