@@ -266,7 +266,7 @@ fn canonicalize(value: &mut Value, schema: Schema<'_>) {
         }
         (Shape::Scalar(Scalar::Quantity), value @ (Value::String(_) | Value::Number(_))) => {
             if let Ok(quantity) = Quantity::from_value(value) {
-                *value = Value::String(quantity.to_string());
+                *value = Value::String(quantity.to_stable_string());
             }
         }
         _ => {}

@@ -3,6 +3,17 @@
 use crate::amount::{Format, NANO, Quantity};
 use std::fmt;
 
+impl Quantity {
+    /// Returns the text that stays the same when it is parsed and printed again. Upstream's clients see that one,
+    /// because its API server decodes what it has stored: `62.5Ki` is stored as `64000`, and served as `64k`.
+    pub fn to_stable_string(mut self) -> String {
+        if self.format == Format::BinarySi && self.nanos % (1024 * NANO) != 0 {
+            self.format = Format::DecimalSi;
+        }
+        self.to_string()
+    }
+}
+
 impl fmt::Display for Quantity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.nanos == 0 {

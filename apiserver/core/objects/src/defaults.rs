@@ -117,7 +117,7 @@ fn infrastructure(group: &str, plural: &str, object: &mut Value) {
 fn canonicalize<V: View<'static>>(holder: &mut Edit<'_, V>, fields: &[Field<V>]) {
     let rewrite = |value: &mut Value| {
         if let Ok(quantity) = Quantity::from_value(value) {
-            *value = quantity.to_string().into();
+            *value = quantity.to_stable_string().into();
         }
     };
     for field in fields {

@@ -57,7 +57,7 @@ fn pod_level_resources(spec: &mut Edit<'_, PodSpec<'static>>) {
         let all = SpecResources(spec.view()).of_containers(side).into_iter();
         let missing = all.filter(|(name, _)| wanted(name) && !given.requests().contains_key(name));
         missing
-            .map(|(name, amount)| (name, amount.to_string().into()))
+            .map(|(name, amount)| (name, amount.to_stable_string().into()))
             .collect()
     };
     let limits = of_containers(Side::Limits, &|name| {

@@ -37,6 +37,15 @@ fn a_pod_gets_upstreams_defaults() {
 }
 
 #[test]
+fn a_sum_of_binary_and_decimal_amounts_gets_a_text_that_stays() {
+    let container = |memory: &str| json!({"resources": {"requests": {"memory": memory}}});
+    let containers = json!([container("1000Mi"), container("100M")]);
+    let spec = json!({"resources": {"limits": {"memory": "2Gi"}}, "containers": containers});
+    let pod = defaulted("", "pods", json!({"spec": spec}));
+    assert_eq!(pod["spec"]["resources"]["requests"]["memory"], json!("1148576k"));
+}
+
+#[test]
 fn images_are_pulled_always_only_without_a_fixed_tag() {
     for (image, policy) in [
         ("nginx", "Always"),

@@ -243,7 +243,7 @@ fn is_custom(schema: Schema<'_>) -> bool {
 
 fn quantity(value: &mut Value) -> Result<(), TypeError> {
     let quantity = Quantity::from_value(value).map_err(|error| TypeError(error.to_string()))?;
-    *value = Value::String(quantity.to_string());
+    *value = Value::String(quantity.to_stable_string());
     Ok(())
 }
 
