@@ -292,3 +292,25 @@ fn a_known_object_counts_with_its_depth_and_all_its_bytes() {
         assert!(parse_after(broken.as_bytes(), &previous).is_err());
     }
 }
+
+#[test]
+fn members_are_found_however_they_were_added() {
+    let mut value = parse_lazily(br#"{"":0,"m":0}"#).unwrap();
+    let mut names = vec![String::new(), "m".to_owned()];
+    for step in 0..60_usize {
+        let name = ["z", "a", "é"][step % 3].repeat(step + 1);
+        assert!(value.get(&name).is_none());
+        if step.is_multiple_of(2) {
+            value.as_object_mut().unwrap().insert(name.clone(), 0.into());
+        } else {
+            value[&name] = 0.into();
+        }
+        names.push(name);
+        for name in &names {
+            assert!(
+                value.get(name).is_some() && value.get_mut(name).is_some(),
+                "{name}"
+            );
+        }
+    }
+}

@@ -144,6 +144,19 @@ impl Map {
     }
 
     pub fn get(&self, name: &str) -> Option<&Value> {
+        // With only tail calls, this function saves no registers.
+        let parsed = match self.0.as_deref()? {
+            Node::Built(members, _) => Some(members),
+            Node::Lazy(_, members) => members.get(),
+        };
+        match parsed {
+            Some(members) => members.get(name),
+            None => self.parse_and_get(name),
+        }
+    }
+
+    #[inline(never)]
+    fn parse_and_get(&self, name: &str) -> Option<&Value> {
         self.members().get(name)
     }
 

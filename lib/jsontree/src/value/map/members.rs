@@ -12,21 +12,23 @@ type Member = (String, Value);
 
 #[derive(Clone)]
 pub(crate) enum Members {
-    Few(Vec<Member>),
+    /// The mask has at least the [`bit`] of each name. Most fields that are read are absent, and need no search.
+    Few(Vec<Member>, u64),
     Many(BTreeMap<String, Value>),
 }
 
 impl Members {
     pub(crate) const fn new() -> Self {
-        Self::Few(Vec::new())
+        Self::Few(Vec::new(), 0)
     }
 
     /// Of members with the same name, the last one is kept.
     pub(crate) fn from_list(list: Vec<Member>) -> Self {
         if list.len() <= FEW && list.is_sorted_by(|(a, _), (b, _)| is_before(a, b)) {
-            return Self::Few(list);
+            let mask = list.iter().fold(0, |mask, (name, _)| mask | bit(name));
+            return Self::Few(list, mask);
         }
-        let mut members = Self::Few(Vec::with_capacity(list.len().min(FEW)));
+        let mut members = Self::Few(Vec::with_capacity(list.len().min(FEW)), 0);
         for (name, value) in list {
             members.insert(name, value);
         }
@@ -36,7 +38,15 @@ impl Members {
     #[inline]
     pub(super) fn get(&self, name: &str) -> Option<&Value> {
         match self {
-            Self::Few(list) => list.iter().find(|(own, _)| own == name).map(|(_, value)| value),
+            Self::Few(_, mask) if *mask & bit(name) == 0 => None,
+            _ => self.search(name),
+        }
+    }
+
+    #[inline(never)]
+    fn search(&self, name: &str) -> Option<&Value> {
+        match self {
+            Self::Few(list, _) => list.iter().find(|(own, _)| own == name).map(|(_, value)| value),
             Self::Many(tree) => tree.get(name),
         }
     }
@@ -44,7 +54,8 @@ impl Members {
     #[inline]
     pub(super) fn get_mut(&mut self, name: &str) -> Option<&mut Value> {
         match self {
-            Self::Few(list) => list
+            Self::Few(_, mask) if *mask & bit(name) == 0 => None,
+            Self::Few(list, _) => list
                 .iter_mut()
                 .find(|(own, _)| own == name)
                 .map(|(_, value)| value),
@@ -52,8 +63,8 @@ impl Members {
         }
     }
 
-    pub(super) fn insert(&mut self, name: String, value: Value) -> Option<Value> {
-        if let Self::Few(list) = self
+    pub(crate) fn insert(&mut self, name: String, value: Value) -> Option<Value> {
+        if let Self::Few(list, mask) = self
             && list.len() < FEW
             && list.last().is_none_or(|(last, _)| is_before(last, &name))
         {
@@ -61,6 +72,7 @@ impl Members {
             if list.capacity() == 0 {
                 *list = Vec::with_capacity(4);
             }
+            *mask |= bit(&name);
             list.push((name, value));
             return None;
         }
@@ -73,13 +85,14 @@ impl Members {
 
     /// Adds a member that is missing.
     pub(super) fn add(&mut self, name: String, value: Value) -> &mut Value {
-        if let Self::Few(list) = self
+        if let Self::Few(list, _) = self
             && list.len() == FEW
         {
             *self = Self::Many(std::mem::take(list).into_iter().collect());
         }
         match self {
-            Self::Few(list) => {
+            Self::Few(list, mask) => {
+                *mask |= bit(&name);
                 // Members mostly arrive in order.
                 let before = list.iter().rposition(|(own, _)| is_before(own, &name));
                 let at = before.map_or(0, |before| before + 1);
@@ -92,7 +105,7 @@ impl Members {
 
     pub(super) fn remove(&mut self, name: &str) -> Option<Value> {
         match self {
-            Self::Few(list) => {
+            Self::Few(list, _) => {
                 let at = list.iter().position(|(own, _)| own == name)?;
                 Some(list.remove(at).1)
             }
@@ -102,7 +115,7 @@ impl Members {
 
     pub(super) fn retain(&mut self, keep: &mut dyn FnMut(&String, &mut Value) -> bool) {
         match self {
-            Self::Few(list) => list.retain_mut(|(name, value)| keep(name, value)),
+            Self::Few(list, _) => list.retain_mut(|(name, value)| keep(name, value)),
             Self::Many(tree) => tree.retain(keep),
         }
     }
@@ -110,24 +123,30 @@ impl Members {
     #[inline]
     pub(super) fn iter(&self) -> Iter<'_> {
         Iter(match self {
-            Self::Few(list) => Walk::Few(list.iter()),
+            Self::Few(list, _) => Walk::Few(list.iter()),
             Self::Many(tree) => Walk::Many(tree.iter()),
         })
     }
 
     pub(super) fn iter_mut(&mut self) -> IterMut<'_> {
         IterMut(match self {
-            Self::Few(list) => Walk::Few(list.iter_mut()),
+            Self::Few(list, _) => Walk::Few(list.iter_mut()),
             Self::Many(tree) => Walk::Many(tree.iter_mut()),
         })
     }
 
     pub(super) fn into_members(self) -> IntoIter {
         IntoIter(match self {
-            Self::Few(list) => Walk::Few(list.into_iter()),
+            Self::Few(list, _) => Walk::Few(list.into_iter()),
             Self::Many(tree) => Walk::Many(tree.into_iter()),
         })
     }
+}
+
+#[inline]
+fn bit(name: &str) -> u64 {
+    let first = name.bytes().next().map_or(0, u32::from);
+    1_u64.rotate_left((name.len() as u32).wrapping_mul(9).wrapping_add(first))
 }
 
 /// Returns `a < b`. Names mostly differ in their first bytes, where a loop is faster than a call of `memcmp`.
