@@ -2,7 +2,7 @@
 
 use crate::value::document;
 use crate::value::scan::{self, MAX_DEPTH};
-use crate::{Outline, RESERVED_KEY, Value, json, parse, parse_after, parse_lazily};
+use crate::{Outline, RESERVED_KEY, Value, json, parse, parse_after, parse_guided, parse_lazily};
 use proptest::prelude::*;
 use serde_json::Value as Plain;
 
@@ -13,6 +13,10 @@ fn written(value: &Value) -> String {
     let mut text = String::new();
     value.write(&mut text);
     text
+}
+
+fn unguided(text: &[u8]) -> Option<Value> {
+    parse_guided(str::from_utf8(text).ok()?, (), |(), _| Some(()))
 }
 
 fn name() -> impl Strategy<Value = String> {
@@ -124,6 +128,7 @@ proptest! {
         copies.push((value, expected.to_string()));
         for (value, text) in copies {
             let built = parse(text.as_bytes()).unwrap();
+            prop_assert_eq!(&unguided(text.as_bytes()).unwrap(), &built);
             prop_assert_eq!(value.size(), built.size());
             prop_assert_eq!(value.size().bytes, text.len());
             prop_assert_eq!(&written(&value), &text);
@@ -138,11 +143,14 @@ proptest! {
 fn the_scanner_and_the_parser_agree_on_every_change_of_one_byte() {
     for at in 0..TEXT.len() {
         assert!(parse_lazily(&TEXT.as_bytes()[..at]).is_err());
+        assert!(unguided(&TEXT.as_bytes()[..at]).is_none());
         for byte in 0..=u8::MAX {
             let mut text = TEXT.as_bytes().to_vec();
             text[at] = byte;
             let (shown, parsed) = (String::from_utf8_lossy(&text), parse(&text).ok());
             assert_eq!(parse_lazily(&text).ok(), parsed, "{shown}");
+            let guided = unguided(&text);
+            assert!(guided.is_none() || guided == parsed, "{shown}");
             // A comparison alone may not parse the text.
             let rewritten = parse_lazily(&text).ok().map(|value| value.to_string());
             assert_eq!(rewritten, parsed.as_ref().map(Value::to_string), "{shown}");
@@ -162,6 +170,7 @@ fn the_scanner_and_the_parser_agree_on_every_change_of_one_byte() {
         r#"["\é"]"#,
     ] {
         assert!(parse_lazily(text.as_bytes()).is_err(), "{text}");
+        assert!(unguided(text.as_bytes()).is_none(), "{text}");
     }
 }
 
@@ -312,5 +321,21 @@ fn members_are_found_however_they_were_added() {
                 "{name}"
             );
         }
+    }
+}
+
+#[test]
+fn a_guided_parse_gives_up_on_what_is_unusual() {
+    let without = |banned: (usize, &str)| {
+        parse_guided(TEXT, 0_usize, |level, name| {
+            (level != banned.0 || name != Some(banned.1)).then_some(level + 1)
+        })
+    };
+    assert_eq!(without((2, "c")), parse(TEXT.as_bytes()).ok());
+    assert!(without((3, "c")).is_none());
+    assert!(unguided(b"{}\n").is_some());
+    let deep = "[".repeat(65) + &"]".repeat(65);
+    for text in [r#"{"a":1,"b":1,"\u0061":1}"#, r#"{"a": 1}"#, deep.as_str()] {
+        assert!(unguided(text.as_bytes()).is_none(), "{text}");
     }
 }

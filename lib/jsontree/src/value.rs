@@ -2,12 +2,14 @@
 
 mod convert;
 pub(crate) mod document;
+mod guided;
 mod index;
 pub mod map;
 pub(crate) mod scan;
 mod write;
 
 pub use document::Outline;
+pub use guided::parse_guided;
 pub use index::Index;
 pub use map::Map;
 pub use write::{Size, write_unquoted};

@@ -42,6 +42,10 @@ impl Map {
         Self(None)
     }
 
+    pub(crate) fn built(members: Members) -> Self {
+        Self(Some(Arc::new(Node::Built(members, OnceLock::new()))))
+    }
+
     pub(crate) fn lazy(source: Source) -> Self {
         Self(Some(Arc::new(Node::Lazy(source, OnceLock::new()))))
     }

@@ -68,7 +68,23 @@ pub fn with_valid_unicode(json: &[u8]) -> Option<String> {
     (repaired.as_bytes() != json).then_some(repaired)
 }
 
+/// Returns the schema that a member has, if any, or `None` for an unknown field.
+#[inline]
+fn member<'s>(holder: Option<Schema<'s>>, name: &str) -> Option<Option<Schema<'s>>> {
+    let schema = holder.and_then(|holder| holder.field(name));
+    let object = || holder.and_then(Schema::object);
+    (schema.is_some() || object().is_none_or(|object| object.def.preserve_unknown)).then_some(schema)
+}
+
 fn parse_unicode_json(text: &str, schema: Option<Schema<'_>>) -> Result<Parsed, SyntaxError> {
+    let usual = jsontree::parse_guided(text, schema, |holder, name| match name {
+        Some(name) => member(holder, name),
+        None => Some(holder.and_then(Schema::item)),
+    });
+    if let Some(value) = usual {
+        let problems = Vec::new();
+        return Ok(Parsed { value, problems });
+    }
     let mut problems = Problems::default();
     let mut deserializer = serde_json::Deserializer::from_str(text);
     let seed = problems.seed(schema);
@@ -175,19 +191,17 @@ impl<'de> Visitor<'de> for Seed<'_, '_> {
 
     fn visit_map<A: MapAccess<'de>>(self, mut access: A) -> Result<Value, A::Error> {
         let (mut map, mut unknown) = (Map::new(), BTreeSet::new());
-        let object = self.schema.and_then(Schema::object);
         while let Some(key) = access.next_key::<String>()? {
             let is_repeated = map.contains_key(&key) || unknown.contains(&key);
             if is_repeated {
                 self.problems.push("duplicate", &key);
             }
-            let schema = self.schema.and_then(|holder| holder.field(&key));
-            if schema.is_none() && object.is_some_and(|object| !object.def.preserve_unknown) {
+            let Some(schema) = member(self.schema, &key) else {
                 self.problems.push("unknown", &key);
                 access.next_value::<IgnoredAny>()?;
                 unknown.insert(key);
                 continue;
-            }
+            };
             let length = self.problems.path.len();
             if length > 0 {
                 self.problems.path.push('.');
@@ -209,11 +223,7 @@ impl<'de> Visitor<'de> for Seed<'_, '_> {
         let mut list = Vec::new();
         let length = self.problems.path.len();
         loop {
-            // Formatting is slow, and most lists are short.
-            match ["[0]", "[1]", "[2]", "[3]", "[4]", "[5]"].get(list.len()) {
-                Some(index) => self.problems.path.push_str(index),
-                None => write!(self.problems.path, "[{}]", list.len()).unwrap_or_default(),
-            }
+            write!(self.problems.path, "[{}]", list.len()).unwrap_or_default();
             let item = access.next_element_seed(self.problems.seed(schema))?;
             self.problems.path.truncate(length);
             match item {
