@@ -25,7 +25,7 @@ mod value;
 
 pub use parse::{RESERVED_KEY, parse, parse_after, parse_lazily};
 pub use serde_json::{Error, Number};
-pub use value::{Index, Map, Outline, Size, Value, map, parse_guided, write_unquoted};
+pub use value::{Index, Map, Outline, Size, Skeleton, Value, map, parse_guided, write_unquoted};
 
 #[doc(hidden)]
 pub use serde_json::json as serde_literal;

@@ -2,7 +2,7 @@
 
 use crate::value::document;
 use crate::value::scan::{self, MAX_DEPTH};
-use crate::{Outline, RESERVED_KEY, Value, json, parse, parse_after, parse_guided, parse_lazily};
+use crate::{Outline, RESERVED_KEY, Skeleton, Value, json, parse, parse_after, parse_guided, parse_lazily};
 use proptest::prelude::*;
 use serde_json::Value as Plain;
 
@@ -338,4 +338,21 @@ fn a_guided_parse_gives_up_on_what_is_unusual() {
     for text in [r#"{"a":1,"b":1,"\u0061":1}"#, r#"{"a": 1}"#, deep.as_str()] {
         assert!(unguided(text.as_bytes()).is_none(), "{text}");
     }
+}
+
+#[test]
+fn a_skeleton_is_what_its_text_parses_to() {
+    fn nest(out: &mut Skeleton, levels: usize) {
+        if levels > 1 {
+            out.member(".", "", |_| {});
+            out.member("f:", "\"é}", |out| nest(out, levels - 1));
+        }
+    }
+    let nested = |levels: usize| Skeleton::build(|out| nest(out, levels));
+    assert_eq!(written(&nested(2).unwrap()), r#"{".":{},"f:\"é}":{}}"#);
+    for levels in [1, 2, 3, MAX_DEPTH] {
+        let built = nested(levels).unwrap();
+        assert_alike(&built, &parse_lazily(written(&built).as_bytes()).unwrap());
+    }
+    assert!(nested(MAX_DEPTH + 1).is_none());
 }

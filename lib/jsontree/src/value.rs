@@ -6,12 +6,14 @@ mod guided;
 mod index;
 pub mod map;
 pub(crate) mod scan;
+mod skeleton;
 mod write;
 
 pub use document::Outline;
 pub use guided::parse_guided;
 pub use index::Index;
 pub use map::Map;
+pub use skeleton::Skeleton;
 pub use write::{Size, write_unquoted};
 
 use crate::Number;

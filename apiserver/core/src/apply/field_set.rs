@@ -10,7 +10,7 @@
 
 use std::fmt;
 
-use jsontree::{Map, Value};
+use jsontree::{Map, Skeleton, Value};
 
 use super::typed::{Atom, Node};
 
@@ -27,10 +27,16 @@ impl PathElement {
         Self(String::with_capacity("f:".len() + name.len()) + "f:" + name)
     }
 
-    pub(super) fn key(keys: Map) -> Self {
-        let mut text = String::with_capacity(64) + "k:";
-        Value::Object(keys).write_sorted(&mut text);
-        Self(text)
+    /// `keys` must be sorted by name.
+    pub(super) fn key<'a>(keys: impl Iterator<Item = (&'a str, &'a Value)>) -> Self {
+        let mut text = String::with_capacity(64) + "k:{";
+        for (index, (name, value)) in keys.enumerate() {
+            text.push_str(if index == 0 { "\"" } else { ",\"" });
+            jsontree::write_unquoted(name, &mut text);
+            text.push_str("\":");
+            value.write_sorted(&mut text);
+        }
+        Self(text + "}")
     }
 
     pub(super) fn value(value: &Value) -> Self {
@@ -46,7 +52,7 @@ impl PathElement {
         let json = || jsontree::parse(rest.as_bytes()).ok();
         Some(match kind {
             "f" => Self::field(rest),
-            "k" => Self::key(json()?.as_object()?.clone()),
+            "k" => Self::key(json()?.as_object()?.iter().map(|(k, v)| (k.as_str(), v))),
             "v" => Self::value(&json()?),
             "i" => Self::index(rest.parse().ok()?),
             _ => return None,
@@ -81,6 +87,11 @@ struct Child {
     below: FieldSet,
 }
 
+/// Whether this is the unedited text of a member that has paths below it. This parses nothing.
+fn is_member_text(map: &Map) -> bool {
+    map.text().is_some_and(|text| text.starts_with(r#"{".":{},"#))
+}
+
 impl Child {
     fn new(value: Value) -> Self {
         let map = match value {
@@ -88,7 +99,7 @@ impl Child {
             _ => Map::new(),
         };
         Self {
-            is_member: map.is_empty() || map.contains_key(ITSELF),
+            is_member: map.is_empty() || is_member_text(&map) || map.contains_key(ITSELF),
             below: FieldSet(map),
         }
     }
@@ -124,12 +135,9 @@ impl FieldSet {
         }
     }
 
-    /// Returns all paths below `value`, for [`Self::attach`]. They are written as text, which costs a fraction of building,
-    /// measuring and serializing their tree. Returns `None` if that is too deep to parse.
+    /// Returns all paths below `value`, for [`Self::attach`]. Returns `None` if they are too deep to parse.
     pub(super) fn all_below(value: &Value, node: Node<'_>, lacks_key: &mut bool) -> Option<Self> {
-        let mut text = String::with_capacity(1024);
-        write_all(value, node, lacks_key, &mut text);
-        Some(Child::new(jsontree::parse_lazily(text.as_bytes()).ok()?).below)
+        Some(Child::new(Skeleton::build(|out| write_all(value, node, lacks_key, out))?).below)
     }
 
     fn read(value: &Value, depth: usize) -> Option<Self> {
@@ -192,6 +200,9 @@ impl FieldSet {
 
     /// Calls `change` with what this set and `other` have of each element that is in both.
     fn change_common(&mut self, other: &Self, change: impl Fn(&str, &mut Child, Child)) {
+        if other.0.is_empty() {
+            return;
+        }
         let smaller = self.smaller(other);
         for key in smaller
             .0
@@ -230,6 +241,8 @@ impl FieldSet {
                 own.is_member |= added.is_member;
                 own.below.extend(added.below);
             });
+        } else if added.is_member && is_member_text(&added.below.0) {
+            self.0.insert(key, added.below.into_value());
         } else if let Some(value) = added.into_value() {
             self.0.insert(key, value);
         }
@@ -335,41 +348,34 @@ impl FieldSet {
 }
 
 /// Writes a member with all paths below it. A list item that can't be identified is left out, and sets `lacks_key`.
-fn write_all(value: &Value, node: Node<'_>, lacks_key: &mut bool, out: &mut String) {
-    out.push('{');
-    let start = out.len();
-    let key = |prefix: &str, name: &str, out: &mut String| {
-        if out.len() == start {
-            out.push_str(r#"".":{}"#);
-        }
-        out.push_str(prefix);
-        jsontree::write_unquoted(name, out);
-        out.push_str("\":");
-    };
+fn write_all(value: &Value, node: Node<'_>, lacks_key: &mut bool, out: &mut Skeleton) {
     match (node.atom(value), value) {
-        (Atom::Map(node), Value::Object(map)) => {
+        (Atom::Map(node), Value::Object(map)) if !map.is_empty() => {
+            out.member(ITSELF, "", |_| {});
             for (name, below) in map {
-                key(",\"f:", name, out);
-                match below {
-                    Value::Object(_) | Value::Array(_) => write_all(below, node.field(name), lacks_key, out),
-                    _ => out.push_str("{}"),
-                }
+                out.member("f:", name, |out| {
+                    if below.is_object() || below.is_array() {
+                        write_all(below, node.field(name), lacks_key, out);
+                    }
+                });
             }
         }
         (Atom::List(rule), _) => {
             let (items, has_item_without_key) = rule.by_element([Some(value), None]);
             *lacks_key |= has_item_without_key;
+            if !items.is_empty() {
+                out.member(ITSELF, "", |_| {});
+            }
             for (element, [items, _]) in items {
-                key(",\"", &element.0, out);
-                match items[..] {
-                    [only] => write_all(only, rule.item, lacks_key, out),
-                    _ => out.push_str("{}"),
-                }
+                out.member("", &element.0, |out| {
+                    if let [only] = items[..] {
+                        write_all(only, rule.item, lacks_key, out);
+                    }
+                });
             }
         }
         _ => {}
     }
-    out.push('}');
 }
 
 /// Formats a path for conflict messages: `.spec.containers[name="c"].image`.

@@ -2,6 +2,7 @@
 //!
 //! Follows `structured-merge-diff/v6/typed/helpers.go`.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use apiserver_objects_core::field_validation::is_declared_atomic;
@@ -167,13 +168,21 @@ impl ListRule<'_> {
             };
             return Err(InvalidItem::NotAMap(what));
         };
-        let value_of = |key: &Name| map.get(key.as_ref()).cloned().or_else(|| self.key_default(key));
-        let member = |key: &Name| Some((key.to_string(), value_of(key)?));
-        let found: Map = self.keys.iter().filter_map(member).collect();
+        let mut found: Vec<(&str, Cow<'_, Value>)> = Vec::with_capacity(self.keys.len());
+        for key in self.keys {
+            let given = map.get(key).map(Cow::Borrowed);
+            if let Some(value) = given.or_else(|| self.key_default(key).map(Cow::Owned)) {
+                found.push((key.as_ref(), value));
+            }
+        }
         if found.is_empty() {
             return Err(InvalidItem::NoKeys(self.keys.to_vec()));
         }
-        Ok(PathElement::key(found))
+        found.sort_by_key(|(key, _)| *key);
+        found.dedup_by_key(|(key, _)| *key);
+        Ok(PathElement::key(
+            found.iter().map(|(key, value)| (*key, &**value)),
+        ))
     }
 
     /// Returns the key of an item that omits it: the field's default, or the zero value that Go writes.

@@ -48,7 +48,7 @@ pub(crate) fn root(text: &str, previous: &Value) -> Option<Value> {
     (end == text.len()).then(|| checked_root(text, spans))
 }
 
-fn checked_root(text: &str, spans: Vec<Span>) -> Value {
+pub(super) fn checked_root(text: &str, spans: Vec<Span>) -> Value {
     let text = Arc::<str>::from(text);
     let document = Arc::new(Document { text, spans });
     let mut reader = Reader {
