@@ -9,7 +9,7 @@ use kubeview::{Object, View};
 /// The length of the random part of a generated name.
 const GENERATED: usize = 5;
 
-/// Adjusts `object`, a partial copy of the built-in object `whole` that is only used to find the changed fields.
+/// Adjusts `object`, a copy of the built-in object `whole` that is only used to find the changed fields.
 pub(super) fn adjust(object: &mut Value, whole: &Value, is_new: bool) {
     let given = Object::new(whole);
     match given.kind() {

@@ -172,6 +172,9 @@ impl ManagedFields {
 
     /// Merges the oldest update managers of each API version into one entry until the limit is met.
     pub(super) fn cap_update_managers(&mut self) {
+        if self.entries.len() <= MAX_UPDATE_MANAGERS {
+            return;
+        }
         let mut updaters: Vec<(Option<String>, ManagerKey)> = self
             .entries
             .iter()

@@ -103,29 +103,20 @@ fn given_instead(
         .filter(|managed| !managed.is_empty())
 }
 
-/// Compares the objects in the form in which Go writes them, as upstream does.
+/// Compares the objects in the form in which Go writes them, as upstream does. `new` has no `managedFields`.
 fn changes(schema: Option<Schema<'_>>, live: Option<&Value>, new: &Value, blanks: &Blanks) -> Comparison {
-    let differs = |field: &str| {
-        field == "metadata"
-            || blanks.concern(field)
-            || live.is_none_or(|live| live.get(field) != new.get(field))
-    };
-    let old = live.map_or_else(|| empty_object(new), |live| part(live, differs));
-    let [old, mut written] = filled(&old, &part(new, differs), schema);
+    let mut old = live.map_or_else(|| empty_object(new), Value::clone);
+    take_managed_fields(&mut old);
+    // What both share is neither filled nor compared.
+    for (field, value) in old.as_object_mut().into_iter().flatten() {
+        if field != "metadata" && !blanks.concern(field) && new.get(field) == Some(&*value) {
+            value.clone_from(&new[field]);
+        }
+    }
+    let [old, mut written] = filled(&old, new, schema);
     blanks.restore(&mut written);
     if schema.is_some_and(is_built_in) {
         decoded::adjust(&mut written, new, live.is_none());
     }
     compare(&old, &written, Node::new(schema))
-}
-
-/// Copies the top-level fields for which `wanted` is true, without `metadata.managedFields`.
-fn part(object: &Value, wanted: impl Fn(&str) -> bool) -> Value {
-    let fields = object.as_object().into_iter().flatten();
-    let fields = fields.filter(|(name, _)| wanted(name));
-    let mut part = fields
-        .map(|(name, value)| (name.clone(), value.clone()))
-        .collect();
-    take_managed_fields(&mut part);
-    part
 }
