@@ -19,7 +19,7 @@ impl<'a, V: View<'static>> Edit<'a, V> {
     pub(crate) fn new(base: &'a mut Value) -> Self {
         Self::at(Place {
             base,
-            path: Vec::new(),
+            path: Path::Here,
         })
     }
 
@@ -52,9 +52,7 @@ impl<'a, V: View<'static>> Edit<'a, V> {
     /// Replaces the whole struct. The contents of `value` aren't checked.
     pub fn set(self, value: Value) {
         let Place { base, path } = self.place;
-        let target = path
-            .into_iter()
-            .fold(base, |parent, name| entry(object(parent), name));
+        let target = path.fold(base, |parent, name| entry(object(parent), name));
         *target = value;
     }
 
@@ -148,7 +146,7 @@ impl<'a, V: View<'static>> Iterator for Items<'a, V> {
 
     fn next(&mut self) -> Option<Self::Item> {
         if let Some(Place { base, path }) = self.holder.take() {
-            let holder = path.into_iter().fold(Some(base), child_mut);
+            let holder = path.fold(Some(base), child_mut);
             self.rest = child_mut(holder, self.name)?.as_array_mut()?.iter_mut();
         }
         self.rest.next().map(Edit::new)
@@ -161,7 +159,30 @@ pub(super) struct Place<'a> {
     /// The JSON of the struct, or of its nearest existing ancestor if the struct was absent at first.
     base: &'a mut Value,
     /// The fields that lead from `base` to the struct.
-    path: Vec<&'static str>,
+    path: Path<'a>,
+}
+
+/// The names of nested fields. An editor borrows its parent's path, so it allocates nothing.
+#[derive(Clone, Copy, Debug)]
+enum Path<'a> {
+    Here,
+    Below(&'a Path<'a>, &'static str),
+}
+
+impl Path<'_> {
+    #[inline(always)]
+    fn fold<T>(self, base: T, step: impl Fn(T, &'static str) -> T + Copy) -> T {
+        match self {
+            Self::Here => base,
+            Self::Below(parent, name) => parent.fold_to(name, base, step),
+        }
+    }
+
+    /// The recursion is here, so that the empty path costs no call.
+    #[inline(never)]
+    fn fold_to<T>(self, name: &'static str, base: T, step: impl Fn(T, &'static str) -> T + Copy) -> T {
+        step(self.fold(base, step), name)
+    }
 }
 
 impl Place<'_> {
@@ -174,13 +195,14 @@ impl Place<'_> {
     }
 
     fn value(&self) -> Option<&Value> {
-        self.path.iter().copied().fold(Some(&*self.base), child)
+        self.path.fold(Some(&*self.base), child)
     }
 
+    #[inline]
     fn reborrow(&mut self) -> Place<'_> {
         Place {
             base: self.base,
-            path: self.path.clone(),
+            path: self.path,
         }
     }
 
@@ -189,21 +211,22 @@ impl Place<'_> {
             let base = child_mut(self.existing(), name).expect("the field was just read");
             return Place {
                 base,
-                path: Vec::new(),
+                path: Path::Here,
             };
         }
-        let mut place = self.reborrow();
-        place.path.push(name);
-        place
+        Place {
+            base: self.base,
+            path: Path::Below(&self.path, name),
+        }
     }
 
     fn ensure(&mut self) -> &mut Map {
-        let path = self.path.iter();
-        path.fold(object(self.base), |parent, name| object(entry(parent, name)))
+        self.path
+            .fold(object(self.base), |parent, name| object(entry(parent, name)))
     }
 
     fn existing(&mut self) -> Option<&mut Value> {
-        self.path.iter().copied().fold(Some(&mut *self.base), child_mut)
+        self.path.fold(Some(&mut *self.base), child_mut)
     }
 }
 
