@@ -214,13 +214,29 @@ pub struct TypeDef {
     pub resource: bool,
     /// The discriminated unions, as in the `x-kubernetes-unions` extension.
     pub unions: Vec<Value>,
+    /// For each [`bucket`], an index of `fields` before which no name is in that bucket.
+    pub(crate) starts: [u8; 32],
+}
+
+#[inline]
+fn bucket(name: &str) -> usize {
+    let first = name.bytes().next().map_or(0, usize::from);
+    name.len().wrapping_mul(9).wrapping_add(first) % 32
 }
 
 impl TypeDef {
+    /// Speeds up [`Self::field`]. The fields mustn't change afterwards.
+    pub(crate) fn index_fields(&mut self) {
+        for (at, field) in self.fields.iter().enumerate().rev() {
+            self.starts[bucket(&field.json)] = u8::try_from(at).unwrap_or(u8::MAX);
+        }
+    }
+
     pub fn field(&self, json: &str) -> Option<&Field> {
         // Comparing for equality mostly ends at the lengths, so a short list is faster to walk than to bisect.
         if self.fields.len() <= 48 {
-            return self.fields.iter().find(|field| field.json == json);
+            let rest = self.fields.get(usize::from(self.starts[bucket(json)])..)?;
+            return rest.iter().find(|field| field.json == json);
         }
         let at = self.fields.binary_search_by(|f| f.json.as_ref().cmp(json)).ok()?;
         self.fields.get(at)

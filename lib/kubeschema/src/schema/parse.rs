@@ -200,6 +200,7 @@ fn finish(table: &mut Table) {
     for def in &mut table.types {
         let names: Vec<Name> = def.fields.iter().map(|f| f.json.clone()).collect();
         def.fields.sort_by(|a, b| a.json.cmp(&b.json));
+        def.index_fields();
         for wire in &mut def.wire {
             if let WireTarget::Field(at) = &mut wire.target {
                 let sorted = def.fields.binary_search_by(|f| f.json.cmp(&names[*at]));
@@ -242,6 +243,18 @@ mod tests {
             .count();
         let wires: usize = builtin().types.iter().map(|t| t.wire.len()).sum();
         assert_eq!(wires, lines);
+    }
+
+    #[test]
+    fn every_field_is_found_by_its_name() {
+        for (_, def) in builtin().types() {
+            assert!(
+                def.fields.iter().all(|field| def.field(&field.json).is_some()),
+                "{}",
+                def.name
+            );
+            assert!(def.field("").is_none());
+        }
     }
 
     #[test]
