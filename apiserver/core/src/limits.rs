@@ -22,7 +22,7 @@ const OBJECT_BYTES: usize = 640;
 /// # Errors
 /// Returns 413 if the object is too large, and 422 if clients couldn't decode it.
 pub fn check(new: &Value, old: Option<&Value>, resource: &Resource) -> Result<(), ApiError> {
-    if is_small(new) && !may_have_reserved_key(new) {
+    if is_small(new) && !may_add_reserved_key(new, old.unwrap_or_default()) {
         return Ok(());
     }
     let extent = Extent::measure(new);
@@ -58,15 +58,15 @@ fn is_small(object: &Value) -> bool {
 }
 
 /// This parses nothing. It misses only a key that a stored text spells with escapes, and such a key may stay.
-fn may_have_reserved_key(value: &Value) -> bool {
+fn may_add_reserved_key(value: &Value, old: &Value) -> bool {
     match value {
         Value::Object(map) => match map.text() {
-            Some(text) => text.contains('$') && text.contains(RESERVED_KEY),
+            Some(text) => !map.is_part_of(old) && text.contains(RESERVED_KEY),
             None => map
                 .iter()
-                .any(|(name, below)| name == RESERVED_KEY || may_have_reserved_key(below)),
+                .any(|(name, below)| name == RESERVED_KEY || may_add_reserved_key(below, old)),
         },
-        Value::Array(list) => list.iter().any(may_have_reserved_key),
+        Value::Array(list) => list.iter().any(|item| may_add_reserved_key(item, old)),
         _ => false,
     }
 }
@@ -168,6 +168,9 @@ mod tests {
                 code
             );
             assert_eq!(check(&object, Some(&object), &resource), Ok(()));
+            let [new, old] =
+                [object, nested(1)].map(|tree| jsontree::parse_lazily(tree.to_string().as_bytes()).unwrap());
+            assert_eq!(check(&new, Some(&old), &resource).unwrap_err().code, code);
         }
     }
 

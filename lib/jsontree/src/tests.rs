@@ -242,7 +242,7 @@ fn no_key_has_a_special_meaning() {
 
 #[test]
 fn a_size_follows_edits_at_any_depth_and_leaves_copies_alone() {
-    let mut value = crate::json!({"a": [{"b": {"c": 1, "d": 2}}]});
+    let mut value = crate::json!({"a": [{"b": {"c": 1, "d": [1, 2, 3, 4, 5, 6, 7, 8]}}]});
     let (before, copy) = (value.size(), value.clone());
     for text in ["longer", "much longer"] {
         value["a"][0]["b"]["c"] = text.into();

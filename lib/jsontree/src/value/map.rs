@@ -12,6 +12,9 @@ use std::ops::{self, Range};
 use std::sync::OnceLock;
 use triomphe::Arc;
 
+/// A smaller object is rarely measured again without the one around it.
+const MIN_VALUES_OF_KEPT_SIZE: usize = 8;
+
 /// A JSON object. A new one allocates nothing.
 #[derive(Clone, Default)]
 pub struct Map(Option<Arc<Node>>);
@@ -66,8 +69,20 @@ impl Map {
     pub(crate) fn size(&self) -> Size {
         match self.0.as_deref() {
             Some(Node::Lazy(source, _)) => source.size(),
-            Some(Node::Built(_, size)) => *size.get_or_init(|| Size::of_members(self)),
-            None => Size::of_members(self),
+            Some(Node::Built(_, size)) => size.get().copied().unwrap_or_else(|| {
+                let measured = Size::of_members(self);
+                if measured.values < MIN_VALUES_OF_KEPT_SIZE {
+                    measured
+                } else {
+                    *size.get_or_init(|| measured)
+                }
+            }),
+            None => Size {
+                bytes: "{}".len(),
+                objects: 1,
+                values: 0,
+                depth: 1,
+            },
         }
     }
 
@@ -116,6 +131,14 @@ impl Map {
     #[inline]
     pub fn text(&self) -> Option<&str> {
         self.source().map(Source::text)
+    }
+
+    /// Whether this object was read from the text of `whole`, at any path, and neither has been edited.
+    pub fn is_part_of(&self, whole: &Value) -> bool {
+        self.text().is_some_and(|own| {
+            let text = whole.as_object().and_then(Self::text);
+            text.is_some_and(|text| text.as_bytes().as_ptr_range().contains(&own.as_ptr()))
+        })
     }
 
     /// Like [`Self::text`], until the members are first read.

@@ -37,7 +37,7 @@ impl Value {
         write(self, Texts::Rewritten, out);
     }
 
-    /// This visits only the objects that have been edited or built since they were last measured.
+    /// This visits only small objects, and those that have been edited or built since they were last measured.
     pub fn size(&self) -> Size {
         let mut size = Size::default();
         size.depth = size.add(self);
@@ -165,11 +165,22 @@ pub fn write_unquoted(text: &str, out: &mut String) {
     }
 }
 
+/// Most numbers are short, so this is faster than a formatter.
+fn write_digits(number: u64, out: &mut String) {
+    if number > 9 {
+        write_digits(number / 10, out);
+    }
+    out.push(char::from(b'0' + (number % 10) as u8));
+}
+
 fn write(value: &Value, texts: Texts, out: &mut String) {
     match value {
         Value::Null => out.push_str("null"),
         Value::Bool(flag) => out.push_str(if *flag { "true" } else { "false" }),
-        Value::Number(number) => write!(out, "{number}").expect("a string accepts any text"),
+        Value::Number(number) => match number.as_u64() {
+            Some(whole) => write_digits(whole, out),
+            None => write!(out, "{number}").expect("a string accepts any text"),
+        },
         Value::String(text) => write_string(text, out),
         Value::Array(items) => {
             out.push('[');
