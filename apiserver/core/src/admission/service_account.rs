@@ -7,7 +7,7 @@ use apiserver_objects_core::status::ApiError;
 use jsontree::{Value, json};
 use kubeview::core_v1::{Container, Pod, PodSpec, ServiceAccount};
 use kubeview::{Edit, View};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 const MOUNT_PATH: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 pub const TOKEN_VOLUME_PREFIX: &str = "kube-api-access-";
@@ -99,7 +99,11 @@ fn mount_token(mut spec: Edit<'_, PodSpec<'static>>, context: &mut Context<'_>) 
     let mut add_mount = |mut container: Edit<'_, Container<'static>>| {
         let mounts = container.view().volume_mounts();
         if !mounts.iter().any(|mount| mount.mount_path() == MOUNT_PATH) {
-            let mount = json!({"name": volume, "readOnly": true, "mountPath": MOUNT_PATH});
+            let mount = Value::from_iter([
+                ("mountPath", Value::from(MOUNT_PATH)),
+                ("name", volume.as_str().into()),
+                ("readOnly", true.into()),
+            ]);
             container.list_mut(Container::VOLUME_MOUNTS).push(mount);
             mounted = true;
         }
@@ -107,15 +111,21 @@ fn mount_token(mut spec: Edit<'_, PodSpec<'static>>, context: &mut Context<'_>) 
     spec.init_containers().for_each(&mut add_mount);
     spec.containers().for_each(&mut add_mount);
     if mounted && adds_volume {
-        spec.list_mut(PodSpec::VOLUMES).push(token_volume(&volume));
+        let volume = [
+            ("name", Value::from(volume)),
+            ("projected", Value::clone(&TOKEN_SOURCE)),
+        ];
+        spec.list_mut(PodSpec::VOLUMES).push(Value::from_iter(volume));
     }
 }
 
-fn token_volume(name: &str) -> Value {
-    json!({"name": name, "projected": {"defaultMode": 420, "sources": [
+/// All pods share this text, so it is built, measured and serialized once.
+static TOKEN_SOURCE: LazyLock<Value> = LazyLock::new(|| {
+    let source = json!({"defaultMode": 420, "sources": [
         {"serviceAccountToken": {"path": "token", "expirationSeconds": TOKEN_SECONDS}},
         {"configMap": {"name": "kube-root-ca.crt", "items": [{"key": "ca.crt", "path": "ca.crt"}]}},
         {"downwardAPI": {"items": [
             {"path": "namespace", "fieldRef": {"apiVersion": "v1", "fieldPath": "metadata.namespace"}}]}},
-    ]}})
-}
+    ]});
+    jsontree::parse_lazily(source.to_string().as_bytes()).unwrap_or(source)
+});

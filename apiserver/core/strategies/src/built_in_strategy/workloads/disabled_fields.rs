@@ -104,11 +104,14 @@ fn projections(spec: &mut Edit<'_, PodSpec<'static>>, old: PodSpec<'_>) {
         VolumeProjection::CLUSTER_TRUST_BUNDLE,
         VolumeProjection::POD_CERTIFICATE,
     ] {
-        let mut stored = old
-            .volumes()
-            .iter()
-            .flat_map(|volume| volume.projected().sources());
-        if stored.any(|source| source.has(field)) {
+        let is_used = |spec: PodSpec<'_>| {
+            let mut sources = spec
+                .volumes()
+                .iter()
+                .flat_map(|volume| volume.projected().sources());
+            sources.any(|source| source.has(field))
+        };
+        if !is_used(spec.view()) || is_used(old) {
             continue;
         }
         for mut volume in spec.volumes() {
