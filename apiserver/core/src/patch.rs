@@ -241,7 +241,7 @@ fn unknown_fields(
             }
         }
         (Shape::Map { value: inner, .. }, Value::Object(map)) => {
-            for (key, value) in map {
+            for (key, value) in map.iter().filter(|(_, value)| !value.is_string()) {
                 path.push('.');
                 path.push_str(key);
                 unknown_fields(value, &old[key], inner, path, problems);
@@ -249,7 +249,11 @@ fn unknown_fields(
             }
         }
         (Shape::List { item, .. }, Value::Array(list)) => {
-            for (i, value) in list.iter().enumerate() {
+            for (i, value) in list
+                .iter()
+                .enumerate()
+                .filter(|(i, value)| !value.shares(&old[*i]))
+            {
                 let _ = write!(path, "[{i}]");
                 unknown_fields(value, &old[i], item, path, problems);
                 path.truncate(length);

@@ -83,6 +83,7 @@ fn merge_map(mut original: Map, mut patch: Map, schema: Option<Schema<'_>>) -> R
                 Value::Object(merge_map(old, new, rule.schema)?)
             }
             (Some(Value::Array(old)), Value::Array(new)) => Value::Array(merge_list(old, new, rule)?),
+            (_, new) if is_clean(&new) => new,
             (_, new) if new.get(PATCH).is_some() => continue,
             (_, new) => clean(without_patched_maps(new)),
         };
@@ -122,6 +123,17 @@ fn clean(value: Value) -> Value {
             .map(clean)
             .collect(),
         other => other,
+    }
+}
+
+/// Whether a value has neither null fields nor directives, and so needn't be rebuilt.
+fn is_clean(value: &Value) -> bool {
+    match value {
+        Value::Object(map) => map
+            .iter()
+            .all(|(key, value)| !value.is_null() && !key.starts_with('$') && is_clean(value)),
+        Value::Array(list) => list.iter().all(is_clean),
+        _ => true,
     }
 }
 
@@ -257,6 +269,7 @@ fn merge_list(original: Vec<Value>, patch: Vec<Value>, rule: Rule<'_>) -> Result
                     *slot = Value::Object(merge_map(old, new.clone(), item_schema)?);
                 }
             }
+            None if is_clean(item) => merged.push(item.clone()),
             None => merged.push(clean(item.clone())),
         }
     }

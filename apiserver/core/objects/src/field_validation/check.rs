@@ -3,7 +3,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use jsontree::{Map, Number, Value};
-use kubeschema::{AnyKind, ObjectRef, Presence, Scalar, Schema, Shape, time};
+use kubeschema::{AnyKind, ObjectRef, Presence, Scalar, Schema, Shape, Type, time};
 use quantity::Quantity;
 
 use crate::field_error::quote;
@@ -118,6 +118,10 @@ impl<'s> Normalizer<'s> {
             }
             if value.is_null() || failed.is_some() {
                 return custom;
+            }
+            // Most values are such strings, and need nothing.
+            if matches!((&field.ty, &*value), (Type::Scalar(Scalar::String), Value::String(text)) if !text.is_empty()) {
+                return true;
             }
             self.path.push(&field.json);
             failed = self.value(value, &old[key], schema).err();
@@ -237,8 +241,7 @@ fn is_invalid_if_empty(object: ObjectRef<'_>, field: &str) -> bool {
 }
 
 fn is_custom(schema: Schema<'_>) -> bool {
-    !std::ptr::eq(schema.table(), kubeschema::builtin())
-        && !matches!(schema.ty(), kubeschema::Type::Builtin { .. })
+    !std::ptr::eq(schema.table(), kubeschema::builtin()) && !matches!(schema.ty(), Type::Builtin { .. })
 }
 
 fn quantity(value: &mut Value) -> Result<(), TypeError> {

@@ -139,7 +139,9 @@ impl<'a> Collector<'a> {
             container: container.name(),
             variable,
         };
-        for variable in container.env() {
+        let variables = container.env().iter();
+        for variable in variables.filter(|variable| variable.raw().unwrap_or_default().may_mention("KeyRef"))
+        {
             let (source, location) = (variable.value_from(), location(Some(variable.name())));
             self.add_if_named(Kind::Secret, source.secret_key_ref().name(), location);
             self.add_if_named(Kind::ConfigMap, source.config_map_key_ref().name(), location);
