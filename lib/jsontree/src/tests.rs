@@ -333,9 +333,13 @@ fn a_guided_parse_gives_up_on_what_is_unusual() {
     };
     assert_eq!(without((2, "c")), parse(TEXT.as_bytes()).ok());
     assert!(without((3, "c")).is_none());
+    assert_eq!(
+        unguided(br#"{"a": [1, "x"], "b": 2}"#),
+        Some(json!({"a": [1, "x"], "b": 2}))
+    );
     assert!(unguided(b"{}\n").is_some());
     let deep = "[".repeat(65) + &"]".repeat(65);
-    for text in [r#"{"a":1,"b":1,"\u0061":1}"#, r#"{"a": 1}"#, deep.as_str()] {
+    for text in [r#"{"a":1,"b":1,"\u0061":1}"#, r#"{"a" :1}"#, deep.as_str()] {
         assert!(unguided(text.as_bytes()).is_none(), "{text}");
     }
 }

@@ -10,7 +10,8 @@ const MAX_LEVEL: usize = 64;
 /// Parses a whole text whose root has the type `root`. `below` returns the type of a named member, or that of a list's
 /// items, or `None` to give up.
 ///
-/// The result is also `None` unless the text is compact JSON of at most 64 levels, without repeated members.
+/// The result is also `None` unless the text is compact JSON of at most 64 levels, without repeated members. One
+/// space may precede a name or a value, as Python writes it.
 pub fn parse_guided<T: Copy>(
     text: &str,
     root: T,
@@ -45,6 +46,7 @@ impl Parser<'_> {
         below: &F,
         level: usize,
     ) -> Option<Value> {
+        self.skip(b' ');
         if self.skip(b'"') {
             return self.string().map(Value::String);
         }
@@ -54,6 +56,7 @@ impl Parser<'_> {
             }
             let mut members = Members::new();
             loop {
+                self.skip(b' ');
                 self.skip(b'"').then_some(())?;
                 let name = self.string()?;
                 self.skip(b':').then_some(())?;

@@ -120,7 +120,8 @@ impl<'s> Normalizer<'s> {
                 return custom;
             }
             // Most values are such strings, and need nothing.
-            if matches!((&field.ty, &*value), (Type::Scalar(Scalar::String), Value::String(text)) if !text.is_empty()) {
+            let is_text = matches!(field.ty, Type::Scalar(Scalar::String));
+            if is_text && value.as_str().is_some_and(|text| !text.is_empty()) {
                 return true;
             }
             self.path.push(&field.json);
