@@ -137,7 +137,6 @@ pub fn path_segment(name: &str, prefix: bool) -> Vec<String> {
 /// Validates a label key, annotation key or finalizer: `name` or `prefix/name`.
 pub fn qualified_name(text: &str) -> Vec<String> {
     let mut why = Vec::new();
-    let parts: Vec<&str> = text.split('/').collect();
     let example = |message: &str| {
         with_example(
             message,
@@ -145,9 +144,9 @@ pub fn qualified_name(text: &str) -> Vec<String> {
             "([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9]",
         )
     };
-    let name = match parts.as_slice() {
-        [name] => *name,
-        [prefix, name] => {
+    let name = match text.split_once('/') {
+        None => text,
+        Some((prefix, name)) if !name.contains('/') => {
             if prefix.is_empty() {
                 why.push("prefix part must be non-empty".to_owned());
             } else {
@@ -157,7 +156,7 @@ pub fn qualified_name(text: &str) -> Vec<String> {
                     }),
                 );
             }
-            *name
+            name
         }
         _ => {
             why.push(format!(
@@ -398,6 +397,15 @@ mod tests {
               '[a-z0-9]([-a-z0-9]*[a-z0-9])?(\\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*')"
             ]
         );
+    }
+
+    #[test]
+    fn a_second_slash_is_the_only_reason_given() {
+        for text in ["a/b/c", "//", "X/b/"] {
+            let why = qualified_name(text);
+            assert_eq!(why.len(), 1, "{text}");
+            assert!(why[0].starts_with("a qualified name "), "{text}");
+        }
     }
 
     #[test]
