@@ -238,3 +238,19 @@ fn a_repeated_struct_or_map_is_merged() {
         json!({"name": "n", "labels": {"a": "1", "b": "2"}})
     );
 }
+
+#[test]
+fn both_json_parsers_give_the_same_result() {
+    let values = r#"-0 -1 01 +1 1. 1.0 1E2 1e999 18446744073709551616 -9223372036854775809 null nul [1,] {"a":1,}
+        "\ud83d" "\ud83d\ude00" "\u0000\/" "\x" {"name":"a","n\u0061me":"b"} {"name":null,"name":null} {"x":null}"#;
+    for value in values.split_whitespace() {
+        for schema in [None, kubeschema::schema_for("", "v1", "Pod")] {
+            // Only `serde_json` accepts the tab.
+            let [usual, other] = [' ', '\t'].map(|space| {
+                let body = format!(r#"{space}{{"spec":{{"containers":[{value}]}}}}"#);
+                parse_json(body.as_bytes(), schema).map(|parsed| (parsed.value.to_string(), parsed.problems))
+            });
+            assert_eq!(usual, other, "{value}");
+        }
+    }
+}
