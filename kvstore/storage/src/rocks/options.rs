@@ -13,6 +13,9 @@ const MAX_TABLE: u64 = 64 << 20;
 /// The size of a table file in the first level, which holds four of them. That level is rewritten after every fourth
 /// flush, and Kubernetes' objects compress so well that RocksDB's default of 256 MiB would hold a whole cluster.
 const FIRST_TABLE: u64 = 4 << 20;
+/// After this many seconds, a file of the history is merged into the next level in any case. RocksDB assumes that a
+/// deletion frees a value of average size, so it would otherwise keep a few large ones for weeks.
+const HISTORY_MERGE_AGE: u64 = 3600;
 /// The size of a memtable's Bloom filter, as a part of the memtable: ten bits for a record of 250 bytes.
 const MEMTABLE_FILTER: f64 = 0.005;
 
@@ -112,14 +115,67 @@ fn family_options(space: Space, cache: &Cache, sizes: Sizes) -> Options {
     let first = sizes.table.min(FIRST_TABLE);
     family.set_target_file_size_base(first);
     family.set_max_bytes_for_level_base(first * 4);
-    family.set_max_compaction_bytes(sizes.table * 8);
     if sizes.table == MAX_TABLE {
         // Deeper levels have larger files, because each file stays open.
         family.set_target_file_size_multiplier(2);
     }
     family.set_level_compaction_dynamic_level_bytes(true);
-    // Compaction of revisions and purging of the log delete long runs of records. Files full of deletions are
-    // rewritten soon, which frees their space and keeps scans fast.
-    family.add_compact_on_deletion_collector_factory(1024, 512, 0.5);
+    if space == Space::History && sizes.table == MAX_TABLE {
+        // A compaction of revisions deletes records all over the history, but none where watchers scan. This limit
+        // splits the deletions into files for narrow ranges, and RocksDB merges those first that free most.
+        family.set_max_compaction_bytes(first * 8);
+        family.set_ttl(HISTORY_MERGE_AGE);
+    } else {
+        family.set_max_compaction_bytes(sizes.table * 8);
+        // Files with long runs of deletions are rewritten soon, which frees their space and keeps scans fast.
+        family.add_compact_on_deletion_collector_factory(1024, 512, 0.5);
+    }
     family
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{RocksOptions, Sizes, family_options};
+    use kvstore_core::Space;
+    use rocksdb::{Cache, DB, DBCompressionType, WaitForCompactOptions, WriteOptions};
+
+    /// Writes a table file that sets or deletes `keys`, and waits for the compactions that follow.
+    fn write(db: &DB, keys: impl Iterator<Item = u32>, value: Option<&[u8]>) {
+        let mut options = WriteOptions::default();
+        options.disable_wal(true);
+        for key in keys.map(u32::to_be_bytes) {
+            match value {
+                Some(value) => db.put_opt(key, value, &options).unwrap(),
+                None => db.delete_opt(key, &options).unwrap(),
+            }
+        }
+        db.flush().unwrap();
+        db.wait_for_compact(&WaitForCompactOptions::default()).unwrap();
+    }
+
+    #[test]
+    fn the_history_is_rewritten_only_where_much_is_deleted() {
+        const RECORDS: u32 = 16_000;
+        let dir = tempfile::tempdir().unwrap();
+        let sizes = Sizes::new(RocksOptions::default(), None);
+        let mut options = family_options(Space::History, &Cache::new_lru_cache(1 << 20), sizes);
+        options.create_if_missing(true);
+        options.set_compression_type(DBCompressionType::None);
+        let db = DB::open(&options, dir.path()).unwrap();
+        for first in (0..RECORDS).step_by(1000) {
+            write(&db, first..first + 1000, Some(&[1; 4096]));
+        }
+        db.compact_range(None::<&[u8]>, None::<&[u8]>);
+        let files = || db.live_files().unwrap().into_iter();
+        let bytes = || files().map(|file| file.size).sum::<usize>();
+        let oldest = files().min_by_key(|file| file.start_key.clone()).unwrap();
+        let full = bytes();
+
+        write(&db, (0..RECORDS).step_by(20), None);
+        assert!(bytes() > full, "scattered deletions wait");
+
+        write(&db, RECORDS - 4000..RECORDS, None);
+        assert!(bytes() < full - (8 << 20), "dense deletions free their space");
+        assert!(files().any(|file| file.name == oldest.name));
+    }
 }

@@ -1,6 +1,6 @@
 //! Reclaims the disk space of deleted records.
 //!
-//! RocksDB does this by itself: it marks files with many deletions for compaction when it writes them. This module is
+//! RocksDB does this by itself, once enough deletions have gathered or their files are old enough. This module is
 //! for a disk that can't wait. It rewrites the files that contain deletions, one range at a time, at the speed of its own
 //! thread. Reads and writes continue.
 
