@@ -16,6 +16,10 @@ const FIRST_TABLE: u64 = 4 << 20;
 /// After this many seconds, a file of the history is merged into the next level in any case. RocksDB assumes that a
 /// deletion frees a value of average size, so it would otherwise keep a few large ones for weeks.
 const HISTORY_MERGE_AGE: u64 = 3600;
+/// So many deletions close together make RocksDB merge a file into the last level.
+const SHORT_RUN: usize = 512;
+/// The same in a large family. A flush spans all its keys, so that merge rewrites the whole family.
+const LONG_RUN: usize = 16 << 10;
 /// The size of a memtable's Bloom filter, as a part of the memtable: ten bits for a record of 250 bytes.
 const MEMTABLE_FILTER: f64 = 0.005;
 
@@ -128,7 +132,14 @@ fn family_options(space: Space, cache: &Cache, sizes: Sizes) -> Options {
     } else {
         family.set_max_compaction_bytes(sizes.table * 8);
         // Files with long runs of deletions are rewritten soon, which frees their space and keeps scans fast.
-        family.add_compact_on_deletion_collector_factory(1024, 512, 0.5);
+        let (run, ratio) = match space {
+            _ if sizes.table < MAX_TABLE => (SHORT_RUN, 0.5),
+            // During a compaction of revisions, most records of each flush are deletions, and they free little.
+            Space::Keys => (LONG_RUN, 0.0),
+            Space::Live | Space::LeaseKeys => (LONG_RUN, 0.5),
+            _ => (SHORT_RUN, 0.5),
+        };
+        family.add_compact_on_deletion_collector_factory(run * 2, run, ratio);
     }
     family
 }
