@@ -88,7 +88,7 @@ struct Stage<'a> {
 }
 
 impl Stage<'_> {
-    /// `up` restarts the simulators, so both times include the return of the existing nodes and pods.
+    /// Adds the nodes and pods that this size has more than the one before.
     fn grow(&self, existing_pods: u32, report: &mut Report) -> anyhow::Result<()> {
         let added = existing_pods..self.size.pods;
         workload::create_policies_and_services(self.api, &added, self.options.services)?;
@@ -115,7 +115,6 @@ impl Stage<'_> {
         let unrelated =
             workload::create_unrelated(self.api, &format!("unrelated-{}", self.size.nodes), &node)?;
         sleep(SETTLING);
-        // The status of a Deployment may have been older than the restart of its pods.
         self.wait_for_pods()?;
         let traffic = self.received_during(|| meter.idle(IDLE, report))?;
         let idle_rate = traffic.bytes / traffic.seconds;
