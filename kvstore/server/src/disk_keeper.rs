@@ -4,6 +4,7 @@ use crate::budget::headroom;
 use crate::consensus::Consensus;
 use crate::member_error::MemberError;
 use crate::reclaimer::Reclaimer;
+use crate::store::Store;
 use kvstore_core::MemberId;
 use kvstore_storage::DiskSpace;
 use std::sync::Arc;
@@ -15,6 +16,8 @@ use tokio_util::sync::CancellationToken;
 const INTERVAL: Duration = Duration::from_millis(250);
 /// Fewer compacted bytes than this aren't worth rewriting files.
 const MIN_GARBAGE: u64 = 1 << 20;
+/// How long the deletions of a compaction stay in memory at most.
+const FLUSH_INTERVAL: Duration = Duration::from_secs(3600);
 /// The time between two attempts of a leader without room to hand over.
 const HANDOVER_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -38,6 +41,7 @@ impl DiskKeeper {
                 () = cancel.cancelled() => Ok(()),
                 failed = self.measure() => failed,
                 () = self.reclaim() => Ok(()),
+                () = flush_deletions(self.consensus.store()) => Ok(()),
                 () = self.hand_over() => Ok(()),
             }
         })
@@ -115,6 +119,47 @@ impl DiskKeeper {
                     tracing::warn!(%status, "failed to transfer leadership away from a full disk");
                 }
             }
+        }
+    }
+}
+
+/// Deletions free no space until they are in a file, and a quiet store may never fill its write buffers.
+async fn flush_deletions(store: &Store) {
+    let mut flushed = 0;
+    loop {
+        sleep(FLUSH_INTERVAL).await;
+        let removed = store.maintenance.removed();
+        if std::mem::replace(&mut flushed, removed) != removed {
+            Arc::clone(store.engine()).start_flush();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Arc, Duration, FLUSH_INTERVAL, Store, flush_deletions};
+    use kvstore_core::{Batch, CompactionStep, Revision, Space};
+    use kvstore_storage::MemoryDisk;
+    use support::InjectedBug;
+
+    #[tokio::test(start_paused = true)]
+    async fn an_idle_store_flushes_what_a_compaction_has_deleted() {
+        let disk = MemoryDisk::new();
+        let engine = Arc::new(disk.open(Duration::ZERO));
+        let store = Store::open(engine, Duration::from_secs(300), InjectedBug::NONE).unwrap();
+        for bytes_removed in [0, 1] {
+            let mut step = CompactionStep {
+                batch: Batch::default(),
+                reached: Revision::FIRST,
+                finished: true,
+                bytes_removed,
+            };
+            step.batch.delete(Space::History, "old");
+            store.write_step(&step, 0).unwrap();
+            tokio::time::timeout(FLUSH_INTERVAL * 2, flush_deletions(&store))
+                .await
+                .unwrap_err();
+            assert_eq!(disk.unsynced() == 0, bytes_removed > 0);
         }
     }
 }
