@@ -4,7 +4,7 @@ use crate::consensus::Consensus;
 use crate::status;
 use crate::store::Store;
 use bytes::Bytes;
-use kvstore_core::{Command, LeaseId, ReadError, leases};
+use kvstore_core::{BoundedRead, Command, LeaseId, Read, ReadError, lease_keys, leases};
 use prost::Message as _;
 use proto::etcdserverpb::{LeaseRevokeRequest, RequestHeader};
 use std::sync::Arc;
@@ -14,6 +14,8 @@ use tokio_util::sync::CancellationToken;
 
 /// How many leases are revoked in one proposal (etcd: 1000 a second, 16 at a time).
 const REVOKE_BATCH: usize = 64;
+/// Limits the keys of those leases to about a thousand, as the budget of a [`BoundedRead`].
+const REVOKE_BUDGET: usize = 512 << 10;
 
 /// Tracks lease deadlines while this member is the leader, until `cancel` is cancelled.
 pub async fn run_lease_clock(
@@ -105,13 +107,24 @@ async fn revoke_expired(consensus: &Consensus, store: &Store) -> bool {
         return false;
     }
     make_up_for_outage(consensus);
-    let expired = store.lessor.begin_revoking(REVOKE_BATCH);
+    let mut expired = store.lessor.begin_revoking(REVOKE_BATCH);
+    if expired.len() > 1 {
+        expired.truncate(revocable_at_once(&*store.view(), &expired));
+    }
     store.metrics.state.leases_expired.inc_by(expired.len() as u64);
     let header = store.auth.own_header();
     let revocations = expired
         .into_iter()
         .map(|id| revoke(consensus, id, header.clone()));
     !futures::future::join_all(revocations).await.contains(&false)
+}
+
+/// How many of the first leases are revoked together. All writes wait meanwhile, and after an election, all leases with
+/// the same time to live expire at the same moment.
+fn revocable_at_once(view: &dyn Read, expired: &[LeaseId]) -> usize {
+    let view = BoundedRead::new(view, REVOKE_BUDGET);
+    let fitting = expired.iter().take_while(|id| lease_keys(&view, **id).is_ok());
+    fitting.count().max(1)
 }
 
 /// Revokes an expired lease. The command is never forwarded, because a former leader's deadlines must not affect the
@@ -138,6 +151,29 @@ async fn revoke(consensus: &Consensus, id: LeaseId, header: Option<RequestHeader
         Err(status) => {
             tracing::debug!(%id, %status, "failed to revoke an expired lease");
             false
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Duration, LeaseId, revocable_at_once};
+    use kvstore_core::{Overlay, Space};
+    use kvstore_storage::{Engine as _, MemoryDisk};
+
+    #[test]
+    fn leases_with_many_keys_are_revoked_in_turn() {
+        let engine = MemoryDisk::new().open(Duration::ZERO);
+        let view = engine.view();
+        let expired = [1, 2, 3, 4].map(LeaseId);
+        for (keys, expected) in [(1_i64, 4), (400, 2), (2000, 1)] {
+            let mut state = Overlay::new(&*view);
+            for id in expired {
+                for key in 0..keys {
+                    state.put(Space::LeaseKeys, [id.0, key].map(i64::to_be_bytes).concat(), "");
+                }
+            }
+            assert_eq!(revocable_at_once(&state, &expired), expected);
         }
     }
 }
