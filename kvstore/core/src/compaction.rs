@@ -12,7 +12,11 @@ use crate::read::{Batch, Cursor, Read, ReadError, Space};
 use crate::rejection::{Error, Rejection};
 use crate::revision::Revision;
 use crate::usage;
-use std::collections::BTreeMap;
+use std::collections::HashMap;
+
+/// The most keys that a step takes over from earlier ones, and their longest length.
+const MAX_VISITED_KEYS: usize = 50_000;
+const MAX_VISITED_KEY_BYTES: usize = 512;
 
 /// Sets the compacted revision. Reads before `revision` are rejected from now on.
 pub fn compact(state: &mut Overlay<'_>, revision: Revision) -> Result<(), Error> {
@@ -39,12 +43,29 @@ pub struct CompactionStep {
     pub bytes_removed: u64,
 }
 
+/// What one step passes on to the next.
+#[derive(Default)]
+pub struct VisitedPuts {
+    reached: Revision,
+    /// The position and size of each key's last put up to `reached`. The next event of that key needs no lookups.
+    puts: HashMap<Vec<u8>, (Position, u64)>,
+}
+
 /// Plans the next step, which visits at most `max_events` events (more if a single revision has more). Each member
 /// removes versions by itself; the deletions aren't replicated.
-pub fn compaction_step(view: &dyn Read, max_events: usize) -> Result<CompactionStep, ReadError> {
+pub fn compaction_step(
+    view: &dyn Read,
+    max_events: usize,
+    earlier: &mut VisitedPuts,
+) -> Result<CompactionStep, ReadError> {
     let bound = Meta::read(view)?.compacted;
     let done = meta::compaction_done(view)?;
     let bytes_removed = meta::bytes_removed(view)?;
+    let VisitedPuts { reached, mut puts } = std::mem::take(earlier);
+    // The revisions differ if the last step wasn't written, or a snapshot has replaced the state.
+    if reached != done || puts.len() > MAX_VISITED_KEYS {
+        puts.clear();
+    }
     if done >= bound {
         return Ok(CompactionStep {
             batch: Batch::default(),
@@ -60,8 +81,6 @@ pub fn compaction_step(view: &dyn Read, max_events: usize) -> Result<CompactionS
         batch: Batch::default(),
         bytes: bytes_removed,
     };
-    // The position and size of each key's last put in this step. The next event of that key needs no lookups.
-    let mut puts: BTreeMap<Vec<u8>, (Position, u64)> = BTreeMap::new();
     let mut visited = 0;
     let mut cursor = view.cursor(Space::History);
     // Start at `done` itself, because the previous compaction kept the tombstones of that revision.
@@ -77,19 +96,21 @@ pub fn compaction_step(view: &dyn Read, max_events: usize) -> Result<CompactionS
         }
         // Stop only between revisions, so that the recorded progress never includes a partly processed revision.
         if visited >= max_events && position.revision > last {
+            *earlier = VisitedPuts { reached: last, puts };
             return Ok(removal.finish(last, false));
         }
         last = position.revision;
         // Don't count the events of revision `done`. Otherwise, a step could revisit only those and make no progress.
         visited += usize::from(position.revision > done);
-        let (kind, kv) = encoding::parse_history_value(value)?;
+        let (kind, kv) = encoding::parse_history_head(value)?;
         if kind == Kind::Tombstone && position.revision < bound {
             removal.tombstone(position, &kv.key, value);
         }
         let previous = match kind {
+            Kind::Put if kv.key.len() > MAX_VISITED_KEY_BYTES => None,
             Kind::Put => {
                 let bytes = usage::record_bytes(value, &encoding::version_key(&kv.key, position.revision));
-                puts.insert(kv.key.to_vec(), (position, bytes))
+                puts.insert(kv.key.clone(), (position, bytes))
             }
             Kind::Tombstone => puts.remove(&kv.key[..]),
         };

@@ -77,6 +77,22 @@ pub fn parse_history_value(value: &[u8]) -> Result<(Kind, KeyValue), ReadError> 
     Ok((kind, kv))
 }
 
+/// The first fields of an `mvccpb.KeyValue`.
+#[derive(prost::Message)]
+pub struct Head {
+    #[prost(bytes = "vec", tag = "1")]
+    pub key: Vec<u8>,
+    #[prost(int64, tag = "2")]
+    pub create_revision: i64,
+}
+
+/// Like [`parse_history_value`], without copying the value.
+pub fn parse_history_head(value: &[u8]) -> Result<(Kind, Head), ReadError> {
+    let kind = Kind::parse(Space::History, value.first().copied())?;
+    let head = Head::decode(&value[1..]).map_err(|error| ReadError::corrupt(Space::History, error))?;
+    Ok((kind, head))
+}
+
 /// Extracts the encoded `mvccpb.KeyValue` from a record of `History`.
 pub fn history_record(value: &[u8]) -> Result<&[u8], ReadError> {
     Kind::parse(Space::History, value.first().copied())?;

@@ -51,7 +51,7 @@ pub use auth::{
 };
 pub use bounded_read::BoundedRead;
 pub use command::{Command, is_read_only, may_take_long};
-pub use compaction::{CompactionStep, compaction_step};
+pub use compaction::{CompactionStep, VisitedPuts, compaction_step};
 pub use gate::Gate;
 pub use hash::{Crc, OnSlice, STATE_HASH_DEFINITION, hash_kv, state_hash};
 pub use history::{HistoryPage, PageLimits, history_page};

@@ -2,7 +2,7 @@
 
 use crate::config::CompactionPace;
 use crate::store::Store;
-use kvstore_core::{Space, compaction_step};
+use kvstore_core::{Space, VisitedPuts, compaction_step};
 use kvstore_storage::{StorageError, SyncStyle};
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,9 +38,15 @@ pub async fn run(
 ) -> Result<(), StorageError> {
     let metrics = &store.metrics.compaction;
     let mut first: Option<Instant> = None;
+    let mut earlier = VisitedPuts::default();
     loop {
         let began = Instant::now();
-        let Step { worked, finished } = step(&store, pace.batch.max(1)).await?;
+        let Step {
+            worked,
+            finished,
+            visited,
+        } = step(&store, pace.batch.max(1), earlier).await?;
+        earlier = visited;
         if worked {
             metrics.step(began.elapsed());
             first = first.or(Some(began));
@@ -65,30 +71,32 @@ struct Step {
     worked: bool,
     /// Whether nothing is left to remove.
     finished: bool,
+    visited: VisitedPuts,
 }
 
 /// Runs one step on a thread that may block.
-async fn step(store: &Arc<Store>, events: usize) -> Result<Step, StorageError> {
+async fn step(store: &Arc<Store>, events: usize, visited: VisitedPuts) -> Result<Step, StorageError> {
     match store.engine().sync_style() {
-        SyncStyle::Simulated(_) => take(store, events),
+        SyncStyle::Simulated(_) => take(store, events, visited),
         SyncStyle::Thread => {
             let store = Arc::clone(store);
-            match tokio::task::spawn_blocking(move || take(&store, events)).await {
+            match tokio::task::spawn_blocking(move || take(&store, events, visited)).await {
                 Ok(outcome) => outcome,
                 Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
                 // The runtime is shutting down.
                 Err(_) => Ok(Step {
                     worked: false,
                     finished: true,
+                    visited: VisitedPuts::default(),
                 }),
             }
         }
     }
 }
 
-fn take(store: &Store, events: usize) -> Result<Step, StorageError> {
+fn take(store: &Store, events: usize, mut visited: VisitedPuts) -> Result<Step, StorageError> {
     let planned = store.maintenance.replacements();
-    let step = compaction_step(&*store.view(), events)?;
+    let step = compaction_step(&*store.view(), events, &mut visited)?;
     if !step.batch.is_empty() {
         store.write_step(&step, planned)?;
         let removed = step.batch.0.iter().filter(|write| write.space == Space::History);
@@ -97,6 +105,7 @@ fn take(store: &Store, events: usize) -> Result<Step, StorageError> {
     Ok(Step {
         worked: !step.batch.is_empty(),
         finished: step.finished,
+        visited,
     })
 }
 

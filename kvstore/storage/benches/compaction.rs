@@ -5,7 +5,7 @@
 // A benchmark uses the real clock, not a simulated one.
 #![allow(clippy::disallowed_methods, clippy::unwrap_used)]
 
-use kvstore_core::{Command, Overlay, apply, compaction_step};
+use kvstore_core::{Command, Overlay, VisitedPuts, apply, compaction_step};
 use kvstore_storage::{Engine, RocksEngine, RocksOptions};
 use proto::etcdserverpb::{CompactionRequest, PutRequest};
 use std::sync::Arc;
@@ -102,9 +102,10 @@ fn main() {
         std::thread::spawn(move || {
             let (began, mut worked, mut steps, mut longest) =
                 (Instant::now(), Duration::ZERO, 0, Duration::ZERO);
+            let mut visited = VisitedPuts::default();
             loop {
                 let step_began = Instant::now();
-                let step = compaction_step(&*engine.view(), STEP).unwrap();
+                let step = compaction_step(&*engine.view(), STEP, &mut visited).unwrap();
                 engine.write(&step.batch).unwrap();
                 let took = step_began.elapsed();
                 (worked, longest, steps) = (worked + took, longest.max(took), steps + 1);

@@ -43,7 +43,7 @@ impl State {
     }
 
     fn sweep(&self, events: usize) -> bool {
-        let step = compaction_step(&*self.0.view(), events).expect("plans");
+        let step = compaction_step(&*self.0.view(), events, &mut Default::default()).expect("plans");
         self.0.write(&step.batch).expect("writes");
         step.finished
     }

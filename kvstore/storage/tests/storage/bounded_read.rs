@@ -1,6 +1,8 @@
 //! What reads and writes of many keys cost, counted in records instead of time.
 
-use kvstore_core::{BoundedRead, Command, Overlay, Read, ReadError, Space, apply, compaction_step, range};
+use kvstore_core::{
+    BoundedRead, Command, Overlay, Read, ReadError, Space, VisitedPuts, apply, compaction_step, range,
+};
 use kvstore_storage::{Engine, MemoryDisk};
 use proptest::prelude::*;
 use proto::etcdserverpb::{
@@ -162,7 +164,46 @@ fn a_compaction_step_reads_each_version_once() {
     };
     write(&engine, &compact);
     let view = engine.view();
-    let step = compaction_step(&BoundedRead::new(&*view, 150 * 512), 1000).expect("within the budget");
+    let step = compaction_step(
+        &BoundedRead::new(&*view, 150 * 512),
+        1000,
+        &mut VisitedPuts::default(),
+    )
+    .expect("within the budget");
     let removed = step.batch.0.iter().filter(|write| write.space == Space::History);
     assert_eq!(removed.count(), 99);
+}
+
+#[test]
+fn a_compaction_step_does_not_read_again_what_earlier_steps_have_visited() {
+    let engine = with_keys(100, 10_000);
+    // The put ends the first step, because the second one begins by visiting that revision again.
+    let put = Command {
+        put: Some(PutRequest {
+            key: "other".into(),
+            ..PutRequest::default()
+        }),
+        ..Command::default()
+    };
+    let revoke = Command {
+        lease_revoke: Some(LeaseRevokeRequest { id: 1 }),
+        ..Command::default()
+    };
+    let compact = Command {
+        compaction: Some(CompactionRequest {
+            revision: 4,
+            physical: false,
+        }),
+        ..Command::default()
+    };
+    for command in [put, revoke, compact] {
+        write(&engine, &command);
+    }
+    let mut visited = VisitedPuts::default();
+    let first = compaction_step(&*engine.view(), 101, &mut visited).expect("planned");
+    assert!(!first.finished);
+    engine.write(&first.batch).expect("written");
+    let view = engine.view();
+    let second = compaction_step(&BoundedRead::new(&*view, 150 * 512), 101, &mut visited);
+    assert_eq!(second, compaction_step(&*view, 101, &mut VisitedPuts::default()));
 }

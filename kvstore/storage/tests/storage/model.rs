@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use kvstore_core::{
     Command, Crc, EncodedRange, LeaseId, Meta, Overlay, PageCounts, PageLimits, Read, Rejection, Response,
-    Revision, Space, StoredBytes, apply, check_txn, compaction_step, encoded_range, event_bytes, hash_kv,
-    history_page, lease_keys, leases, range, range_page, state_hash, write_added,
+    Revision, Space, StoredBytes, VisitedPuts, apply, check_txn, compaction_step, encoded_range, event_bytes,
+    hash_kv, history_page, lease_keys, leases, range, range_page, state_hash, write_added,
 };
 use kvstore_storage::{Engine, MemoryDisk, Packing};
 use proptest::prelude::*;
@@ -471,9 +471,10 @@ impl World {
     fn clean(&mut self, steps: usize) {
         let before = hashes(&*self.engine);
         let mut taken = 0;
+        let mut visited = VisitedPuts::default();
         while taken < steps {
             taken += 1;
-            let step = compaction_step(&*self.engine.view(), 3).expect("readable");
+            let step = compaction_step(&*self.engine.view(), 3, &mut visited).expect("readable");
             self.engine.write(&step.batch).expect("the disk works");
             if step.finished {
                 break;

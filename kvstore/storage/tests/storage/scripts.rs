@@ -155,7 +155,7 @@ impl Stage {
 
     /// One step of at most `events` events.
     fn clean(&self, events: usize) -> String {
-        let step = compaction_step(&*self.engine.view(), events).unwrap();
+        let step = compaction_step(&*self.engine.view(), events, &mut Default::default()).unwrap();
         self.engine.write(&step.batch).unwrap();
         if step.finished { "finished" } else { "more to do" }.to_owned()
     }

@@ -233,5 +233,5 @@ pub fn state_record(bytes: &[u8]) {
     let batch = compact.into_batch();
     drop(view);
     engine.write(&batch).expect("memory works");
-    let _ = compaction_step(&*engine.view(), 100);
+    let _ = compaction_step(&*engine.view(), 100, &mut Default::default());
 }

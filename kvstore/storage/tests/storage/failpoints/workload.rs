@@ -108,7 +108,7 @@ pub fn run(
             apply_one(&**engine, index)?;
         }
         if index % 3 == 0 {
-            let step = compaction_step(&*engine.view(), 2)?;
+            let step = compaction_step(&*engine.view(), 2, &mut Default::default())?;
             if !step.batch.is_empty() {
                 engine.write(&step.batch)?;
             }
