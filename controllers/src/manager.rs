@@ -127,12 +127,14 @@ impl ControllerManager {
         let bounding = bound_waiting_keys(runners.clone(), Arc::clone(&informers));
         let _bounding = AbortOnDropHandle::new(support::spawn(bounding));
         let has_led = AtomicBool::new(false);
+        informers.stand_by();
         election
             .run(&cancel, |leadership| {
                 let (informers, runners) = (Arc::clone(&informers), runners.clone());
                 let skips_refresh = self.env.injected_bug.is(support::Bug::TrustsWarmCaches);
                 let has_led = has_led.swap(true, Ordering::Relaxed);
                 async move {
+                    let _term = StandByOnDrop(Arc::clone(&informers));
                     informers.synced().await;
                     if !skips_refresh {
                         // Each cache may lag behind the previous leader's writes by a different amount.
@@ -149,6 +151,14 @@ impl ControllerManager {
                 }
             })
             .await;
+    }
+}
+
+struct StandByOnDrop(Arc<Informers>);
+
+impl Drop for StandByOnDrop {
+    fn drop(&mut self) {
+        self.0.stand_by();
     }
 }
 

@@ -34,6 +34,7 @@ use serde::de::DeserializeOwned;
 use source::Source;
 use std::fmt::Debug;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use support::{Backoff, Env, panics};
 use table::Table;
@@ -139,6 +140,12 @@ impl<K: Send + Sync + 'static> Informer<K> {
         self.task.refreshed().await;
     }
 
+    /// Lets a large cache lag by up to a second, until the next call of [`Informer::refreshed`]. Its changes are then
+    /// applied in batches, which find the decoder and the handlers in the processor's caches.
+    pub fn stand_by(&self) {
+        self.task.progress.is_standby.store(true, Ordering::SeqCst);
+    }
+
     /// Returns the reason why the cache is currently unreliable, or `None` if it is healthy.
     pub fn degraded(&self) -> Option<Degraded> {
         if !self.store.is_synced() {
@@ -190,6 +197,7 @@ impl Task {
     }
 
     async fn refreshed(&self) {
+        self.progress.is_standby.store(false, Ordering::SeqCst);
         let mut mine = 0;
         self.progress.wanted.send_modify(|wanted| {
             *wanted += 1;

@@ -66,6 +66,7 @@ impl Scheduler {
             }
         });
         while !cancel.is_cancelled() {
+            watches.stand_by();
             let mut view = View::new(&watches, config.profiles.clone());
             let acquired = tokio::select! {
                 biased;

@@ -41,6 +41,11 @@ macro_rules! watches {
                 tokio::join!($(self.$name.refreshed()),*);
             }
 
+            /// Lets large caches lag until [`Watches::refreshed`].
+            pub(crate) fn stand_by(&self) {
+                $(self.$name.stand_by();)*
+            }
+
             /// The first problem that makes a cache unreliable, if there is one.
             pub(crate) fn degraded(&self) -> Option<Degraded> {
                 [$(self.$name.degraded()),*].into_iter().flatten().next()

@@ -153,6 +153,8 @@ pub(super) trait AnyCache: Send + Sync {
     fn wait_for(&self, key: Key, expectation: Expectation) -> BoxFuture<'static, bool>;
     /// Passes every object to the handlers again.
     fn replay(&self) -> BoxFuture<'static, ()>;
+    /// See [`Informer::stand_by`].
+    fn stand_by(&self);
     fn degraded(&self) -> Option<Degraded>;
     fn is_unreadable(&self, key: &str) -> bool;
 }
@@ -223,6 +225,12 @@ impl<K: Object> AnyCache for Cache<K> {
                 }
             }
         })
+    }
+
+    fn stand_by(&self) {
+        if let Some(informer) = &self.0.informer {
+            informer.stand_by();
+        }
     }
 
     fn degraded(&self) -> Option<Degraded> {

@@ -122,6 +122,17 @@ impl Informers {
         join_all(self.entries().iter().map(|entry| entry.any.refreshed())).await;
     }
 
+    /// Lets large caches lag until [`Informers::refreshed`]. Leases and Nodes don't, because a standby notes when each
+    /// heartbeat arrives.
+    pub fn stand_by(&self) {
+        let caches = self.caches.lock();
+        for ((resource, _), entry) in caches.iter() {
+            if !matches!(resource.kind.as_str(), "Lease" | "Node") {
+                entry.any.stand_by();
+            }
+        }
+    }
+
     /// Passes every object to its handlers again, because another leader may have changed things in the meantime.
     pub async fn replay(&self) {
         for entry in self.entries() {

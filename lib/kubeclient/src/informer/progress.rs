@@ -3,6 +3,7 @@
 use super::error::Error;
 use crate::degraded::Degraded;
 use parking_lot::Mutex;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -21,6 +22,8 @@ pub(super) struct Progress {
     pub(super) wanted: watch::Sender<u64>,
     /// The number of the last refresh that has completed.
     pub(super) done: watch::Sender<u64>,
+    /// Whether nothing acts on the cache until the next refresh.
+    pub(super) is_standby: AtomicBool,
     outage: Mutex<Option<Outage>>,
 }
 

@@ -10,10 +10,11 @@ use super::error::Error;
 use super::kind::Kind;
 use super::namespaces::{Namespaces, Narrowing};
 use super::progress::Progress;
-use super::reader::Versioned;
+use super::reader::{Reader, Versioned};
 use super::source::{NamespaceList, SILENCE, Source};
 use super::table::{Table, key_of};
 use super::texts::Texts;
+use bytes::BytesMut;
 use kube::core::ObjectMeta;
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -21,6 +22,7 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 use support::Backoff;
 use tokio::time::{Instant, sleep, timeout};
@@ -29,6 +31,12 @@ use tokio::time::{Instant, sleep, timeout};
 const CATCH_UP_SILENCE: Duration = Duration::from_secs(5);
 /// A watch that ends sooner than this, and without an event, is started again only after a backoff.
 const SHORT_WATCH: Duration = Duration::from_millis(100);
+/// A standby collects the events of a store that has at least this many objects.
+pub(super) const LARGE_STORE: usize = 256;
+/// A batch of events ends at the first of these limits.
+pub(super) const BATCH_TIME: Duration = Duration::from_secs(1);
+pub(super) const BATCH_EVENTS: usize = 128;
+const BATCH_BYTES: usize = 1 << 20;
 
 pub(super) struct Reflector {
     pub(super) source: Source,
@@ -273,13 +281,42 @@ impl Reflector {
                 () = &mut silence => None,
             };
             let Some(line) = line else { break };
-            self.apply(position, &line)?;
+            if self.progress.is_standby.load(SeqCst) && self.table.read(BTreeMap::len) >= LARGE_STORE {
+                Box::pin(self.apply_batch(position, &mut reader, line)).await?;
+            } else {
+                self.apply(position, &line)?;
+            }
             silence.as_mut().reset(Instant::now() + SILENCE);
         }
         if began.elapsed() < SHORT_WATCH && position.revision.as_deref() == Some(after) {
             sleep(position.backoff.delay()).await;
         }
         Ok(())
+    }
+
+    /// Applies `first` together with the lines that follow soon. It keeps reading, so the server sees no slow watcher.
+    /// If it is cancelled, the position hasn't moved, and the next watch gets these lines again.
+    async fn apply_batch(
+        &self,
+        position: &mut Position,
+        reader: &mut Reader,
+        first: BytesMut,
+    ) -> Result<(), Error> {
+        let mut bytes = first.len();
+        let mut lines = vec![first];
+        let collect = async {
+            while lines.len() < BATCH_EVENTS && bytes < BATCH_BYTES {
+                let Some(line) = reader.line().await? else { break };
+                bytes += line.len();
+                lines.push(line);
+            }
+            Ok::<(), Error>(())
+        };
+        let collected = timeout(BATCH_TIME, collect).await;
+        for line in lines {
+            self.apply(position, &line)?;
+        }
+        collected.unwrap_or(Ok(()))
     }
 
     /// Catches up with the current revision. If a watch can't do that, a list is next.

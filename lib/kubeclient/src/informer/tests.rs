@@ -1,3 +1,4 @@
+use super::reflector::{BATCH_EVENTS, BATCH_TIME, LARGE_STORE};
 use super::{Degraded, Delivery, Informer, watcher};
 use bytes::Bytes;
 use futures::stream::{self, StreamExt as _};
@@ -223,4 +224,54 @@ async fn a_store_knows_its_unreadable_objects() {
     informer.synced().await;
     let unreadable = ["a", "b", "c"].map(|key| informer.store().is_unreadable(key));
     assert_eq!(unreadable, [false, true, false]);
+}
+
+/// Starts a standby that lists `listed` objects, and whose watch adds `added` more at once.
+fn standby(listed: usize, added: usize) -> (Informer<ConfigMap>, Arc<Mutex<Script>>) {
+    let (api, env, script) = serve();
+    script.lock().items = (0..listed).map(|number| map(&number.to_string(), 1)).collect();
+    let events = (3_u64..)
+        .take(added)
+        .map(|at| event("ADDED", &format!("new-{at}"), at));
+    script.lock().deltas = events.collect();
+    let delivery = Delivery {
+        has_deltas: true,
+        ..Delivery::default()
+    };
+    let informer = Informer::with_delivery(api, watcher::Config::default(), delivery, &env, |map| map);
+    informer.stand_by();
+    (informer, script)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_standby_holds_back_only_an_incomplete_batch_of_a_large_store() {
+    for (listed, added, early) in [
+        (2, 3, 3),
+        (LARGE_STORE, 3, 0),
+        (LARGE_STORE, BATCH_EVENTS + 1, BATCH_EVENTS),
+    ] {
+        let (informer, _script) = standby(listed, added);
+        sleep(BATCH_TIME / 2).await;
+        assert_eq!(informer.store().len(), listed + early);
+        sleep(BATCH_TIME).await;
+        assert_eq!(informer.store().len(), listed + added);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refresh_neither_loses_nor_awaits_a_batch_and_ends_the_standby() {
+    let (informer, script) = standby(LARGE_STORE, 1);
+    sleep(BATCH_TIME / 10).await;
+    {
+        let mut script = script.lock();
+        let held = std::mem::replace(&mut script.deltas, vec![event("ADDED", "later", 4)]);
+        (script.revision, script.catch_up) = (3, Some(held));
+    }
+    tokio::time::timeout(BATCH_TIME / 10, informer.refreshed())
+        .await
+        .unwrap();
+    assert!(informer.store().get("new-3").is_some());
+    sleep(BATCH_TIME / 10).await;
+    assert!(informer.store().get("later").is_some());
+    assert_eq!(script.lock().lists, 1);
 }
