@@ -5,7 +5,7 @@
 use super::plan::{Item, OwnerState, SharedMeta};
 use controllers_runtime::object::{Key, MetaView, ResourceType};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 pub const FOREGROUND: &str = "foregroundDeletion";
@@ -13,9 +13,9 @@ pub const ORPHAN: &str = "orphan";
 
 #[derive(Default)]
 pub struct Graph {
-    items: BTreeMap<Arc<str>, Item>,
+    items: HashMap<Arc<str>, Item>,
     /// The uids of each owner's dependents, by the owner's uid. The owner itself need not be in the graph.
-    dependents: BTreeMap<String, BTreeSet<Arc<str>>>,
+    dependents: HashMap<String, BTreeSet<Arc<str>>>,
 }
 
 pub fn state_of(owner: &ObjectMeta) -> OwnerState {
@@ -101,10 +101,12 @@ impl Graph {
         affected
     }
 
-    /// The objects of one resource. This visits all objects.
+    /// The objects of one resource, in the order of their uids. This visits all objects.
     pub fn of_resource(&self, resource: &ResourceType) -> Vec<SharedMeta> {
         let items = self.items.values().filter(|item| *item.resource == *resource);
-        items.map(|item| item.meta.clone()).collect()
+        let mut found: Vec<SharedMeta> = items.map(|item| item.meta.clone()).collect();
+        found.sort_by(|a, b| a.uid().cmp(b.uid()));
+        found
     }
 
     fn dependents_of(&self, uid: &str) -> Vec<String> {

@@ -7,8 +7,9 @@
 //! - `old` of a change equals `new` of the previous change of the same key, except with [`Changes::with_unseen_deletions`].
 
 use super::kind::{Object, typed};
+use super::slots::Slot;
 use super::store::Store;
-use super::table::{ObjectKey, Table};
+use super::table::{Entry, ObjectKey, Table};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -85,19 +86,28 @@ pub(super) struct Pending {
 
 struct Dirty {
     order: VecDeque<Arc<str>>,
-    /// The object that the subscriber last saw for each dirty key.
-    seen: BTreeMap<Arc<str>, Option<Object>>,
+    versions: BTreeMap<Arc<str>, Versions>,
     reports_unseen: bool,
 }
 
+#[derive(Default)]
+struct Versions {
+    /// The object that the subscriber last saw.
+    seen: Option<Object>,
+    /// `None` if the object is deleted.
+    current: Option<Arc<Slot>>,
+}
+
 impl Pending {
-    pub(super) fn new(existing: impl Iterator<Item = Arc<str>>) -> Self {
-        let order: VecDeque<Arc<str>> = existing.collect();
-        let seen = order.iter().map(|key| (key.clone(), None)).collect();
+    pub(super) fn new(existing: &BTreeMap<Arc<str>, Entry>) -> Self {
+        let versions = existing.iter().map(|(key, entry)| {
+            let current = Some(Arc::clone(&entry.slot));
+            (Arc::clone(key), Versions { seen: None, current })
+        });
         Self {
             dirty: Mutex::new(Dirty {
-                order,
-                seen,
+                order: existing.keys().cloned().collect(),
+                versions: versions.collect(),
                 reports_unseen: false,
             }),
             notify: Notify::new(),
@@ -109,11 +119,12 @@ impl Pending {
         if self.dirty.lock().order.is_empty() {
             return None;
         }
-        table.read(|objects| {
+        // The table's lock keeps the slots at the revision of the dirty keys.
+        table.read(|_| {
             let mut dirty = self.dirty.lock();
             while let Some(key) = dirty.order.pop_front() {
-                let old = dirty.seen.remove(&key).flatten();
-                let new = objects.get(&key).map(|entry| table.compactor.read(&entry.slot));
+                let Versions { seen: old, current } = dirty.versions.remove(&key).unwrap_or_default();
+                let new = current.map(|slot| table.compactor.read(&slot));
                 // An object that was created and deleted between two calls isn't reported by default.
                 if old.is_some() || new.is_some() {
                     return Some((String::from(&*key), old, new));
@@ -123,16 +134,18 @@ impl Pending {
         })
     }
 
-    pub(super) fn changed(&self, key: &Arc<str>, old: Option<&Object>, is_deleted: bool) {
+    pub(super) fn changed(&self, key: &Arc<str>, old: Option<&Object>, current: Option<Arc<Slot>>) {
         let mut dirty = self.dirty.lock();
-        if !dirty.seen.contains_key(key) {
+        let reports_deletion = dirty.reports_unseen && current.is_none();
+        if let Some(versions) = dirty.versions.get_mut(key) {
+            if reports_deletion && versions.seen.is_none() {
+                versions.seen = old.cloned();
+            }
+            versions.current = current;
+        } else {
+            let seen = old.cloned();
             dirty.order.push_back(Arc::clone(key));
-            dirty.seen.insert(Arc::clone(key), old.cloned());
-        } else if is_deleted
-            && dirty.reports_unseen
-            && let Some(seen @ None) = dirty.seen.get_mut(key)
-        {
-            *seen = old.cloned();
+            dirty.versions.insert(Arc::clone(key), Versions { seen, current });
         }
         drop(dirty);
         self.notify.notify_one();

@@ -4,7 +4,7 @@ use super::kind::{Object, typed};
 use super::slots::Slot;
 use super::store::Store;
 use parking_lot::RwLock;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 /// Finds the objects of a [`Store`] by a value that is derived from each, such as its owner or its node. It changes
@@ -59,7 +59,9 @@ impl<K> Index<K> {
 
     /// All values that some object has, in order.
     pub fn values(&self) -> Vec<String> {
-        self.entries.keys.read().keys().cloned().collect()
+        let mut values: Vec<String> = self.entries.keys.read().keys().cloned().collect();
+        values.sort_unstable();
+        values
     }
 }
 
@@ -70,7 +72,7 @@ type Slots = BTreeMap<Arc<str>, Arc<Slot>>;
 /// The contents of an index. They are only changed under the store's write lock.
 pub(super) struct Entries {
     values: Values,
-    keys: RwLock<BTreeMap<String, Slots>>,
+    keys: RwLock<HashMap<String, Slots>>,
 }
 
 impl Entries {

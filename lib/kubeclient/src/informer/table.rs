@@ -165,7 +165,7 @@ impl Table {
     pub(super) fn subscribe(&self) -> Arc<Pending> {
         // Writers notify while they hold the write lock, so no change falls between this snapshot and the registration.
         let objects = self.objects.read();
-        let pending = Arc::new(Pending::new(objects.keys().cloned()));
+        let pending = Arc::new(Pending::new(&objects));
         let mut subscribers = self.subscribers.lock();
         subscribers.retain(|subscriber| subscriber.strong_count() > 0);
         subscribers.push(Arc::downgrade(&pending));
@@ -247,7 +247,7 @@ impl Table {
         }
         let subscribers = self.subscribers.lock();
         for subscriber in subscribers.iter().filter_map(Weak::upgrade) {
-            subscriber.changed(key, old, new.is_none());
+            subscriber.changed(key, old, new.map(|_| Arc::clone(slot)));
         }
     }
 }

@@ -275,3 +275,21 @@ async fn a_refresh_neither_loses_nor_awaits_a_batch_and_ends_the_standby() {
     assert!(informer.store().get("later").is_some());
     assert_eq!(script.lock().lists, 1);
 }
+
+#[test]
+fn a_subscriber_gets_the_successor_of_a_deleted_object() {
+    let [first, second] = [1, 2].map(|at| serde_json::from_value::<ConfigMap>(map("a", at)).unwrap());
+    let writer = super::Writer::<ConfigMap>::default();
+    writer.apply(first.clone());
+    let mut changes = writer.store().subscribe();
+    writer.delete(&first);
+    writer.apply(second.clone());
+    assert_eq!(changes.try_recv().unwrap().new.as_deref(), Some(&second));
+    writer.apply(first.clone());
+    writer.delete(&first);
+    let change = changes.try_recv().unwrap();
+    assert_eq!(
+        (change.old.as_deref(), change.new.as_deref()),
+        (Some(&second), None)
+    );
+}
