@@ -48,9 +48,13 @@ pub fn is_unreadable(metadata: &ObjectMeta) -> bool {
     annotations.is_some_and(|annotations| annotations.contains_key(UNREADABLE))
 }
 
-/// An `http` request extension. The response is passed on as it arrives, so it may not fit the types of `k8s-openapi`.
+/// An `http` request extension. Both bodies are passed on as they are, so the response may not fit the types of `k8s-openapi`.
 #[derive(Debug, Clone, Copy)]
 pub struct Unadapted;
+
+/// Like [`Unadapted`], but the request is still adapted, so its body may contain stand-ins.
+#[derive(Debug, Clone, Copy)]
+pub struct UnadaptedResponse;
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the field {field} of {object} doesn't fit its schema")]
@@ -74,12 +78,13 @@ pub(crate) async fn send(
     {
         body = restored.into();
     }
+    let adapts_response = parts.extensions.get::<UnadaptedResponse>().is_none();
     let is_get = parts.method == Method::GET;
     let response = match &route {
         Some(route) if route.merges_status => fallback.send(transport, &route.resource, parts, body).await?,
         _ => transport.send(parts, body).await?,
     };
-    let Some(route) = route.filter(|_| response.status().is_success()) else {
+    let Some(route) = route.filter(|_| adapts_response && response.status().is_success()) else {
         return Ok(response);
     };
     let (mut head, body) = response.into_parts();

@@ -27,7 +27,7 @@ mod status;
 mod term;
 mod transport;
 
-pub use adapter::{Unadapted, is_unreadable, pack_parameters};
+pub use adapter::{Unadapted, UnadaptedResponse, is_unreadable, pack_parameters};
 pub use client::{client, replaceable_client};
 pub use config::ClientConfig;
 pub use credentials::{ClientError, ClientHandle, Credentials};

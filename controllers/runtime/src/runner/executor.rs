@@ -17,7 +17,7 @@ use kube::api::{
     DeleteParams, GetParams, ListParams, Patch, PatchParams, PostParams, Preconditions, PropagationPolicy,
 };
 use kube::core::Status;
-use kubeclient::{EventKind, EventRecorder, LeadershipLost, RequestError, Unadapted};
+use kubeclient::{EventKind, EventRecorder, LeadershipLost, RequestError, Unadapted, UnadaptedResponse};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::Value;
@@ -274,7 +274,7 @@ impl Executor {
             _ => return Ok(Written::new()),
         };
         let urls = resource.requests(namespace);
-        let request = match action {
+        let mut request = match action {
             Action::Create(body) => urls.create(&post, body.to_bytes())?,
             Action::Update(body) => urls.replace(&body.key.name, &post, body.to_bytes())?,
             Action::UpdateStatus(body) => {
@@ -300,6 +300,7 @@ impl Executor {
             }
             _ => return Ok(Written::new()),
         };
+        request.extensions_mut().insert(UnadaptedResponse);
         let response: ObjectResponse = fence
             .write(self.client.request(request))
             .await?
