@@ -1,7 +1,7 @@
 //! Fetches the ConfigMaps, Secrets and files that environment variables and volumes refer to.
 
 use anyhow::Context as _;
-use k8s_openapi::api::core::v1::Volume;
+use k8s_openapi::api::core::v1::{ConfigMap, Secret, Volume};
 use nodeagent_core::{
     Budget, EnvironmentSources, PodContainer, PodModel, PodObservation, TooLarge, environment_files,
     references, service_environment, volume_references,
@@ -12,6 +12,7 @@ use nodeagent_server_runtime::runtime;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::path::Path;
+use std::sync::Arc;
 
 /// The limit for one env file. A larger environment wouldn't fit into a process.
 const MAX_ENV_FILE: usize = 2 << 20;
@@ -30,6 +31,30 @@ pub(super) enum SourceError {
     TooLarge(#[from] TooLarge),
 }
 
+/// Objects by name, shared with the agent's cache.
+#[derive(Default)]
+pub(super) struct Fetched {
+    pub config_maps: Vec<(String, Arc<ConfigMap>)>,
+    pub secrets: Vec<(String, Arc<Secret>)>,
+}
+
+impl Fetched {
+    pub fn into_sources(self, context: &Context, pod_ips: &[String]) -> EnvironmentSources {
+        EnvironmentSources {
+            config_maps: self.config_maps.into_iter().map(copied).collect(),
+            secrets: self.secrets.into_iter().map(copied).collect(),
+            pod_ips: pod_ips.to_vec(),
+            host_ips: context.host_ips(),
+            allocatable: context.allocatable(),
+            ..EnvironmentSources::default()
+        }
+    }
+}
+
+fn copied<K: Clone>((name, object): (String, Arc<K>)) -> (String, K) {
+    (name, Arc::unwrap_or_clone(object))
+}
+
 /// Fetches the objects that the environment variables of a pod's containers refer to.
 pub(super) async fn of_environment(
     context: &Context,
@@ -38,7 +63,9 @@ pub(super) async fn of_environment(
 ) -> Result<EnvironmentSources, SourceError> {
     let named = references(model);
     let (maps, secrets) = (named.environment_config_maps, named.environment_secrets);
-    let mut sources = fetch(context, model, pod_ips, maps, secrets).await?;
+    let mut sources = fetch(context, model, maps, secrets)
+        .await?
+        .into_sources(context, pod_ips);
     let links = model.pod.spec.as_ref().and_then(|s| s.enable_service_links) != Some(false);
     let mut services = Vec::from_iter(context.services.get("default/kubernetes"));
     if links {
@@ -85,40 +112,33 @@ pub(super) async fn add_files(
 pub(super) async fn of_volume(
     context: &Context,
     model: &PodModel,
-    pod_ips: &[String],
     volume: &Volume,
-) -> Result<EnvironmentSources, SourceError> {
+) -> Result<Fetched, SourceError> {
     let named = volume_references(volume);
-    fetch(context, model, pod_ips, named.config_maps, named.secrets).await
+    fetch(context, model, named.config_maps, named.secrets).await
 }
 
 async fn fetch(
     context: &Context,
     model: &PodModel,
-    pod_ips: &[String],
     config_maps: BTreeSet<String>,
     secrets: BTreeSet<String>,
-) -> Result<EnvironmentSources, SourceError> {
-    let mut sources = EnvironmentSources {
-        pod_ips: pod_ips.to_vec(),
-        host_ips: context.host_ips(),
-        allocatable: context.allocatable(),
-        ..EnvironmentSources::default()
-    };
+) -> Result<Fetched, SourceError> {
+    let mut sources = Fetched::default();
     let mut budget = Budget::new("the ConfigMaps and Secrets", MAX_OBJECT_BYTES);
     for name in config_maps {
         if let Some(map) = context.objects.config_map(&model.namespace, &name).await? {
             budget.spend(size(map.metadata.annotations.as_ref(), String::len))?;
             budget.spend(size(map.data.as_ref(), String::len))?;
             budget.spend(size(map.binary_data.as_ref(), |value| value.0.len()))?;
-            sources.config_maps.insert(name, map.as_ref().clone());
+            sources.config_maps.push((name, map));
         }
     }
     for name in secrets {
         if let Some(secret) = context.objects.secret(&model.namespace, &name).await? {
             budget.spend(size(secret.metadata.annotations.as_ref(), String::len))?;
             budget.spend(size(secret.data.as_ref(), |value| value.0.len()))?;
-            sources.secrets.insert(name, secret.as_ref().clone());
+            sources.secrets.push((name, secret));
         }
     }
     Ok(sources)

@@ -306,7 +306,7 @@ async fn set_up(
     } else {
         None
     };
-    let sources = sources::of_volume(context, model, pod_ips, volume).await?;
+    let sources = sources::of_volume(context, model, volume).await?;
     let (name, group) = (&volume.name, model.fs_group());
     let inputs = freshness::inputs(model, &sources);
     if all.freshness.has(name, inputs)
@@ -316,6 +316,7 @@ async fn set_up(
         return Ok(mounted.clone());
     }
     all.freshness.forget(name);
+    let sources = sources.into_sources(context, pod_ips);
     let dir = || PodDirectory::create(context, &model.uid);
     match volume_plan(model, volume, &sources)? {
         VolumePlan::EmptyDir(medium) => {

@@ -1,6 +1,7 @@
 //! Lets a refresh skip the volumes whose files would stay the same.
 
-use nodeagent_core::{EnvironmentSources, PodModel};
+use crate::pod::sources::Fetched;
+use nodeagent_core::PodModel;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -49,12 +50,12 @@ impl Freshness {
 }
 
 /// Hashes all that can change a volume's files, except for tokens.
-pub(super) fn inputs(model: &PodModel, sources: &EnvironmentSources) -> u64 {
+pub(super) fn inputs(model: &PodModel, sources: &Fetched) -> u64 {
     let (mut hasher, pod) = (DefaultHasher::new(), &model.pod.metadata);
     let is_granted = Arc::ptr_eq(&model.pod, &model.allocated);
     (&pod.labels, &pod.annotations, pod.generation, is_granted).hash(&mut hasher);
-    let maps = sources.config_maps.values().map(|map| &map.metadata);
-    for object in maps.chain(sources.secrets.values().map(|secret| &secret.metadata)) {
+    let maps = sources.config_maps.iter().map(|(_, map)| &map.metadata);
+    for object in maps.chain(sources.secrets.iter().map(|(_, secret)| &secret.metadata)) {
         (&object.uid, &object.resource_version).hash(&mut hasher);
     }
     hasher.finish()
@@ -62,7 +63,7 @@ pub(super) fn inputs(model: &PodModel, sources: &EnvironmentSources) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use super::{Arc, EnvironmentSources, Freshness, PodModel, inputs};
+    use super::{Arc, Fetched, Freshness, PodModel, inputs};
     use serde_json::{Value, json};
 
     #[test]
@@ -83,9 +84,10 @@ mod tests {
         let of = |metadata: Value, version: &str| {
             let pod = json!({"metadata": metadata, "spec": {"containers": []}});
             let model = PodModel::new(Arc::new(serde_json::from_value(pod).expect("a pod")));
-            let mut sources = EnvironmentSources::default();
-            let secret = sources.secrets.entry("s".to_owned()).or_default();
-            secret.metadata.resource_version = Some(version.to_owned());
+            let secret = json!({"metadata": {"resourceVersion": version}});
+            let secret = Arc::new(serde_json::from_value(secret).expect("a Secret"));
+            let mut sources = Fetched::default();
+            sources.secrets.push(("s".to_owned(), secret));
             inputs(&model, &sources)
         };
         let first = of(json!({}), "1");
