@@ -11,8 +11,8 @@ mod ranges;
 pub use family::Family;
 pub use host_ports::{HostPort, SocketTable, host_ports, listeners, reserved_ports};
 pub use network_policy::{
-    BridgePort, LocalPod, MAX_PEER_WATCHES, PeerInterest, PeerWatch, PolicyError, PolicyInput, PolicyPlan,
-    PolicyScope, TABLE as POLICY_TABLE, bridge_rules_removal, container_ports, exemption_rules,
+    BridgePort, LocalPod, MAX_PEER_WATCHES, NamedPeers, PeerInterest, PeerWatch, PolicyError, PolicyInput,
+    PolicyPlan, PolicyScope, TABLE as POLICY_TABLE, bridge_rules_removal, container_ports, exemption_rules,
     peer_interest, plan as plan_policies, policy_rules_probe,
 };
 pub use owners::{

@@ -22,7 +22,7 @@ mod tests;
 
 pub use allow_rules::container_ports;
 pub use bridge::{BridgePort, bridge_rules_removal};
-pub use interest::{MAX_PEER_WATCHES, PeerInterest, PeerWatch, peer_interest};
+pub use interest::{MAX_PEER_WATCHES, NamedPeers, PeerInterest, PeerWatch, peer_interest};
 pub use selection::PolicyScope;
 pub use table::{exemption_rules, policy_rules_probe};
 

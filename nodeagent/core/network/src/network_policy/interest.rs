@@ -5,14 +5,16 @@
 //!   policy's selectors again.
 //! - Peers only ever allow traffic. So rules that are planned from an incomplete list allow less, never more.
 
-use super::PolicyInput;
+use super::LocalPod;
 use super::peers::terms;
 use super::selection::{Direction, Selection};
+use k8s_openapi::api::core::v1::Namespace;
 use k8s_openapi::api::networking::v1::{NetworkPolicy, NetworkPolicyPeer};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kuberules::selector::{self, Operator, Requirement, Selector};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// The maximum number of pod watches. It lets each of 110 pods have a namespace of its own.
 pub const MAX_PEER_WATCHES: usize = 128;
@@ -27,14 +29,23 @@ const MAX_SELECTOR_BYTES: usize = 1024;
 pub struct PeerWatch {
     /// `None` for all namespaces.
     pub namespace: Option<String>,
-    requirements: BTreeSet<Requirement>,
+    requirements: Arc<BTreeSet<Requirement>>,
+}
+
+/// The peers that the policies of some local pods name. They don't depend on Namespaces or on other pods.
+#[derive(Debug, Default)]
+pub struct NamedPeers {
+    /// A watch with a namespace selector stands for one in each selected namespace.
+    watches: Vec<(Option<LabelSelector>, PeerWatch)>,
+    reads_namespaces: bool,
+    reads_all_pods: bool,
 }
 
 /// What the policies of a node's pods read of the cluster.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct PeerInterest {
     pub pods: BTreeSet<PeerWatch>,
-    /// Whether a peer has a namespace selector. If so, `pods` is only complete if the input has all Namespaces.
+    /// Whether a peer has a namespace selector. If so, `pods` is only complete if all Namespaces are known.
     pub reads_namespaces: bool,
 }
 
@@ -50,24 +61,51 @@ impl PeerWatch {
     }
 }
 
-/// Returns the watches for the policies that select a pod of the node. `input.pods` isn't read.
-pub fn peer_interest(input: &PolicyInput) -> PeerInterest {
-    let selection = Selection::new(&input.policies, &input.local);
-    let mut interest = PeerInterest::default();
-    let (mut reads_all_pods, mut comparisons) = (false, 0_usize);
-    for (own, policies) in &selection.policies {
-        for (policy, _) in policies {
-            reads_all_pods |= names_ports_of_any_pod(policy);
-            for peer in peers(policy) {
-                interest.reads_namespaces |= peer.namespace_selector.is_some();
-                let cost = peer.namespace_selector.as_ref().map_or(0, terms);
-                comparisons = comparisons.saturating_add(cost.saturating_mul(input.namespaces.len()));
-                reads_all_pods |= comparisons > MAX_COMPARISONS || interest.pods.len() > MAX_PAIRS;
-                if !reads_all_pods {
-                    interest.pods.extend(watches_of(peer, own, input));
+impl NamedPeers {
+    pub fn new(policies: &[Arc<NetworkPolicy>], local: &[LocalPod]) -> Self {
+        let mut named = Self::default();
+        for (own, policies) in Selection::new(policies, local).policies {
+            for (policy, _) in policies {
+                named.reads_all_pods |= names_ports_of_any_pod(policy);
+                for peer in peers(policy) {
+                    named.reads_namespaces |= peer.namespace_selector.is_some();
+                    named.reads_all_pods |= named.watches.len() > MAX_PAIRS;
+                    if !named.reads_all_pods {
+                        named.watches.extend(watch_of(peer, own));
+                    }
                 }
             }
         }
+        named.watches.shrink_to_fit();
+        named
+    }
+}
+
+/// Returns the watches for all peers that a node's pods name.
+pub fn peer_interest(all: &[Arc<NamedPeers>], namespaces: &[Arc<Namespace>]) -> PeerInterest {
+    let mut interest = PeerInterest {
+        pods: BTreeSet::new(),
+        reads_namespaces: all.iter().any(|named| named.reads_namespaces),
+    };
+    let mut reads_all_pods = all.iter().any(|named| named.reads_all_pods);
+    let mut comparisons = 0_usize;
+    for (among, watch) in all.iter().flat_map(|named| &named.watches) {
+        let cost = among.as_ref().map_or(0, terms);
+        comparisons = comparisons.saturating_add(cost.saturating_mul(namespaces.len()));
+        reads_all_pods |= comparisons > MAX_COMPARISONS || interest.pods.len() > MAX_PAIRS;
+        if reads_all_pods {
+            break;
+        }
+        let Some(among) = among else {
+            interest.pods.insert(watch.clone());
+            continue;
+        };
+        let known = namespaces.iter().map(|namespace| &namespace.metadata);
+        let chosen = known.filter(|meta| selector::selects(among, meta.labels.as_ref()));
+        interest.pods.extend(chosen.map(|meta| PeerWatch {
+            namespace: meta.name.clone(),
+            requirements: Arc::clone(&watch.requirements),
+        }));
     }
     interest.pods = match reads_all_pods {
         true => [PeerWatch::default()].into(),
@@ -100,22 +138,16 @@ fn names_ports_of_any_pod(policy: &NetworkPolicy) -> bool {
         })
 }
 
-fn watches_of(peer: &NetworkPolicyPeer, own: &str, input: &PolicyInput) -> Vec<PeerWatch> {
-    let requirements = peer.pod_selector.as_ref().map(requirements).unwrap_or_default();
-    let watch = |namespace: Option<&str>| PeerWatch {
-        namespace: namespace.map(str::to_owned),
-        requirements: requirements.clone(),
-    };
-    match (&peer.namespace_selector, &peer.pod_selector) {
-        (None, None) => Vec::new(),
-        (None, Some(_)) => vec![watch(Some(own))],
-        (Some(all), _) if selector::is_empty(all) => vec![watch(None)],
-        (Some(some), _) => {
-            let all = input.namespaces.iter().map(|namespace| &namespace.metadata);
-            let chosen = all.filter(|meta| selector::selects(some, meta.labels.as_ref()));
-            chosen.map(|meta| watch(meta.name.as_deref())).collect()
-        }
+fn watch_of(peer: &NetworkPolicyPeer, own: &str) -> Option<(Option<LabelSelector>, PeerWatch)> {
+    let (among, pods) = (peer.namespace_selector.as_ref(), peer.pod_selector.as_ref());
+    if among.is_none() && pods.is_none() {
+        return None;
     }
+    let watch = PeerWatch {
+        namespace: among.is_none().then(|| own.to_owned()),
+        requirements: Arc::new(pods.map(requirements).unwrap_or_default()),
+    };
+    Some((among.filter(|among| !selector::is_empty(among)).cloned(), watch))
 }
 
 /// Returns the requirements that a request can carry. A stored policy may have others, such as invalid label values.
@@ -169,11 +201,11 @@ fn bounded(exact: BTreeSet<PeerWatch>) -> BTreeSet<PeerWatch> {
 
 /// Merges the watches of each namespace into one.
 fn one_for_each_namespace(watches: &BTreeSet<PeerWatch>) -> BTreeSet<PeerWatch> {
-    let mut merged: BTreeMap<Option<String>, BTreeSet<Requirement>> = BTreeMap::new();
+    let mut merged: BTreeMap<Option<String>, Arc<BTreeSet<Requirement>>> = BTreeMap::new();
     for watch in watches {
         let known = merged.entry(watch.namespace.clone());
         known
-            .and_modify(|known| *known = either(known, &watch.requirements))
+            .and_modify(|known| *known = Arc::new(either(known, &watch.requirements)))
             .or_insert_with(|| watch.requirements.clone());
     }
     let watch = |(namespace, requirements)| PeerWatch {
@@ -215,10 +247,19 @@ fn either(one: &BTreeSet<Requirement>, other: &BTreeSet<Requirement>) -> BTreeSe
 
 #[cfg(test)]
 mod tests {
-    use super::{MAX_PEER_WATCHES, peer_interest};
+    use super::{Arc, MAX_PEER_WATCHES, NamedPeers, PeerInterest};
     use crate::network_policy::PolicyInput;
     use crate::network_policy::tests::{input, object};
     use serde_json::{Value, json};
+
+    /// Names the peers of each pod separately.
+    fn peer_interest(input: &PolicyInput) -> PeerInterest {
+        let named = input
+            .local
+            .chunks(1)
+            .map(|pod| Arc::new(NamedPeers::new(&input.policies, pod)));
+        super::peer_interest(&Vec::from_iter(named), &input.namespaces)
+    }
 
     fn watches(input: &PolicyInput) -> Vec<String> {
         let all = peer_interest(input).pods.into_iter();

@@ -1,6 +1,5 @@
 //! Watches the pods and Namespaces that the policies of this node's pods refer to.
 
-use super::sandboxes::have_same_pods;
 use futures::StreamExt as _;
 use futures::future::OptionFuture;
 use futures::stream::FuturesUnordered;
@@ -9,7 +8,8 @@ use kube::runtime::watcher;
 use kube::{Api, ResourceExt as _};
 use kubeclient::{Changes, Delivery, Informer};
 use nodeagent_core::{
-    MAX_PEER_WATCHES, PeerInterest, PeerWatch, PolicyInput, peer_interest, trim_namespace, trim_peer,
+    MAX_PEER_WATCHES, NamedPeers, PeerInterest, PeerWatch, PolicyInput, peer_interest, trim_namespace,
+    trim_peer,
 };
 use nodeagent_server_runtime::connections::WatchSlot;
 use nodeagent_server_runtime::context::Context;
@@ -31,7 +31,12 @@ pub(super) struct Peers {
     pods: BTreeMap<PeerWatch, PodWatch>,
     namespaces: Option<Watch<Namespace>>,
     /// The input for which the watches were chosen. `None` unless all of them have started.
-    adapted_to: Option<PolicyInput>,
+    adapted_to: Option<Basis>,
+}
+
+struct Basis {
+    named: Vec<Arc<NamedPeers>>,
+    namespaces: Vec<Arc<Namespace>>,
 }
 
 struct PodWatch {
@@ -54,17 +59,17 @@ struct Watch<K> {
 }
 
 impl Peers {
-    /// Adapts the watches to the policies and local pods of `input`, and adds the watched objects to it. Returns
-    /// whether those are complete.
-    pub fn fill(&mut self, context: &Context, input: &mut PolicyInput) -> bool {
+    /// Adapts the watches to the `named` peers, and adds the watched objects to `input`. Returns whether
+    /// those are complete.
+    pub fn fill(&mut self, context: &Context, named: Vec<Arc<NamedPeers>>, input: &mut PolicyInput) -> bool {
         input.namespaces = self.namespaces.as_mut().map(Watch::take).unwrap_or_default();
         let is_adapted = self.adapted_to.as_ref().is_some_and(|known| {
-            have_same_pods(&known.local, &input.local)
-                && are_shared(&known.policies, &input.policies)
-                && are_shared(&known.namespaces, &input.namespaces)
+            are_shared(&known.named, &named) && are_shared(&known.namespaces, &input.namespaces)
         });
         if !is_adapted {
-            self.adapted_to = self.adapt(context, peer_interest(input)).then(|| input.clone());
+            let namespaces = input.namespaces.clone();
+            let have_started = self.adapt(context, peer_interest(&named, &namespaces));
+            self.adapted_to = have_started.then_some(Basis { named, namespaces });
         }
         // Look at the watches before their objects are taken, so that the objects are at least as complete.
         let is_complete = self.adapted_to.is_some()

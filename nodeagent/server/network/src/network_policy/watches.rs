@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::networking::v1::{NetworkPolicy, NetworkPolicySpec};
 use kube::core::ObjectMeta;
 use kubeclient::{Change, Changes, Namespaces, NarrowInformer, is_unreadable};
-use nodeagent_core::{LocalPod, PolicyInput, trim_peer};
+use nodeagent_core::{LocalPod, NamedPeers, PolicyInput, trim_peer};
 use nodeagent_server_runtime::context::Context;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -41,6 +41,7 @@ struct Tenant {
     pods: Vec<LocalPod>,
     /// The policies that isolate any of them. `None` if the namespace's policies are unknown or have changed.
     isolating: Option<Vec<Arc<NetworkPolicy>>>,
+    named: Arc<NamedPeers>,
 }
 
 impl Watches {
@@ -134,6 +135,7 @@ impl Watches {
                 let isolating = all.filter(|policy| pods.iter().any(|pod| pod.is_isolated_by(policy)));
                 let isolating = Vec::from_iter(isolating.map(closed_if_unreadable));
                 policies.extend_from_slice(&isolating);
+                tenant.named = Arc::new(NamedPeers::new(&isolating, &pods));
                 tenant.isolating = is_known.then_some(isolating);
             }
             tenant.pods = pods;
@@ -144,7 +146,8 @@ impl Watches {
             local,
             ..PolicyInput::default()
         };
-        let is_complete = self.peers.fill(context, &mut input);
+        let named = Vec::from_iter(self.tenants.values().map(|tenant| Arc::clone(&tenant.named)));
+        let is_complete = self.peers.fill(context, named, &mut input);
         (input, is_complete)
     }
 
