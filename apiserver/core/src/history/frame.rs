@@ -107,12 +107,15 @@ impl Record {
     }
 }
 
+/// The values of a block stay apart until they are packed, because a growing buffer is copied to fresh pages.
+type Values = Vec<Vec<u8>>;
+
 /// The records that haven't been written yet.
 #[derive(Default)]
 pub struct Batch {
     moments: Vec<Moment>,
     /// The blocks of each directory. The last one is open.
-    blocks: BTreeMap<String, Vec<(Index, Vec<u8>)>>,
+    blocks: BTreeMap<String, Vec<(Index, Values)>>,
     bytes: usize,
 }
 
@@ -129,23 +132,21 @@ impl Batch {
             self.blocks.insert(directory.to_owned(), Vec::new());
         }
         let blocks = self.blocks.get_mut(directory).expect("the directory was added");
-        if blocks
-            .last()
-            .is_none_or(|(_, values)| values.len() >= BLOCK_BYTES)
-        {
+        let last = blocks.last().and_then(|(index, _)| index.records.last());
+        if last.is_none_or(|record| record.end >= BLOCK_BYTES as u64) {
             blocks.push(Default::default());
         }
         let (index, values) = blocks.last_mut().expect("a block is open");
         let (replaced, value) = replaced.unwrap_or_default();
-        let start = values.len() as u64;
-        values.extend_from_slice(value);
+        let start = index.records.last().map_or(0, |record| record.end);
+        values.push(value.to_vec());
         index.records.push(Record {
             key: key.to_owned(),
             revision: at.revision,
             time: at.time,
             replaced,
             start,
-            end: values.len() as u64,
+            end: start + value.len() as u64,
             author: None,
             only_status: false,
         });
@@ -178,7 +179,7 @@ impl Batch {
                 blocks.push(Block {
                     directory: directory.clone(),
                     index_bytes: pack(&index.encode_to_vec(), &mut body),
-                    values_bytes: pack(&values, &mut body),
+                    values_bytes: pack(&values.concat(), &mut body),
                 });
             }
         }

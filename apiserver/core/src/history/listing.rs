@@ -171,6 +171,10 @@ impl Entry {
 /// Whether two stored values differ only in their status and managed fields. It parses little, because it runs for
 /// most writes. In doubt it says no, and the values are compared when somebody asks.
 pub fn is_only_status(before: &[u8], after: &[u8]) -> bool {
+    // A status is the last member. Deletions and large kinds without one, such as EndpointSlices, end otherwise.
+    if !after.ends_with(b"}}") {
+        return false;
+    }
     let old = jsontree::parse_lazily(before).unwrap_or_default();
     let new = jsontree::parse_after(after, &old).unwrap_or_default();
     old["metadata"].is_object()
