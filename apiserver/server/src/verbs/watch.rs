@@ -275,6 +275,18 @@ impl WatchView {
     }
 
     fn bookmark(&self, revision: i64, initial_events_end: bool) -> Bytes {
+        if !initial_events_end
+            && self
+                .final_form
+                .is_some_and(|form| form.metadata_version.is_none())
+        {
+            // Both are validated names, which need no escapes.
+            let (version, kind) = (self.resource.api_version(), &self.resource.kind);
+            let object = format!(
+                r#"{{"apiVersion":"{version}","kind":"{kind}","metadata":{{"resourceVersion":"{revision}"}}}}"#
+            );
+            return watch_line("BOOKMARK", object.as_bytes());
+        }
         let mut metadata = json!({"resourceVersion": revision.to_string()});
         if initial_events_end {
             metadata["annotations"] = json!({"k8s.io/initial-events-end": "true"});
