@@ -41,18 +41,7 @@ impl Patcher {
         }
     }
 
-    /// Returns the patched object, and adds warnings for the client to `warnings`.
-    pub(crate) fn change(
-        &self,
-        current: Option<&Value>,
-        resource: &Resource,
-        writer: &Writer,
-        warnings: &mut Vec<String>,
-    ) -> Result<Value, ApiError> {
-        Ok(self.next(current, resource, writer, warnings)?.object)
-    }
-
-    /// Like [`Self::change`], but also says how to update the object's `managedFields`.
+    /// Returns the patched object and how to update its `managedFields`. Adds warnings for the client to `warnings`.
     pub(crate) fn next(
         &self,
         current: Option<&Value>,

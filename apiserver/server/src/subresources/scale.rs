@@ -51,10 +51,12 @@ pub(super) async fn change(
         warnings.clear();
         let scale = match &patcher {
             Some(patcher) if write_kind == WriteKind::Apply => {
-                return patcher.change(Some(current), resource, &view, &mut warnings);
+                let next = patcher.next(Some(current), resource, &view, &mut warnings)?;
+                return Ok(next.object);
             }
             Some(patcher) => {
-                patcher.change(Some(&scale_of(current, resource)), resource, &view, &mut warnings)?
+                let scale = scale_of(current, resource);
+                patcher.next(Some(&scale), resource, &view, &mut warnings)?.object
             }
             None => body.clone(),
         };

@@ -1,9 +1,8 @@
 //! Creates an object (POST).
 
 use super::Ownership;
-use super::write::mutate;
+use super::write::{check, mutate};
 use super::written::{Pending, Written};
-use crate::admission::{self, Operation};
 use crate::call::Call;
 use crate::http::Response;
 use crate::objects::{parse, to_served_version, to_storage};
@@ -12,7 +11,7 @@ use crate::state::State;
 use crate::store::{Put, StoreError, Stored};
 use crate::writer::Writer;
 use apiserver_core::options::{WriteKind, WriteOptions};
-use apiserver_core::{ApiError, Resource, limits, metadata, tree};
+use apiserver_core::{ApiError, Resource, metadata, tree};
 use http::StatusCode;
 use jsontree::Value;
 use kubeview::certificates_v1::CertificateSigningRequest;
@@ -76,7 +75,7 @@ pub(crate) async fn create_object(
         let name = tree::name(&new).to_owned();
         let key = resource.key(namespace, &name);
         let reserved = services::reserve(state, resource, writer, &mut new, None).await?;
-        if let Err(error) = check(state, resource, writer, &new).await {
+        if let Err(error) = check(state, resource, writer, &new, None).await {
             reserved.release(state).await;
             return Err(error);
         }
@@ -133,16 +132,6 @@ pub(crate) async fn create_object(
 /// changed it since.
 fn ours(found: &Stored, uid: &str) -> Option<Value> {
     parse(found).ok().filter(|object| tree::uid(object) == uid)
-}
-
-/// Runs all checks on the final object: size limits, validation, escalation, validating admission, budget and quota.
-async fn check(state: &State, resource: &Resource, writer: &mut Writer, new: &Value) -> Result<(), ApiError> {
-    limits::check(new, None, resource)?;
-    metadata::validate_create(new, resource)?;
-    crate::escalation::check(state, resource, writer, new, None).await?;
-    admission::validate(state, resource, writer, Operation::Create, Some(new), None).await?;
-    super::charge::charge(state, resource, writer, new, None).await?;
-    super::quota::charge(state, resource, writer, new, None).await
 }
 
 /// Sets the requester of a CertificateSigningRequest to the authenticated user. Follows `PrepareForCreate` in

@@ -1,7 +1,6 @@
 //! Deletes one object (DELETE).
 
 use super::existing::{Attempt, Attempts, Existing, Step};
-use super::write::pause;
 use crate::admission::{self, Operation};
 use crate::call::{Call, decode_body, object_response};
 use crate::http::Response;
@@ -131,21 +130,17 @@ pub(crate) async fn delete_object(
     options: &DeleteOptions,
 ) -> Result<Deleted, ApiError> {
     let mut attempts = Attempts::new(state, resource, (namespace, name), !writer.dry_run).await?;
-    for attempt in 0.. {
-        pause(state, attempt).await;
+    loop {
         let existing = match attempts.step().await? {
             Step::Done(outcome) => return outcome,
             Step::Start(Some(existing)) => existing,
             Step::Start(None) => return Err(ApiError::not_found(&resource.group_resource(), name)),
         };
-        let key = resource.key(namespace, name);
-        let attempt = delete_from(state, resource, writer, &key, &existing, options).await;
-        let attempt = attempt.unwrap_or_else(|error| Attempt::Nothing(Err(error)));
+        let attempt = delete_from(state, resource, writer, &attempts.key, &existing, options).await;
         if let Some(outcome) = attempts.note(&existing, attempt).await? {
-            return outcome;
+            return Ok(outcome);
         }
     }
-    Err(ApiError::modified(&resource.group_resource(), name))
 }
 
 /// Attempts to delete the object, on condition that it hasn't changed since `existing` was read.

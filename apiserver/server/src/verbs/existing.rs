@@ -13,6 +13,11 @@ use crate::store::Stored;
 use apiserver_core::{ApiError, Resource};
 use jsontree::Value;
 use std::sync::Arc;
+use std::time::Duration;
+
+/// The number of attempts without a delay. Later attempts wait for a random time, so that writers stop colliding.
+const QUICK_ATTEMPTS: u32 = 3;
+const LONGEST_PAUSE_MS: u64 = 100;
 
 /// A stored object, converted to the requested version.
 pub(super) struct Existing {
@@ -52,8 +57,8 @@ pub(super) enum Attempt<T> {
 pub(super) struct Attempts<'a, T> {
     state: &'a State,
     resource: &'a Resource,
-    namespace: &'a str,
-    name: &'a str,
+    pub key: String,
+    steps: u32,
     next: Option<Existing>,
     /// The result of an attempt that used the cached object and wrote nothing, with that object's revision.
     unconfirmed: Option<(i64, Result<T, ApiError>)>,
@@ -82,19 +87,20 @@ impl<'a, T> Attempts<'a, T> {
         Ok(Self {
             state,
             resource,
-            namespace,
-            name,
+            key: resource.key(namespace, name),
+            steps: 0,
             next,
             unconfirmed: None,
         })
     }
 
     pub(super) async fn step(&mut self) -> Result<Step<T>, ApiError> {
+        pause(self.state, self.steps).await;
+        self.steps += 1;
         if let Some(next) = self.next.take() {
             return Ok(Step::Start(Some(next)));
         }
-        let key = self.resource.key(self.namespace, self.name);
-        let existing = match self.state.store.get(&key).await?.0 {
+        let existing = match self.state.store.get(&self.key).await?.0 {
             Some(stored) => Some(Existing::from_stored(self.state, self.resource, &stored).await?),
             None => None,
         };
@@ -112,12 +118,12 @@ impl<'a, T> Attempts<'a, T> {
     pub(super) async fn note(
         &mut self,
         from: &Existing,
-        attempt: Attempt<T>,
-    ) -> Result<Option<Result<T, ApiError>>, ApiError> {
-        match attempt {
-            Attempt::Written(written) => return Ok(Some(Ok(written))),
-            Attempt::Failed(error) => return Ok(Some(Err(error))),
-            Attempt::Nothing(outcome) if from.is_confirmed => return Ok(Some(outcome)),
+        attempt: Result<Attempt<T>, ApiError>,
+    ) -> Result<Option<T>, ApiError> {
+        match attempt.unwrap_or_else(|error| Attempt::Nothing(Err(error))) {
+            Attempt::Written(written) => return Ok(Some(written)),
+            Attempt::Failed(error) => return Err(error),
+            Attempt::Nothing(outcome) if from.is_confirmed => return outcome.map(Some),
             Attempt::Nothing(outcome) => self.unconfirmed = Some((from.revision, outcome)),
             Attempt::Conflict(Some(stored)) => {
                 self.next = Some(Existing::from_stored(self.state, self.resource, &stored).await?);
@@ -125,6 +131,17 @@ impl<'a, T> Attempts<'a, T> {
             Attempt::Conflict(None) => {}
         }
         Ok(None)
+    }
+}
+
+/// Backs off after a conflict. The number of attempts is unlimited, because clients don't expect a conflict for a
+/// change without a resourceVersion. Only the request's timeout ends the retries (upstream: `GuaranteedUpdate` in
+/// `etcd3/store.go`).
+async fn pause(state: &State, attempt: u32) {
+    if attempt >= QUICK_ATTEMPTS {
+        let most = LONGEST_PAUSE_MS.min(1 << attempt.min(10));
+        let pause = state.env.random.below(1..most + 1);
+        tokio::time::sleep(Duration::from_millis(pause)).await;
     }
 }
 

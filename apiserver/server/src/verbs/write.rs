@@ -21,11 +21,6 @@ use apiserver_core::{
 use http::StatusCode;
 use jsontree::Value;
 use kubeview::{Object, View};
-use std::time::Duration;
-
-/// The number of attempts without a delay. Later attempts wait for a random time, so that writers stop colliding.
-const QUICK_ATTEMPTS: u32 = 3;
-const LONGEST_PAUSE_MS: u64 = 100;
 
 /// Computes an object's next state from its current one, which is `None` if the object doesn't exist.
 type Change<'a> = dyn FnMut(Option<&Value>) -> Result<Next, ApiError> + Send + 'a;
@@ -56,17 +51,6 @@ impl Changed {
     }
 }
 
-/// Backs off after a conflict. The number of attempts is unlimited, because clients don't expect a conflict for a
-/// change without a resourceVersion. Only the request's timeout ends the retries (upstream: `GuaranteedUpdate` in
-/// `etcd3/store.go`).
-pub(super) async fn pause(state: &State, attempt: u32) {
-    if attempt >= QUICK_ATTEMPTS {
-        let most = LONGEST_PAUSE_MS.min(1 << attempt.min(10));
-        let pause = state.env.random.below(1..most + 1);
-        tokio::time::sleep(Duration::from_millis(pause)).await;
-    }
-}
-
 /// Updates or creates `namespace/name`, through a subresource if the writer names one. Retries after conflicts.
 pub(crate) async fn change_object(
     state: &State,
@@ -78,8 +62,7 @@ pub(crate) async fn change_object(
 ) -> Result<Changed, ApiError> {
     let warnings = writer.warnings.len();
     let mut attempts = Attempts::new(state, resource, (namespace, name), !writer.dry_run).await?;
-    for attempt in 0.. {
-        pause(state, attempt).await;
+    loop {
         writer.warnings.truncate(warnings);
         let mut existing = match attempts.step().await? {
             Step::Done(outcome) => return outcome,
@@ -96,14 +79,11 @@ pub(crate) async fn change_object(
                 }
             }
         };
-        let key = resource.key(namespace, name);
-        let attempt = change_from(state, resource, writer, &key, &mut existing, change).await;
-        let attempt = attempt.unwrap_or_else(|error| Attempt::Nothing(Err(error)));
+        let attempt = change_from(state, resource, writer, &attempts.key, &mut existing, change).await;
         if let Some(outcome) = attempts.note(&existing, attempt).await? {
-            return outcome;
+            return Ok(outcome);
         }
     }
-    Err(ApiError::modified(&resource.group_resource(), name))
 }
 
 /// Like [`change_object`], but fails with 404 if the object doesn't exist. The writer becomes the owner of the changed
@@ -238,7 +218,7 @@ async fn prepare(
         .strategy
         .set_timestamps(&mut new, Some(old), &writer.now_text());
     let reserved = services::reserve(state, resource, writer, &mut new, Some(old)).await?;
-    if let Err(error) = check(state, resource, writer, &new, old).await {
+    if let Err(error) = check(state, resource, writer, &new, Some(old)).await {
         reserved.release(state).await;
         return Err(error);
     }
@@ -286,17 +266,21 @@ pub(super) async fn mutate(
 }
 
 /// Runs all checks on the final object: size limits, validation, escalation, validating admission, budget and quota.
-async fn check(
+pub(super) async fn check(
     state: &State,
     resource: &Resource,
     writer: &mut Writer,
     new: &Value,
-    old: &Value,
+    old: Option<&Value>,
 ) -> Result<(), ApiError> {
-    limits::check(new, Some(old), resource)?;
-    metadata::validate_change(new, old, resource, &writer.subresource)?;
-    crate::escalation::check(state, resource, writer, new, Some(old)).await?;
-    admission::validate(state, resource, writer, Operation::Update, Some(new), Some(old)).await?;
-    super::charge::charge(state, resource, writer, new, Some(old)).await?;
-    super::quota::charge(state, resource, writer, new, Some(old)).await
+    limits::check(new, old, resource)?;
+    match old {
+        Some(old) => metadata::validate_change(new, old, resource, &writer.subresource)?,
+        None => metadata::validate_create(new, resource)?,
+    }
+    let operation = old.map_or(Operation::Create, |_| Operation::Update);
+    crate::escalation::check(state, resource, writer, new, old).await?;
+    admission::validate(state, resource, writer, operation, Some(new), old).await?;
+    super::charge::charge(state, resource, writer, new, old).await?;
+    super::quota::charge(state, resource, writer, new, old).await
 }
