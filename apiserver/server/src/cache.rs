@@ -27,7 +27,7 @@ mod watchers;
 
 pub(crate) use entry::{Decoding, Entry, NODE_NAME};
 pub(crate) use event::{Change, Event, watch_line};
-pub(crate) use filter::{EntryPredicate, Filter, LabelPredicate};
+pub(crate) use filter::{EntryPredicate, Filter, LabelPredicate, key_of};
 pub(crate) use json::{Form, WITHOUT_MANAGED_FIELDS};
 pub(crate) use reflector::prefix_end;
 pub(crate) use registry::Caches;

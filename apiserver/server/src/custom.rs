@@ -43,10 +43,7 @@ pub(crate) async fn resource_of(state: &State, info: &RequestInfo) -> Result<Arc
         return Err(ApiError::path_not_found());
     }
     catch_up(state).await?;
-    cache(state)?.check_readable(&Filter {
-        name: Some(info.group_resource().to_string()),
-        ..Filter::default()
-    })?;
+    cache(state)?.check_readable(&Filter::of("", &info.group_resource().to_string()))?;
     find().ok_or_else(ApiError::path_not_found)
 }
 

@@ -15,6 +15,7 @@ pub(crate) use denials::note_denial;
 pub use plane::store_problems;
 
 use crate::access::check_permission;
+use crate::cache::{Filter, key_of};
 use crate::call::{PLAIN, value_response};
 use crate::http::Response;
 use crate::prometheus::{declare, sample};
@@ -213,11 +214,11 @@ async fn subject(state: &State, user: &UserInfo, query: &str) -> Result<Subject,
     .await?;
     if !name.is_empty() {
         let cache = state.cache_of(&resource);
-        let key = sight::key(&namespace, &name);
+        let key = key_of(&namespace, &name);
         // If the cache can't catch up, the object's absence is unknown.
         if cache.get(&key).is_none() {
             state.caches.fresh(&cache).await?;
-            cache.check_readable(&sight::filter(&namespace, &name))?;
+            cache.check_readable(&Filter::of(&namespace, &name))?;
             cache
                 .get(&key)
                 .ok_or_else(|| ApiError::not_found(&resource.group_resource(), &name))?;

@@ -209,10 +209,7 @@ impl Params for Parameters<'_> {
                 .into_iter()
                 .collect();
         }
-        let filter = Filter {
-            namespace: (!namespace.is_empty()).then(|| namespace.to_owned()),
-            ..Filter::default()
-        };
+        let filter = Filter::of(namespace, "");
         let all = cache.list(&filter).0;
         let objects = all.iter().map(|entry| entry.shared());
         objects

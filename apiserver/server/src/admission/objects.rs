@@ -148,10 +148,7 @@ impl Objects for ObjectLookup<'_> {
             return Vec::new();
         };
         let cache = self.state.cache_of(&found);
-        let filter = crate::cache::Filter {
-            namespace: (!namespace.is_empty()).then(|| namespace.to_owned()),
-            ..crate::cache::Filter::default()
-        };
+        let filter = crate::cache::Filter::of(namespace, "");
         let (entries, _) = cache.list(&filter);
         if entries.is_empty() && !namespace.is_empty() {
             let key = [group, resource, namespace, ""].map(str::to_owned).into();

@@ -23,7 +23,25 @@ pub(crate) struct Filter {
     pub is_reduced: bool,
 }
 
+/// Returns an object's key in a cache.
+pub(crate) fn key_of(namespace: &str, name: &str) -> String {
+    match namespace {
+        "" => name.to_owned(),
+        _ => format!("{namespace}/{name}"),
+    }
+}
+
 impl Filter {
+    /// An empty text matches anything.
+    pub(crate) fn of(namespace: &str, name: &str) -> Self {
+        let given = |text: &str| (!text.is_empty()).then(|| text.to_owned());
+        Self {
+            namespace: given(namespace),
+            name: given(name),
+            ..Self::default()
+        }
+    }
+
     pub(crate) fn matches(&self, entry: &Entry) -> bool {
         self.namespace
             .as_ref()
@@ -42,10 +60,7 @@ impl Filter {
 
     /// Returns the key of the only object that can match, if there is one.
     pub(super) fn key(&self) -> Option<String> {
-        Some(match (self.namespace.as_deref()?, self.name.as_deref()?) {
-            ("", name) => name.to_owned(),
-            (namespace, name) => format!("{namespace}/{name}"),
-        })
+        Some(key_of(self.namespace.as_deref()?, self.name.as_deref()?))
     }
 
     /// Whether an object with this key could match. Selectors aren't evaluated.

@@ -2,7 +2,7 @@
 
 use super::denials;
 use super::rights::Rights;
-use crate::cache::{Entry, Filter, WatchCache};
+use crate::cache::{Entry, Filter, WatchCache, key_of};
 use crate::state::State;
 use crate::user::UserInfo;
 use apiserver_core::Resource;
@@ -49,23 +49,6 @@ pub(super) struct Sight<'a> {
     /// The objects below a prefix, by the value of a label. Without it, each Service would search all pods.
     by_label: RefCell<BTreeMap<(String, String), Index>>,
     unreachable: Vec<(String, String)>,
-}
-
-pub(super) fn key(namespace: &str, name: &str) -> String {
-    match namespace {
-        "" => name.to_owned(),
-        _ => format!("{namespace}/{name}"),
-    }
-}
-
-/// An empty text matches anything.
-pub(super) fn filter(namespace: &str, name: &str) -> Filter {
-    let given = |text: &str| (!text.is_empty()).then(|| text.to_owned());
-    Filter {
-        namespace: given(namespace),
-        name: given(name),
-        ..Filter::default()
-    }
 }
 
 pub(super) fn is_namespaces(resource: &Resource) -> bool {
@@ -175,7 +158,7 @@ impl<'a> Sight<'a> {
         if !self.spend(LOOKUP) || !self.is_allowed(&cached.resource, namespace, name) {
             return false;
         }
-        let failure = match cached.cache.check_readable(&filter(namespace, name)) {
+        let failure = match cached.cache.check_readable(&Filter::of(namespace, name)) {
             Err(unreadable) => unreadable.to_string(),
             Ok(()) if cached.cache.revision() == 0 => "this API server hasn't loaded them yet".to_owned(),
             Ok(()) => return true,
@@ -235,7 +218,7 @@ impl<'a> Sight<'a> {
     /// Returns at least the objects that match.
     fn candidates(&self, cached: &Cached, namespace: &str, selector: &Selector) -> Vec<Arc<Entry>> {
         let list = || {
-            let entries = cached.cache.list(&filter(namespace, "")).0;
+            let entries = cached.cache.list(&Filter::of(namespace, "")).0;
             self.spend(entries.len() * LOOKUP / 10);
             entries
         };
@@ -292,7 +275,7 @@ impl Source for Sight<'_> {
         {
             return Lookup::Unknown;
         }
-        match cached.cache.get(&key(namespace, &object.name)) {
+        match cached.cache.get(&key_of(namespace, &object.name)) {
             Some(entry) => self.decode(&entry).map_or(Lookup::Unknown, Lookup::Found),
             None if cached.resource.is_events() => Lookup::Unknown,
             None => Lookup::Absent,

@@ -1,7 +1,7 @@
 //! Walks through the objects of one diagnosis. It decodes one at a time, and rests as long as it works.
 
-use super::sight::{Cached, MAX_WORK, Sight, filter, is_namespaces};
-use crate::cache::Entry;
+use super::sight::{Cached, MAX_WORK, Sight, is_namespaces};
+use crate::cache::{Entry, Filter};
 use crate::state::State;
 use crate::user::UserInfo;
 use apiserver_core::Resource;
@@ -181,7 +181,7 @@ impl<'a> Survey<'a> {
             return Some(());
         }
         // The user needn't be allowed to list these: a name gets into the report only with an object that may be read.
-        for namespace in namespaces.cache.list(&filter("", "")).0 {
+        for namespace in namespaces.cache.list(&Filter::default()).0 {
             self.rest().await?;
             if !self.may_list(&pods, &namespace.name).await {
                 continue;
@@ -209,7 +209,7 @@ impl<'a> Survey<'a> {
         if !self.may_list(cached, namespace).await {
             return Vec::new();
         }
-        let filter = filter(namespace, "");
+        let filter = Filter::of(namespace, "");
         if !self.sight.can_read(cached, namespace, "")
             && let Err(unreadable) = cached.cache.check_readable(&filter)
         {

@@ -1,6 +1,6 @@
 //! Creates objects that must exist, and leaves existing ones unchanged.
 
-use crate::cache::Filter;
+use crate::cache::{Entry, Filter};
 use crate::state::State;
 use crate::verbs::{Ownership, create_object};
 use crate::writer::Writer;
@@ -10,9 +10,16 @@ use jsontree::Value;
 use kubeview::View;
 use kubeview::meta_v1::TypeMeta;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 /// The number of concurrent creations. The store commits them as a batch.
 const CONCURRENT: usize = 16;
+
+pub(super) async fn stored(state: &State, resource: &Resource) -> Result<Vec<Arc<Entry>>, ApiError> {
+    let cache = state.cache_of(resource);
+    state.caches.fresh(&cache).await?;
+    Ok(cache.list(&Filter::default()).0)
+}
 
 pub(super) async fn ensure_all(
     state: &State,
@@ -21,9 +28,7 @@ pub(super) async fn ensure_all(
     objects: Vec<Value>,
 ) -> Result<(), ApiError> {
     let resource = state.built_in(group, resource)?;
-    let cache = state.cache_of(&resource);
-    state.caches.fresh(&cache).await?;
-    let (entries, _) = cache.list(&Filter::default());
+    let entries = stored(state, &resource).await?;
     let present: BTreeSet<(&str, &str)> = entries
         .iter()
         .map(|entry| (entry.namespace.as_str(), entry.name.as_str()))

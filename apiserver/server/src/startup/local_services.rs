@@ -2,7 +2,6 @@
 //!
 //! Follows kube-aggregator/pkg/controllers/status/local (Kubernetes 1.36).
 
-use crate::cache::Filter;
 use crate::state::State;
 use crate::verbs::change_existing;
 use crate::writer::Writer;
@@ -13,9 +12,7 @@ use kubeview::apiregistration_v1::APIService;
 
 pub(super) async fn mark_available(state: &State) -> Result<(), ApiError> {
     let services = state.built_in("apiregistration.k8s.io", "apiservices")?;
-    let cache = state.cache_of(&services);
-    state.caches.fresh(&cache).await?;
-    for entry in cache.list(&Filter::default()).0 {
+    for entry in super::ensure::stored(state, &services).await? {
         let mut writer = Writer::loopback(state.now());
         let now = writer.now_text();
         if available(&entry.value(), &now).is_none() {

@@ -5,8 +5,7 @@
 //! (Kubernetes 1.36).
 
 use super::components::{KUBELET_BOOTSTRAP, approvals};
-use super::ensure::create_all;
-use crate::cache::Filter;
+use super::ensure::{create_all, stored};
 use crate::state::State;
 use crate::verbs::change_existing;
 use crate::writer::Writer;
@@ -22,9 +21,7 @@ const AUTOUPDATE: &str = "rbac.authorization.kubernetes.io/autoupdate";
 
 pub(super) async fn reconcile(state: &State, resource: &str, desired: Vec<Value>) -> Result<(), ApiError> {
     let resource = state.built_in("rbac.authorization.k8s.io", resource)?;
-    let cache = state.cache_of(&resource);
-    state.caches.fresh(&cache).await?;
-    let (entries, _) = cache.list(&Filter::default());
+    let entries = stored(state, &resource).await?;
     let present: BTreeMap<(&str, &str), _> = entries
         .iter()
         .map(|entry| ((entry.namespace.as_str(), entry.name.as_str()), entry))
@@ -49,9 +46,7 @@ pub(super) async fn reconcile(state: &State, resource: &str, desired: Vec<Value>
 /// Turns on the automatic approval of nodes in a new cluster. Call this before the default bindings are created.
 pub(super) async fn allow_nodes_once(state: &State) -> Result<(), ApiError> {
     let resource = state.built_in("rbac.authorization.k8s.io", "clusterrolebindings")?;
-    let cache = state.cache_of(&resource);
-    state.caches.fresh(&cache).await?;
-    let (entries, _) = cache.list(&Filter::default());
+    let entries = stored(state, &resource).await?;
     if entries
         .iter()
         .any(|entry| entry.name.as_str() == KUBELET_BOOTSTRAP)

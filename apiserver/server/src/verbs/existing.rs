@@ -6,7 +6,7 @@
 //! the store has confirmed that the cached object is current. Follows `GuaranteedUpdate` in etcd3/store.go (Kubernetes
 //! 1.36).
 
-use crate::cache::Entry;
+use crate::cache::{Entry, key_of};
 use crate::objects::{parse, to_served_version};
 use crate::state::State;
 use crate::store::Stored;
@@ -180,9 +180,5 @@ pub(super) fn cached_entry(
     name: &str,
 ) -> Option<Arc<Entry>> {
     let cache = state.caches.running(&resource.key_prefix(""))?;
-    if resource.namespaced {
-        cache.get(&format!("{namespace}/{name}"))
-    } else {
-        cache.get(name)
-    }
+    cache.get(&key_of(if resource.namespaced { namespace } else { "" }, name))
 }
