@@ -112,16 +112,9 @@ fn permitted(
     let any = format!("{domain}/*");
     let allowed = [signer, any.as_str()].into_iter().any(|name| {
         context.objects.authorized(&Attributes {
-            user: request.user,
-            verb,
-            resource_request: true,
-            path: "",
             api_group: GROUP,
-            resource: "signers",
-            subresource: "",
-            namespace: "",
             name,
-            field_equals: &[],
+            ..Attributes::of(request.user, verb, "signers")
         })
     });
     if allowed {

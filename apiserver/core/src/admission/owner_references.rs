@@ -21,16 +21,11 @@ pub(super) fn validate(request: &Request<'_>, object: Option<&Value>, context: &
         return Ok(());
     }
     let deletion = Attributes {
-        user: request.user,
-        verb: "delete",
-        resource_request: true,
-        path: "",
         api_group: &request.resource.gvr.group,
-        resource: &request.resource.gvr.resource,
         subresource: request.subresource,
         namespace: request.namespace,
         name: request.name,
-        field_equals: &[],
+        ..Attributes::of(request.user, "delete", &request.resource.gvr.resource)
     };
     if request.old.is_some() && !context.objects.authorized(&deletion) {
         return Err(request.forbidden("cannot set an ownerRef on a resource you can't delete: , <nil>"));

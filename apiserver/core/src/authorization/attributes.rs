@@ -33,7 +33,23 @@ pub struct Attributes<'a> {
     pub field_equals: &'a [(String, String)],
 }
 
-impl Attributes<'_> {
+impl<'a> Attributes<'a> {
+    /// A request for all objects of a resource of the core group.
+    pub(crate) fn of(user: Subject<'a>, verb: &'a str, resource: &'a str) -> Self {
+        Self {
+            user,
+            verb,
+            resource_request: true,
+            path: "",
+            api_group: "",
+            resource,
+            subresource: "",
+            namespace: "",
+            name: "",
+            field_equals: &[],
+        }
+    }
+
     /// Returns `resource`, or `resource/subresource` if there is a subresource.
     pub fn full_resource(&self) -> String {
         if self.subresource.is_empty() {

@@ -209,20 +209,15 @@ mod tests {
     fn allowed(node: &str, verb: &str, resource: &str, subresource: &str, name: &str) -> bool {
         let groups = ["system:nodes".to_owned()];
         let user = format!("system:node:{node}");
+        let user = Subject {
+            name: &user,
+            groups: &groups,
+        };
         let attributes = Attributes {
-            user: Subject {
-                name: &user,
-                groups: &groups,
-            },
-            verb,
-            resource_request: true,
-            path: "",
-            api_group: "",
-            resource,
             subresource,
             namespace: "ns",
             name,
-            field_equals: &[],
+            ..Attributes::of(user, verb, resource)
         };
         NodeAuthorizer::default()
             .authorize(&attributes, &graph())

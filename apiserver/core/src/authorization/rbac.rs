@@ -218,16 +218,8 @@ mod tests {
 
     fn ask<'a>(user: &'a str, groups: &'a [String], verb: &'a str, namespace: &'a str) -> Attributes<'a> {
         Attributes {
-            user: Subject { name: user, groups },
-            verb,
-            resource_request: true,
-            path: "",
-            api_group: "",
-            resource: "pods",
-            subresource: "",
             namespace,
-            name: "",
-            field_equals: &[],
+            ..Attributes::of(Subject { name: user, groups }, verb, "pods")
         }
     }
 

@@ -46,6 +46,7 @@ pub(crate) use check::canonical_ip;
 pub(crate) use devices::device_id;
 pub use review::{access_review, ignored_selectors};
 pub use service::cluster_ip_fields;
+pub use warning::{for_object as warnings, for_status as status_warnings};
 
 /// Checks a new object of a built-in resource. `apiserver_core::metadata::validate` checks the metadata.
 pub fn validate(group: &str, plural: &str, object: &Value) -> ErrorList {
@@ -75,17 +76,7 @@ pub fn validate_subresource_update(
 ) -> ErrorList {
     match Area::of(group, plural) {
         Area::Workloads => workloads::subresource(group, plural, subresource, new, old),
-        Area::Extensions => extensions::subresource(group, plural, subresource, new, old),
+        Area::Extensions => extensions::subresource(plural, new, old),
         Area::Infrastructure => infrastructure::subresource(group, plural, subresource, new, old),
     }
-}
-
-/// Returns the messages for `Warning` headers about a created or updated object.
-pub fn warnings(group: &str, plural: &str, new: &Value, old: Option<&Value>) -> Vec<String> {
-    warning::for_object(group, plural, new, old)
-}
-
-/// Returns the messages for `Warning` headers about an update of the `status` subresource.
-pub fn status_warnings(group: &str, plural: &str, new: &Value) -> Vec<String> {
-    warning::for_status(group, plural, new)
 }

@@ -108,15 +108,8 @@ fn driver_of_claim(write: &Write<'_>, claim: &str) -> Option<String> {
 
 fn is_granted(write: &Write<'_>, audience: &str) -> bool {
     write.objects.authorized(&Attributes {
-        user: write.request.user,
-        verb: AUDIENCE_VERB,
-        resource_request: true,
-        path: "",
-        api_group: "",
-        resource: audience,
-        subresource: "",
         namespace: write.request.namespace,
         name: write.request.name,
-        field_equals: &[],
+        ..Attributes::of(write.request.user, AUDIENCE_VERB, audience)
     })
 }

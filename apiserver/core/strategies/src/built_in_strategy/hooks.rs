@@ -33,11 +33,7 @@ pub(super) trait Hooks: Sync {
     fn prepare_update(&self, _resource: Resource<'_>, _new: &mut Value, _old: &Value) {}
 
     /// Restores the fields that an update of a subresource may not change, except the metadata.
-    fn prepare_subresource(&self, _resource: Resource<'_>, subresource: &str, new: &mut Value, old: &Value) {
-        if subresource == "status" {
-            keep_all_but_status(new, old);
-        }
-    }
+    fn prepare_subresource(&self, resource: Resource<'_>, subresource: &str, new: &mut Value, old: &Value);
 
     /// Returns the metadata fields that an update of a subresource may not change. Most kinds have none: agents, CSI
     /// drivers and cloud controllers label nodes through `status`. Follows `PrepareForUpdate` of the status strategies.

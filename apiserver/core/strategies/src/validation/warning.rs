@@ -16,7 +16,7 @@ use quantity::Quantity;
 use crate::validation::check::items;
 
 /// Returns the warnings for a created or updated object.
-pub(super) fn for_object(group: &str, plural: &str, new: &Value, old: Option<&Value>) -> Vec<String> {
+pub fn for_object(group: &str, plural: &str, new: &Value, old: Option<&Value>) -> Vec<String> {
     match Area::of(group, plural) {
         Area::Workloads => workloads::for_object(group, plural, new, old),
         Area::Extensions => extensions::for_object(group, plural, new, old),
@@ -25,7 +25,7 @@ pub(super) fn for_object(group: &str, plural: &str, new: &Value, old: Option<&Va
 }
 
 /// Returns the warnings for an update of the `status` subresource, which are all about IP addresses.
-pub(super) fn for_status(group: &str, plural: &str, new: &Value) -> Vec<String> {
+pub fn for_status(group: &str, plural: &str, new: &Value) -> Vec<String> {
     match (group, plural) {
         // The addresses of an Ingress have the same fields as those of a Service.
         ("", "services") | ("networking.k8s.io", "ingresses") => {

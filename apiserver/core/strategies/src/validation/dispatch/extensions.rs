@@ -38,13 +38,7 @@ pub(in super::super) fn update(group: &str, plural: &str, new: &Value, old: &Val
 }
 
 /// Validates an update of the status, which is the only subresource of these kinds.
-pub(in super::super) fn subresource(
-    _group: &str,
-    plural: &str,
-    _subresource: &str,
-    new: &Value,
-    old: &Value,
-) -> ErrorList {
+pub(in super::super) fn subresource(plural: &str, new: &Value, old: &Value) -> ErrorList {
     check::ratchet(new, old, |object| match plural {
         "customresourcedefinitions" => crd::status(object),
         "apiservices" => crd::api_service::status(object),
