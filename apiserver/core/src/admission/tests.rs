@@ -340,3 +340,43 @@ fn an_ingress_gets_the_newest_default_class_and_the_first_name_among_those() {
     run(&case, &mut ingress, &cluster).expect("admitted");
     assert_eq!(ingress["spec"]["ingressClassName"], "b");
 }
+
+const CREATE_CLAIM: Case<'_> = Case {
+    group: "resource.k8s.io",
+    resource: "resourceclaims",
+    ..CREATE_POD
+};
+
+#[test]
+fn devices_in_use_are_for_marked_namespaces_only() {
+    let admit = |resource: &str, spec: &Value, mark: &str| {
+        let namespace =
+            json!({"metadata": {"name": "ns", "labels": {"resource.kubernetes.io/admin-access": mark}}});
+        let cluster = Cluster::default().with("namespaces", namespace);
+        let case = Case {
+            resource,
+            ..CREATE_CLAIM
+        };
+        run(&case, &mut json!({"spec": spec}), &cluster)
+    };
+    let [admin, plain] = [json!({"adminAccess": true}), json!({})]
+        .map(|exactly| json!({"devices": {"requests": [{"name": "r", "exactly": exactly}]}}));
+    assert!(admit("resourceclaims", &admin, "true").is_ok());
+    let denied = admit("resourceclaims", &admin, "no").unwrap_err().to_string();
+    assert!(denied.contains("admin access to devices requires"), "{denied}");
+    assert!(admit("resourceclaims", &plain, "no").is_ok());
+    assert!(admit("resourceclaimtemplates", &json!({"spec": admin}), "no").is_err());
+}
+
+#[test]
+fn a_node_publishes_its_own_devices_only() {
+    let case = Case {
+        user: "system:node:n1",
+        groups: &["system:nodes".to_owned()],
+        resource: "resourceslices",
+        ..CREATE_CLAIM
+    };
+    let slice = |node: &str| json!({"metadata": {"name": "s"}, "spec": {"nodeName": node}});
+    assert!(run(&case, &mut slice("n1"), &Cluster::default()).is_ok());
+    assert!(run(&case, &mut slice("n2"), &Cluster::default()).is_err());
+}

@@ -267,4 +267,4 @@ pub struct Verdict {
 }
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;

@@ -1,6 +1,6 @@
 //! The owners of values that aren't stored as they were sent. The expected values are kube-apiserver's.
 
-use super::tests::unforced;
+use super::tests::{NOW, unforced, writer};
 use super::*;
 use apiserver_objects_core::GroupVersionKind;
 use apiserver_objects_core::field_validation::normalize;
@@ -14,16 +14,6 @@ fn kind_of(object: &Value) -> (Option<Schema<'static>>, &str) {
     )
 }
 
-fn writer<'a>(manager: &'a str, api_version: &'a str) -> Writer<'a> {
-    Writer {
-        manager,
-        api_version,
-        subresource: "",
-        now: "2024-01-01T00:00:00Z",
-        reset: &[],
-    }
-}
-
 fn written(manager: &str, live: Option<&Value>, sent: &Value) -> Value {
     let (schema, api_version) = kind_of(sent);
     let mut new = sent.clone();
@@ -34,14 +24,14 @@ fn written(manager: &str, live: Option<&Value>, sent: &Value) -> Value {
         live,
         &mut new,
         &Blanks::of(sent, &Value::Null, schema),
-        &writer(manager, api_version),
+        &writer(manager, api_version, NOW),
     );
     new
 }
 
 fn applied(manager: &str, live: Option<&Value>, config: &Value) -> Value {
     let (schema, api_version) = kind_of(config);
-    unforced(schema, live, config, &writer(manager, api_version)).unwrap()
+    unforced(schema, live, config, &writer(manager, api_version, NOW)).unwrap()
 }
 
 fn owners(object: &Value) -> Value {
@@ -155,7 +145,7 @@ fn an_apply_ignores_a_malformed_time_in_the_metadata_of_a_custom_resource() {
     let table = kubeschema::custom::table(kind, Some(&shape));
     let schema = table.schema_for("example.com", "v1", "Toy");
     let toy = json!({"apiVersion": "example.com/v1", "kind": "Toy", "metadata": {"name": "t", "deletionTimestamp": ""}});
-    let out = unforced(schema, None, &toy, &writer("a", "example.com/v1")).unwrap();
+    let out = unforced(schema, None, &toy, &writer("a", "example.com/v1", NOW)).unwrap();
     assert_eq!(out["metadata"].get("deletionTimestamp"), None);
 }
 

@@ -1,10 +1,10 @@
 use super::*;
 use apiserver_objects_core::status::Reason;
 
-const NOW: &str = "2024-01-01T00:00:00Z";
+pub(super) const NOW: &str = "2024-01-01T00:00:00Z";
 const LATER: &str = "2024-01-01T00:01:00Z";
 
-fn writer<'a>(manager: &'a str, api_version: &'a str, now: &'a str) -> Writer<'a> {
+pub(super) fn writer<'a>(manager: &'a str, api_version: &'a str, now: &'a str) -> Writer<'a> {
     Writer {
         manager,
         api_version,

@@ -1,10 +1,7 @@
 //! How the API server handles device classes, device claims, and published devices.
 
-use apiserver_core::admission::{self, Context, DefaultTolerations, Objects, Operation, Request};
-use apiserver_core::authorization::{Attributes, Subject};
-use apiserver_core::{ApiError, ErrorList, Registry, Resource};
+use apiserver_core::{ErrorList, Registry, Resource};
 use jsontree::{Value, json};
-use std::sync::Arc;
 
 fn with<T>(plural: &str, check: impl FnOnce(&Resource) -> T) -> T {
     let registry = Registry::built_in();
@@ -240,80 +237,4 @@ fn a_claim_is_allocated_once_and_reserved_only_with_devices() {
             ),
         }
     }
-}
-
-/// A cluster with one namespace.
-struct Cluster(Value);
-
-impl Objects for Cluster {
-    fn get(&self, _: &str, resource: &str, _: &str, _: &str) -> Option<Arc<Value>> {
-        (resource == "namespaces").then(|| Arc::new(self.0.clone()))
-    }
-
-    fn list(&self, _: &str, _: &str, _: &str) -> Vec<Arc<Value>> {
-        Vec::new()
-    }
-
-    fn authorized(&self, _: &Attributes<'_>) -> bool {
-        false
-    }
-}
-
-fn admit(plural: &str, user: &str, object: &Value, namespace: Value) -> Result<(), ApiError> {
-    with(plural, |resource| {
-        let groups = ["system:nodes".to_owned()];
-        let request = Request {
-            operation: Operation::Create,
-            resource,
-            subresource: "",
-            namespace: if resource.namespaced { "ns" } else { "" },
-            name: "x",
-            user: Subject {
-                name: user,
-                groups: if user.starts_with("system:node:") {
-                    &groups
-                } else {
-                    &[]
-                },
-            },
-            old: None,
-        };
-        let mut context = Context {
-            objects: &Cluster(namespace),
-            registry: &apiserver_core::Registry::built_in(),
-            plugins: admission::Plugins::default(),
-            pod_security: &admission::PodSecurityConfig::default(),
-            suffix: &mut || "abcde".to_owned(),
-            tolerations: DefaultTolerations {
-                not_ready_seconds: 30,
-                unreachable_seconds: 5,
-            },
-            warnings: Vec::new(),
-        };
-        admission::validate(&request, Some(object), &mut context)
-    })
-}
-
-#[test]
-fn devices_in_use_are_for_marked_namespaces_only() {
-    let namespace = |mark: &str| json!({"metadata": {"name": "ns", "labels": {"resource.kubernetes.io/admin-access": mark}}});
-    let admin = exactly(json!({"adminAccess": true}));
-    assert!(admit("resourceclaims", "ann", &admin, namespace("true")).is_ok());
-    let denied = admit("resourceclaims", "ann", &admin, namespace("no")).expect_err("not marked");
-    assert!(
-        denied.to_string().contains("admin access to devices requires"),
-        "{denied}"
-    );
-    let plain = exactly(json!({}));
-    assert!(admit("resourceclaims", "ann", &plain, namespace("no")).is_ok());
-    let template = json!({"spec": {"spec": admin["spec"]}});
-    assert!(admit("resourceclaimtemplates", "ann", &template, namespace("no")).is_err());
-}
-
-#[test]
-fn a_node_publishes_its_own_devices_only() {
-    let slice = |node: &str| json!({"metadata": {"name": "s"}, "spec": {"nodeName": node}});
-    let admit = |object: &Value| admit("resourceslices", "system:node:n1", object, json!({}));
-    assert!(admit(&slice("n1")).is_ok());
-    assert!(admit(&slice("n2")).is_err());
 }

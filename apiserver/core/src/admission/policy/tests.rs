@@ -1,12 +1,11 @@
 use super::mutating::{MutatingPolicy, mutate};
 use super::validating::{Evaluation, ValidatingPolicy, evaluate};
 use super::*;
-use crate::admission::{Operation, Reinvocation, User};
+use crate::admission::Reinvocation;
+use crate::admission::webhook::tests::with as reviewed;
 use crate::registry::test_resource;
 use apiserver_cel::{Check, Decision};
-use apiserver_objects_core::tree;
 use jsontree::json;
-use std::collections::BTreeMap;
 
 /// A fake cluster with one ConfigMap, whose authorizer allows only the verb `use` on `privileges`.
 struct World;
@@ -36,32 +35,15 @@ impl Authorizer for World {
 fn with<T>(object: &Value, work: impl FnOnce(&Review<'_>, &PolicyContext<'_>) -> T) -> T {
     let resource = test_resource("deployments");
     let namespace = json!({"metadata": {"name": "shop", "labels": {"env": "prod"}}});
-    let review = Review {
-        operation: Operation::Create,
-        resource: &resource,
-        kind: &resource.gvk(),
-        subresource: "",
-        namespace: "shop",
-        name: tree::name(object),
-        user: User {
-            name: "jane",
-            uid: "",
-            groups: &[],
-            extra: &BTreeMap::new(),
-        },
-        object: Some(object),
-        old: None,
-        options: &Value::Null,
-        dry_run: false,
-        namespace_object: Some(&namespace),
-    };
     let context = PolicyContext {
         equivalents: &Vec::new,
         params: &World,
         authorizer: &World,
         convert: &|object, _| Ok(object.clone()),
     };
-    work(&review, &context)
+    reviewed(&resource, object, Some(&namespace), |review| {
+        work(review, &context)
+    })
 }
 
 fn constraints() -> Value {

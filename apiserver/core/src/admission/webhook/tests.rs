@@ -18,7 +18,7 @@ fn hook(change: &Value) -> Webhook {
 }
 
 /// Calls `work` with the review of a create request for `resource`.
-fn with<T>(
+pub(crate) fn with<T>(
     resource: &Resource,
     object: &Value,
     namespace: Option<&Value>,
