@@ -1,7 +1,7 @@
 //! The cost of webhooks and policies for a create: `cargo nextest run -p apiserver-tests --run-ignored only
 //! --no-capture speed`.
 
-use crate::cluster::{Client, Cluster};
+use crate::cluster::{ADMISSION, Client, Cluster};
 use crate::webhook_server::WebhookServer;
 use bytes::Bytes;
 use futures::future::join_all;
@@ -10,7 +10,6 @@ use http_body_util::{BodyExt as _, Full};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-const GROUP: &str = "/apis/admissionregistration.k8s.io/v1";
 const CLIENTS: usize = 8;
 const EACH: usize = 100;
 const ROUNDS: usize = 3;
@@ -55,7 +54,7 @@ async fn install(client: &Client, server: &WebhookServer) -> Vec<String> {
     let mut made = Vec::new();
     for kind in ["mutating", "validating"] {
         let hook = server.hook(kind, &["CREATE"], &["deployments"], &Value::Null);
-        let path = format!("{GROUP}/{kind}webhookconfigurations");
+        let path = format!("{ADMISSION}/{kind}webhookconfigurations");
         client
             .create(&path, json!({"metadata": {"name": "speed"}, "webhooks": [hook]}))
             .await;
@@ -66,11 +65,11 @@ async fn install(client: &Client, server: &WebhookServer) -> Vec<String> {
         let policy = json!({"metadata": {"name": format!("p{i}")}, "spec": {"matchConstraints": {"resourceRules": [rule]},
             "validations": [{"expression": "object.spec.template.spec.containers.all(c, !c.image.endsWith(':latest') && \
                 c.env.all(e, e.name.matches('^[A-Z0-9_]+$')))"}]}});
-        let path = format!("{GROUP}/validatingadmissionpolicies");
+        let path = format!("{ADMISSION}/validatingadmissionpolicies");
         client.create(&path, policy).await;
         made.push(format!("{path}/p{i}"));
         let binding = json!({"metadata": {"name": format!("b{i}")}, "spec": {"policyName": format!("p{i}"), "validationActions": ["Deny"]}});
-        let path = format!("{GROUP}/validatingadmissionpolicybindings");
+        let path = format!("{ADMISSION}/validatingadmissionpolicybindings");
         client.create(&path, binding).await;
         made.push(format!("{path}/b{i}"));
     }

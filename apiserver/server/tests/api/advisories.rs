@@ -3,8 +3,8 @@
 mod connections;
 
 use crate::aggregation::with_things;
-use crate::cluster::Cluster;
-use crate::custom::{crd, define, until};
+use crate::cluster::{Cluster, until};
+use crate::custom::{crd, define};
 use crate::pods::with_running_pod;
 use crate::routes::{rule, user_with};
 use crate::webhook_server::WebhookServer;

@@ -1,7 +1,6 @@
 //! API aggregation, with an extension server like metrics-server.
 
-use crate::cluster::{Client, Cluster};
-use crate::custom::until;
+use crate::cluster::{Client, Cluster, until};
 use crate::kubectl::kubectl;
 use crate::pods::with_running_pod;
 use base64::Engine as _;

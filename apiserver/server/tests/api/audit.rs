@@ -1,14 +1,10 @@
 //! The annotations of webhooks and policies in the audit log, and a log that hangs.
 
-use crate::cluster::Cluster;
-use crate::custom::until;
+use crate::cluster::{ADMISSION, Cluster, MAPS, until};
 use crate::webhook_server::{WebhookServer, patched};
 use apiserver_server::AuditLog;
 use serde_json::{Value, json};
 use std::os::fd::AsRawFd as _;
-
-const GROUP: &str = "/apis/admissionregistration.k8s.io/v1";
-const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn webhooks_and_policies_annotate_the_events_of_what_they_have_seen() {
@@ -28,7 +24,10 @@ async fn webhooks_and_policies_annotate_the_events_of_what_they_have_seen() {
     let webhook = server.hook("fill", &["CREATE"], &["configmaps"], &json!({}));
     let configuration = json!({"metadata": {"name": "fill"}, "webhooks": [webhook]});
     admin
-        .create(&format!("{GROUP}/mutatingwebhookconfigurations"), configuration)
+        .create(
+            &format!("{ADMISSION}/mutatingwebhookconfigurations"),
+            configuration,
+        )
         .await;
     until("the webhook is in effect", async || {
         let map = json!({"metadata": {"name": "x"}});
@@ -42,11 +41,11 @@ async fn webhooks_and_policies_annotate_the_events_of_what_they_have_seen() {
         "auditAnnotations": [{"key": "size", "valueExpression": "string(object.data.size())"}],
         "validations": [{"expression": "object.metadata.name != 'refused'"}]}});
     admin
-        .create(&format!("{GROUP}/validatingadmissionpolicies"), policy)
+        .create(&format!("{ADMISSION}/validatingadmissionpolicies"), policy)
         .await;
     let binding = json!({"metadata": {"name": "noted"}, "spec": {"policyName": "noted", "validationActions": ["Deny"]}});
     admin
-        .create(&format!("{GROUP}/validatingadmissionpolicybindings"), binding)
+        .create(&format!("{ADMISSION}/validatingadmissionpolicybindings"), binding)
         .await;
     let rejected = json!({"metadata": {"name": "refused"}});
     until("the policy is in effect", async || {

@@ -1,18 +1,16 @@
 //! Invalid requests get upstream's code, reason and message, and change nothing.
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, MAPS};
 use bytes::Bytes;
 use http::{Method, StatusCode};
 use serde_json::{Value, json};
-
-const CONFIGMAPS: &str = "/api/v1/namespaces/default/configmaps";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn wrong_requests_are_rejected_and_change_nothing() {
     let cluster = Cluster::start().await;
     let client = cluster.client();
     let post = async |content_type: &'static str, body: &'static str, query: &str| {
-        let path = format!("{CONFIGMAPS}?{query}");
+        let path = format!("{MAPS}?{query}");
         let (status, _, body) = client
             .send(
                 Method::POST,
@@ -54,10 +52,10 @@ async fn wrong_requests_are_rejected_and_change_nothing() {
     let (code, reason, _) = post("application/vnd.kubernetes.protobuf", "k8s", "").await;
     assert_eq!((code, reason.as_str()), (400, "BadRequest"));
     let large = Bytes::from(vec![b' '; (3 << 20) + 1]);
-    let (status, ..) = client.send(Method::POST, CONFIGMAPS, &[], large).await;
+    let (status, ..) = client.send(Method::POST, MAPS, &[], large).await;
     assert_eq!(status, StatusCode::PAYLOAD_TOO_LARGE);
     let (status, _, text) = client
-        .send(Method::GET, CONFIGMAPS, &[("accept", "text/html")], Bytes::new())
+        .send(Method::GET, MAPS, &[("accept", "text/html")], Bytes::new())
         .await;
     assert_eq!(status, StatusCode::NOT_ACCEPTABLE, "{text:?}");
     assert_eq!(client.get("/api/v1/namespaces/default/nonsense").await.0, 404);
@@ -85,10 +83,10 @@ async fn wrong_requests_are_rejected_and_change_nothing() {
         (code, &status["message"]),
         (404, &json!("namespaces \"absent\" not found"))
     );
-    let one = format!("{CONFIGMAPS}/x");
+    let one = format!("{MAPS}/x");
     for (method, path) in [
-        (Method::PUT, CONFIGMAPS),
-        (Method::PATCH, CONFIGMAPS),
+        (Method::PUT, MAPS),
+        (Method::PATCH, MAPS),
         (Method::POST, one.as_str()),
     ] {
         let (code, status) = client
@@ -100,7 +98,7 @@ async fn wrong_requests_are_rejected_and_change_nothing() {
             "{path}"
         );
     }
-    let (_, list) = client.get(CONFIGMAPS).await;
+    let (_, list) = client.get(MAPS).await;
     assert_eq!(list["items"], json!([]), "nothing was written");
 }
 

@@ -1,7 +1,6 @@
 //! One namespace or client can't use up the server's memory, its descriptors or the store.
 
-use crate::cluster::{Client, Cluster};
-use crate::custom::until;
+use crate::cluster::{Client, Cluster, DEFAULT, MAPS, until};
 use crate::pods::with_running_pod;
 use crate::routes::{rule, user_with};
 use apiserver_server::Budgets;
@@ -11,9 +10,7 @@ use serde_json::{Value, json};
 use std::io::Write as _;
 use std::process::{Command, Stdio};
 
-const DEFAULT: &str = "/api/v1/namespaces/default";
 const OTHER: &str = "/api/v1/namespaces/kube-public";
-const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/default/leases";
 const AMPLE: Budgets = Budgets {
     memory_bytes: 1 << 30,

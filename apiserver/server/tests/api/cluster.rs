@@ -23,6 +23,11 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+pub const DEFAULT: &str = "/api/v1/namespaces/default";
+pub const MAPS: &str = "/api/v1/namespaces/default/configmaps";
+pub const PODS: &str = "/api/v1/namespaces/default/pods";
+pub const ACCOUNTS: &str = "/api/v1/namespaces/default/serviceaccounts";
+pub const ADMISSION: &str = "/apis/admissionregistration.k8s.io/v1";
 pub const DEADLINE: Duration = Duration::from_secs(30);
 
 /// A single member waits for up to one election timeout before it serves, and can't lose an election.
@@ -36,6 +41,14 @@ pub async fn eventually<T>(mut attempt: impl AsyncFnMut() -> anyhow::Result<T>) 
             Ok(found) => return found,
             Err(why) => assert!(Instant::now() < deadline, "{why}"),
         }
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+pub async fn until(what: &str, holds: impl AsyncFn() -> bool) {
+    let deadline = Instant::now() + DEADLINE;
+    while !holds().await {
+        assert!(Instant::now() < deadline, "{what}: not in time");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
@@ -141,11 +154,7 @@ impl Etcd {
     }
 
     async fn listening(&self) {
-        let deadline = Instant::now() + DEADLINE;
-        while TokioNetwork.connect(&self.address).await.is_err() {
-            assert!(Instant::now() < deadline, "etcd doesn't listen");
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+        eventually(async || Ok(TokioNetwork.connect(&self.address).await?)).await;
     }
 
     /// The first endpoint is always down, so every server has to fail over. An empty store is used only if a majority
@@ -372,15 +381,8 @@ impl Cluster {
     /// Waits until a server is ready.
     pub async fn ready(&self, server: usize) {
         let client = self.client_to(server, Some(&self.admin()));
-        let deadline = Instant::now() + DEADLINE;
-        loop {
-            let (status, ..) = client.send(Method::GET, "/readyz", &[], Bytes::new()).await;
-            if status == StatusCode::OK {
-                return;
-            }
-            assert!(Instant::now() < deadline, "the API server doesn't get ready");
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+        let is_ready = async || client.text("/readyz").await.0 == 200;
+        until("the API server is ready", is_ready).await;
     }
 
     pub fn admin(&self) -> Identity {

@@ -1,7 +1,6 @@
 //! Sessions of the web console.
 
-use crate::cluster::{Client, Cluster};
-use crate::custom::until;
+use crate::cluster::{Client, Cluster, until};
 use bytes::Bytes;
 use http::Method;
 

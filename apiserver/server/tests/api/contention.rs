@@ -1,13 +1,10 @@
 //! Many clients: writes without a version never conflict, and every request belongs to a priority level.
 
-use crate::cluster::Cluster;
-use crate::custom::until;
+use crate::cluster::{ACCOUNTS, Cluster, PODS, until};
 use bytes::Bytes;
 use futures::future::join_all;
 use http::Method;
 use serde_json::{Value, json};
-
-const PODS: &str = "/api/v1/namespaces/default/pods";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn patches_at_the_same_time_all_succeed() {
@@ -36,10 +33,7 @@ async fn a_drain_evicts_all_pods_of_one_budget_and_says_why() {
     const COUNT: usize = 30;
     let cluster = Cluster::start().await;
     let client = cluster.client();
-    let account = json!({"metadata": {"name": "default"}});
-    client
-        .create("/api/v1/namespaces/default/serviceaccounts", account)
-        .await;
+    client.create_named(ACCOUNTS, "default").await;
     let budgets = "/apis/policy/v1/namespaces/default/poddisruptionbudgets";
     let budget = json!({"metadata": {"name": "b"}, "spec": {"maxUnavailable": COUNT, "selector": {"matchLabels": {"app": "a"}}}});
     client.create(budgets, budget).await;

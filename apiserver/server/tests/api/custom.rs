@@ -1,12 +1,10 @@
 //! Custom resources, from the creation of their CRD to its deletion.
 
-use crate::cluster::{Client, Cluster, DEADLINE};
+use crate::cluster::{Client, Cluster, until};
 use crate::webhook_server::{WebhookServer, patched};
 use bytes::Bytes;
 use http::Method;
 use serde_json::{Value, json};
-use std::time::Duration;
-use tokio::time::Instant;
 
 const CRDS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
 const TOYS: &str = "/apis/example.com/v1/namespaces/default/toys";
@@ -51,14 +49,6 @@ pub async fn define(client: &Client, crd: Value) {
             .any(|condition| condition["type"] == "Established" && condition["status"] == "True")
     })
     .await;
-}
-
-pub async fn until(what: &str, holds: impl AsyncFn() -> bool) {
-    let deadline = Instant::now() + DEADLINE;
-    while !holds().await {
-        assert!(Instant::now() < deadline, "{what}: not in time");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
 }
 
 fn toy(name: &str, spec: Value) -> Value {

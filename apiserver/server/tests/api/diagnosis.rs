@@ -1,11 +1,9 @@
 //! The diagnosis shows each user what that user may read.
 
-use crate::cluster::{Client, Cluster};
-use crate::custom::until;
+use crate::cluster::{Client, Cluster, DEFAULT, until};
 use serde_json::{Value, json};
 use support::tls::Usage;
 
-const CORE: &str = "/api/v1/namespaces/default";
 const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1/namespaces/default";
 const NAMESPACE: &str = "/diagnosis?namespace=default";
 const POD: &str = "/diagnosis?namespace=default&resource=pods&name=web";
@@ -35,14 +33,14 @@ async fn a_diagnosis_reveals_only_what_its_reader_may_read_and_outlives_the_stor
     let viewer = user("viewer");
     let account = user("system:serviceaccount:default:app");
     admin
-        .create_named(&format!("{CORE}/serviceaccounts"), "app")
+        .create_named(&format!("{DEFAULT}/serviceaccounts"), "app")
         .await;
     admin.create("/api/v1/nodes", json!({"metadata": {"name": "a"}, "status": {"conditions": [{"type": "Ready", "status": "True"}]}})).await;
     let spec = json!({"nodeName": "a", "serviceAccountName": "app", "imagePullSecrets": [{"name": "login"}],
         "containers": [{"name": "app", "image": "private"}]});
     let mut pod = admin
         .create(
-            &format!("{CORE}/pods"),
+            &format!("{DEFAULT}/pods"),
             json!({"metadata": {"name": "web"}, "spec": spec}),
         )
         .await;
@@ -50,7 +48,7 @@ async fn a_diagnosis_reveals_only_what_its_reader_may_read_and_outlives_the_stor
         json!([{"name": "app", "state": {"waiting": {"reason": "ErrImagePull"}}}]);
     assert_eq!(
         admin
-            .json(http::Method::PUT, &format!("{CORE}/pods/web/status"), &pod)
+            .json(http::Method::PUT, &format!("{DEFAULT}/pods/web/status"), &pod)
             .await
             .0,
         200
@@ -78,9 +76,9 @@ async fn a_diagnosis_reveals_only_what_its_reader_may_read_and_outlives_the_stor
     })
     .await;
     let before = [viewer.get(POD).await, viewer.get(NAMESPACE).await];
-    admin.create_named(&format!("{CORE}/secrets"), "login").await;
+    admin.create_named(&format!("{DEFAULT}/secrets"), "login").await;
     for _ in 0..3 {
-        assert_eq!(account.get(&format!("{CORE}/services")).await.0, 403);
+        assert_eq!(account.get(&format!("{DEFAULT}/services")).await.0, 403);
     }
     until("the Secret is found", async || !says(&admin, POD, missing).await).await;
     let dns = json!({"metadata": {"name": "kube-dns"}, "data": {"host": ""}});
@@ -183,7 +181,8 @@ async fn a_failing_webhook_concerns_only_the_namespaces_that_it_selects() {
     let blocks = "guard.example.com blocks requests";
     until("the webhook is reported", async || {
         let map = json!({"metadata": {"generateName": "m"}});
-        admin.post(&format!("{CORE}/configmaps"), map).await.0 != 201 && says(&admin, NAMESPACE, blocks).await
+        admin.post(&format!("{DEFAULT}/configmaps"), map).await.0 != 201
+            && says(&admin, NAMESPACE, blocks).await
     })
     .await;
     assert!(says(&admin, "/diagnosis", blocks).await);

@@ -1,22 +1,18 @@
 //! Objects that only earlier releases could store accept every kind of write.
 
-use crate::cluster::Cluster;
+use crate::cluster::{ACCOUNTS, Cluster, PODS};
 use http::Method;
 use serde_json::{Value, json};
 
 const APPLY: &str = "application/apply-patch+yaml";
 const MERGE: &str = "application/merge-patch+json";
 const JSON_PATCH: &str = "application/json-patch+json";
-const PODS: &str = "/api/v1/namespaces/default/pods";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pod_with_an_unknown_field_a_missing_default_and_invalid_owners_can_be_written() {
     let cluster = Cluster::start().await;
     let client = cluster.client();
-    let account = json!({"metadata": {"name": "default"}});
-    client
-        .post("/api/v1/namespaces/default/serviceaccounts", account)
-        .await;
+    client.create_named(ACCOUNTS, "default").await;
     let pod = json!({"metadata": {"name": "new"}, "spec": {"containers": [{"name": "c", "image": "i"}]}});
     let mut old = client.create(PODS, pod).await;
     old["metadata"]

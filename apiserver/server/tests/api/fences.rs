@@ -1,14 +1,12 @@
 //! Writes that depend on the term of a leader.
 
-use crate::cluster::{Client, Cluster};
+use crate::cluster::{ACCOUNTS, Client, Cluster, MAPS, PODS};
 use http::Method;
 use serde_json::{Value, json};
 use support::tls::Usage;
 
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases";
 const KEY: &str = "/registry/coordination.k8s.io/leases/kube-system/l";
-const MAPS: &str = "/api/v1/namespaces/default/configmaps";
-const PODS: &str = "/api/v1/namespaces/default/pods";
 const ACQUIRED: &str = "2026-01-01T00:00:00.000000Z";
 
 async fn fenced(client: &Client, holder: &str, method: Method, path: &str, body: &Value) -> u16 {
@@ -42,10 +40,7 @@ async fn every_kind_of_write_is_stored_only_during_its_term() {
         let patched = client.merge(&lease, &patch);
         assert_eq!(patched.await.0, 200);
     };
-    let account = json!({"metadata": {"name": "default"}});
-    client
-        .post("/api/v1/namespaces/default/serviceaccounts", account)
-        .await;
+    client.create_named(ACCOUNTS, "default").await;
     let pod = json!({"metadata": {"name": "p"}, "spec": {"containers": [{"name": "c", "image": "i"}]}});
     let binding =
         json!({"kind": "Binding", "apiVersion": "v1", "metadata": {"name": "p"}, "target": {"name": "n"}});

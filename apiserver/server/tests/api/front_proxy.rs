@@ -1,7 +1,6 @@
 //! The CA with which API servers identify themselves to aggregated ones.
 
-use crate::cluster::{Client, Cluster};
-use crate::custom::until;
+use crate::cluster::{Client, Cluster, until};
 use apiserver_server::FrontProxyCa;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

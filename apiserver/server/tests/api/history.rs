@@ -1,14 +1,12 @@
 //! The history on a server's disk, with etcd as the store.
 
-use crate::cluster::{Client, Cluster};
-use crate::custom::until;
+use crate::cluster::{Client, Cluster, MAPS, until};
 use apiserver_server::{EncryptionProviders, HistorySettings, Retention};
 use http::Method;
 use serde_json::{Value, json};
 use std::time::Duration;
 use support::tls::Usage;
 
-const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";
 
 /// Starts the only server, and waits until it records.

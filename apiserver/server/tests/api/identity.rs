@@ -1,7 +1,6 @@
 //! Authentication and authorization: certificates, tokens, bootstrap tokens, roles, impersonation.
 
-use crate::cluster::{Cluster, DEADLINE, eventually};
-use crate::custom::until;
+use crate::cluster::{Cluster, DEADLINE, eventually, until};
 use anyhow::ensure;
 use apiserver_server::{AuditLog, OidcConfig};
 use bytes::Bytes;
@@ -250,10 +249,7 @@ async fn a_node_reads_only_what_its_pods_refer_to() {
     );
     for name in ["mine", "other"] {
         admin
-            .create(
-                "/api/v1/namespaces/default/secrets",
-                json!({"metadata": {"name": name}}),
-            )
+            .create_named("/api/v1/namespaces/default/secrets", name)
             .await;
     }
     node.create_named("/api/v1/nodes", "n1").await;

@@ -1,6 +1,6 @@
 //! The kube crate's client and watcher, as our own components use them.
 
-use crate::cluster::{Cluster, DEADLINE};
+use crate::cluster::{Cluster, DEADLINE, PODS};
 use bytes::Bytes;
 use http::Method;
 use k8s_openapi::api::core::v1::ConfigMap;
@@ -151,7 +151,6 @@ async fn deltas_keep_an_informer_equal_to_the_server() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_view_of_peers_has_only_what_policies_read_and_skips_other_changes() {
-    const PODS: &str = "/api/v1/namespaces/default/pods";
     let cluster = Cluster::start().await;
     let account = json!({"metadata": {"name": "peer"}});
     let accounts = "/api/v1/namespaces/default/serviceaccounts";

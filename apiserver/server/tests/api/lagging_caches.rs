@@ -1,6 +1,6 @@
 //! Admission and gets on a server whose store watches are stalled, while its reads and writes work.
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, MAPS};
 use futures::{FutureExt as _, StreamExt as _};
 use http::{Request, Response};
 use http_body_util::{BodyStream, StreamBody};
@@ -82,12 +82,7 @@ async fn a_policy_that_the_cache_lacks_is_not_taken_for_absent() {
     let (current, behind) = (cluster.client(), cluster.client_to(1, Some(&cluster.admin())));
     let path = |namespace: &str, resource: &str| format!("/api/v1/namespaces/{namespace}/{resource}");
     // The first write fills the caches of admission.
-    behind
-        .create(
-            &path("default", "configmaps"),
-            json!({"metadata": {"name": "first"}}),
-        )
-        .await;
+    behind.create_named(&path("default", "configmaps"), "first").await;
     stalled.store(true, Ordering::SeqCst);
 
     let namespaces = [
@@ -105,10 +100,7 @@ async fn a_policy_that_the_cache_lacks_is_not_taken_for_absent() {
             )
             .await;
         current
-            .create(
-                &path(name, "serviceaccounts"),
-                json!({"metadata": {"name": "default"}}),
-            )
+            .create_named(&path(name, "serviceaccounts"), "default")
             .await;
     }
     let object = |spec| json!({"metadata": {"name": "x"}, "spec": spec});
@@ -152,7 +144,6 @@ async fn a_node_may_read_the_secret_of_a_pod_that_the_cache_still_lacks() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn concurrent_gets_share_reads_and_see_every_acknowledged_write() {
-    const ALL: &str = "/api/v1/namespaces/default/configmaps";
     const ROUNDS: usize = 6;
     const GETS: usize = 40;
     let mut cluster = Cluster::without_server().await;
@@ -176,13 +167,13 @@ async fn concurrent_gets_share_reads_and_see_every_acknowledged_write() {
     ));
     cluster.add_server().await;
     let (writer, reader) = (cluster.client(), cluster.client_to(1, Some(&cluster.admin())));
-    assert_eq!(reader.get(ALL).await.0, 200, "the list fills the cache");
-    let one = format!("{ALL}/one");
+    assert_eq!(reader.get(MAPS).await.0, 200, "the list fills the cache");
+    let one = format!("{MAPS}/one");
     // Even rounds create the object, and odd ones delete it.
     let round = async |round: usize| {
         let expected = if round.is_multiple_of(2) {
             let object = json!({"metadata": {"name": "one"}, "data": {"round": round.to_string()}});
-            Some(writer.create(ALL, object).await)
+            Some(writer.create(MAPS, object).await)
         } else {
             assert_eq!(writer.json(http::Method::DELETE, &one, &json!({})).await.0, 200);
             None

@@ -1,7 +1,6 @@
 //! Large lists and watches cost little memory, however slowly they are read.
 
-use crate::cluster::{Client, Cluster};
-use crate::custom::until;
+use crate::cluster::{Client, Cluster, MAPS, until};
 use crate::routes::{rule, user_with};
 use bytes::Bytes;
 use http::{Method, Request};
@@ -12,7 +11,6 @@ use std::io::Read as _;
 use support::tls::{ClientTls, Usage};
 use support::{Network as _, TokioNetwork};
 
-const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const JSON: &str = "application/json";
 const YAML: &str = "application/yaml";
 const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";

@@ -1,12 +1,9 @@
 //! Lists: pages, selectors, resource versions, views.
 
-use crate::cluster::Cluster;
-use crate::custom::until;
+use crate::cluster::{Cluster, MAPS, until};
 use bytes::Bytes;
 use http::Method;
 use serde_json::{Value, json};
-
-const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
 fn names(list: &Value) -> Vec<String> {
     let items = list["items"].as_array().map_or(&[][..], Vec::as_slice);

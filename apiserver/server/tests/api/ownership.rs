@@ -1,11 +1,10 @@
 //! Field ownership across the steps of a write, and through subresources.
 
-use crate::cluster::Cluster;
+use crate::cluster::{ACCOUNTS, Cluster, DEFAULT};
 use http::Method;
 use serde_json::{Value, json};
 
 const APPLY: &str = "application/apply-patch+yaml";
-const NAMESPACE: &str = "/api/v1/namespaces/default";
 
 fn owned(object: &Value) -> Vec<&Value> {
     let entries = object["metadata"]["managedFields"].as_array().expect("entries");
@@ -20,24 +19,17 @@ async fn nobody_owns_what_the_server_adds_and_the_strategy_sees_what_admission_a
     assert_eq!(namespace["spec"]["finalizers"], json!(["kubernetes"]));
     assert_eq!(owned(&namespace)[0].get("f:spec"), None);
 
-    client
-        .post(
-            &format!("{NAMESPACE}/serviceaccounts"),
-            json!({"metadata": {"name": "default"}}),
-        )
-        .await;
+    client.create_named(ACCOUNTS, "default").await;
     let limits = json!({"metadata": {"name": "l"}, "spec": {"limits": [
         {"type": "Container", "default": {"cpu": "1", "memory": "1Gi"}}]}});
-    client.create(&format!("{NAMESPACE}/limitranges"), limits).await;
+    client.create(&format!("{DEFAULT}/limitranges"), limits).await;
     let pod = json!({"metadata": {"name": "p"}, "spec": {"containers": [{"name": "c", "image": "i"}]}});
-    let pod = client.create(&format!("{NAMESPACE}/pods"), pod).await;
+    let pod = client.create(&format!("{DEFAULT}/pods"), pod).await;
     assert_eq!(pod["status"]["qosClass"], "Guaranteed");
 
     let binding = json!({"metadata": {"name": "p"}, "target": {"name": "node"}});
-    client
-        .create(&format!("{NAMESPACE}/pods/p/binding"), binding)
-        .await;
-    let (_, bound) = client.get(&format!("{NAMESPACE}/pods/p")).await;
+    client.create(&format!("{DEFAULT}/pods/p/binding"), binding).await;
+    let (_, bound) = client.get(&format!("{DEFAULT}/pods/p")).await;
     assert_eq!(bound["spec"]["nodeName"], "node");
     assert_eq!(owned(&bound), owned(&pod));
 }

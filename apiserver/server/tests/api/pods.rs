@@ -1,7 +1,6 @@
 //! Pods: binding, graceful deletion, eviction, and streams to a node agent.
 
-use crate::cluster::{Client, Cluster};
-use crate::custom::until;
+use crate::cluster::{ACCOUNTS, Client, Cluster, PODS, until};
 use crate::webhook_server::WebhookServer;
 use bytes::Bytes;
 use http::{Method, StatusCode};
@@ -14,14 +13,8 @@ use support::tls::{CertificateAuthority, Identity, ServerTls, Usage};
 use support::{Network as _, TokioNetwork};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-const PODS: &str = "/api/v1/namespaces/default/pods";
-
 async fn with_accounts(cluster: &Cluster) {
-    let account = json!({"metadata": {"name": "default"}});
-    cluster
-        .client()
-        .create("/api/v1/namespaces/default/serviceaccounts", account)
-        .await;
+    cluster.client().create_named(ACCOUNTS, "default").await;
 }
 
 fn pod(name: &str) -> Value {
@@ -306,14 +299,7 @@ async fn logs_and_exec_streams_pass_through_to_the_node_agent() {
     let mut back = [0; 5];
     stream.read_exact(&mut back).await.expect("read");
     assert_eq!(&back, b"hello");
-    let (_, _, text) = client
-        .send(
-            Method::GET,
-            "/api/v1/nodes/n1/proxy/stats%2Fsummary?x=1",
-            &[],
-            Bytes::new(),
-        )
-        .await;
+    let (_, text) = client.text("/api/v1/nodes/n1/proxy/stats%2Fsummary?x=1").await;
     assert_eq!(text, "/stats/summary?x=1");
 }
 

@@ -1,17 +1,16 @@
 //! Admission policies in CEL.
 
-use crate::cluster::{Client, Cluster, eventually};
-use crate::custom::{converted_toys, define, toys_in_two_versions, until as until_true};
+use crate::cluster::{ADMISSION, Client, Cluster, eventually, until as until_true};
+use crate::custom::{converted_toys, define, toys_in_two_versions};
 use crate::webhook_server::WebhookServer;
 use anyhow::ensure;
 use bytes::Bytes;
 use http::Method;
 use serde_json::{Value, json};
 
-const GROUP: &str = "/apis/admissionregistration.k8s.io/v1";
 const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/default/deployments";
 
-fn deployment(name: &str, replicas: u32) -> Value {
+pub fn deployment(name: &str, replicas: u32) -> Value {
     json!({"metadata": {"name": name}, "spec": {"replicas": replicas, "selector": {"matchLabels": {"a": "b"}},
         "template": {"metadata": {"labels": {"a": "b"}}, "spec": {"containers": [{"name": "c", "image": "i"}]}}}})
 }
@@ -41,12 +40,12 @@ async fn a_policy_limits_replicas_by_its_parameter() {
         "validations": [{"expression": "object.spec.replicas <= variables.max",
             "messageExpression": "'at most ' + string(variables.max) + ' replicas'"}]}});
     client
-        .create(&format!("{GROUP}/validatingadmissionpolicies"), policy)
+        .create(&format!("{ADMISSION}/validatingadmissionpolicies"), policy)
         .await;
     let binding = json!({"metadata": {"name": "here"}, "spec": {"policyName": "replicas", "validationActions": ["Deny"],
         "paramRef": {"name": "limits", "parameterNotFoundAction": "Deny"}}});
     client
-        .create(&format!("{GROUP}/validatingadmissionpolicybindings"), binding)
+        .create(&format!("{ADMISSION}/validatingadmissionpolicybindings"), binding)
         .await;
     let (code, rejected) = until(&client, 5, |code, _| code != 201).await;
     assert_eq!((code, rejected["reason"].as_str()), (422, Some("Invalid")));
@@ -74,11 +73,11 @@ async fn a_policy_adds_what_is_missing() {
             {"patchType": "JSONPatch", "jsonPatch": {"expression":
                 "[JSONPatch{op: 'add', path: '/metadata/labels', value: {'by': 'policy'}}]"}}]}});
     client
-        .create(&format!("{GROUP}/mutatingadmissionpolicies"), policy)
+        .create(&format!("{ADMISSION}/mutatingadmissionpolicies"), policy)
         .await;
     let binding = json!({"metadata": {"name": "pull"}, "spec": {"policyName": "pull"}});
     client
-        .create(&format!("{GROUP}/mutatingadmissionpolicybindings"), binding)
+        .create(&format!("{ADMISSION}/mutatingadmissionpolicybindings"), binding)
         .await;
     let (_, made) = until(&client, 1, |_, response| {
         response["metadata"]["labels"]["by"] == "policy"
@@ -121,9 +120,11 @@ async fn a_policy_sees_and_changes_the_version_that_its_rules_name() {
         ),
     ] {
         let policy = json!({"metadata": {"name": "size"}, "spec": spec});
-        client.create(&format!("{GROUP}/{kind}ies"), policy).await;
+        client.create(&format!("{ADMISSION}/{kind}ies"), policy).await;
         let binding = json!({"metadata": {"name": "size"}, "spec": binding});
-        client.create(&format!("{GROUP}/{kind}ybindings"), binding).await;
+        client
+            .create(&format!("{ADMISSION}/{kind}ybindings"), binding)
+            .await;
     }
     let dry_run = format!("{toys}?dryRun=All");
     until_true("the length is doubled", async || {
@@ -148,7 +149,7 @@ async fn what_is_wrong_with_a_policy_is_said_when_it_is_written() {
     let policy = json!({"metadata": {"name": "wrong"}, "spec": {"matchConstraints": constraints(),
         "validations": [{"expression": "object.spec.replicas <= max"}]}});
     let (code, rejected) = client
-        .post(&format!("{GROUP}/validatingadmissionpolicies"), policy)
+        .post(&format!("{ADMISSION}/validatingadmissionpolicies"), policy)
         .await;
     assert_eq!(code, 422);
     let message = rejected["message"].as_str().expect("a message");
@@ -164,7 +165,7 @@ async fn the_status_tells_what_does_not_fit_a_kind() {
     let client = cluster.client();
     let policy = json!({"metadata": {"name": "typo"}, "spec": {"matchConstraints": constraints(),
         "validations": [{"expression": "object.spec.replica <= 3"}]}});
-    let path = format!("{GROUP}/validatingadmissionpolicies");
+    let path = format!("{ADMISSION}/validatingadmissionpolicies");
     client.create(&path, policy).await;
     let status = eventually(async || {
         let (_, policy) = client.get(&format!("{path}/typo")).await;
@@ -192,12 +193,12 @@ async fn warnings_come_with_rejections_and_with_deprecated_apis() {
     for (name, action) in [("advice", "Warn"), ("law", "Deny")] {
         let validation = json!({"expression": "object.spec.replicas <= 3", "message": name});
         let policy = json!({"metadata": {"name": name}, "spec": {"matchConstraints": constraints(), "validations": [validation]}});
-        let path = format!("{GROUP}/validatingadmissionpolicies");
+        let path = format!("{ADMISSION}/validatingadmissionpolicies");
         client.create(&path, policy).await;
         let binding =
             json!({"metadata": {"name": name}, "spec": {"policyName": name, "validationActions": [action]}});
         client
-            .create(&format!("{GROUP}/validatingadmissionpolicybindings"), binding)
+            .create(&format!("{ADMISSION}/validatingadmissionpolicybindings"), binding)
             .await;
     }
     let (code, _) = until(&client, 4, |code, _| code != 201).await;

@@ -1,13 +1,11 @@
 //! The admission policy of the add-on `registry`.
 
-use crate::cluster::Cluster;
-use crate::custom::until;
+use crate::cluster::{Cluster, PODS, until};
 use crate::pods::with_running_pod;
 use http::Method;
 use serde_json::{Value, json};
 
 const OBJECTS: &str = include_str!("../../../../deploy/addons/registry/objects.yaml");
-const PODS: &str = "/api/v1/namespaces/default/pods";
 const FOREIGN: &str = "localhost:5000/trireme-private/default-2/app:1";
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,8 +1,7 @@
 //! Users without permissions get nothing from any resource, verb or format.
 
 use crate::aggregation::with_things;
-use crate::cluster::Client;
-use crate::custom::until;
+use crate::cluster::{Client, until};
 use http::Method;
 use http_body_util::{BodyExt as _, Full};
 use serde_json::{Value, json};

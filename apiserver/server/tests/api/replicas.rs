@@ -1,6 +1,6 @@
 //! Several API servers with one store behave like a single one.
 
-use crate::cluster::{Cluster, eventually};
+use crate::cluster::{Cluster, MAPS, eventually};
 use anyhow::ensure;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -11,8 +11,6 @@ use support::{BoxedIo, Listener, Network, TokioNetwork};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
-
-const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_one_replica_writes_the_other_lists_at_once_and_watches() {

@@ -1,7 +1,6 @@
 //! Webhooks for authentication and authorization.
 
-use crate::cluster::Cluster;
-use crate::custom::until;
+use crate::cluster::{Cluster, until};
 use crate::webhook_server::serve_json;
 use apiserver_server::{AuthorizationWebhookConfig, AuthorizerConfig, TokenWebhookConfig};
 use serde_json::{Value, json};

@@ -1,7 +1,6 @@
 //! Revoked client certificates.
 
-use crate::cluster::{Client, Cluster};
-use crate::custom::until;
+use crate::cluster::{Client, Cluster, until};
 use apiserver_server::{Revocation, RevocationList, Revoked};
 use bytes::Bytes;
 use http::Method;

@@ -63,7 +63,7 @@ async fn a_token_ends_a_minute_after_the_deletion_of_an_object_that_a_finalizer_
             let key = format!("/registry/{resource}/default/default");
             cluster.etcd.etcdctl(&["put", &key, &object.to_string()]);
             let what = format!("{resource}: {code}");
-            crate::custom::until(&what, async || holder.get("/api").await.0 == code).await;
+            crate::cluster::until(&what, async || holder.get("/api").await.0 == code).await;
         }
     }
 }

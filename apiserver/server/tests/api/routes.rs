@@ -1,8 +1,7 @@
 //! A handler does only what its request was authorized for.
 
 use crate::aggregation::with_things;
-use crate::cluster::{Client, Cluster};
-use crate::custom::until;
+use crate::cluster::{Client, Cluster, DEFAULT, until};
 use crate::pods::with_running_pod;
 use crate::webhook_server::WebhookServer;
 use bytes::Bytes;
@@ -11,8 +10,6 @@ use serde_json::{Value, json};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use support::tls::Usage;
-
-const DEFAULT: &str = "/api/v1/namespaces/default";
 
 pub fn rule(verbs: &[&str], resource: &str) -> Value {
     json!({"apiGroups": ["*"], "resources": [resource], "verbs": verbs})

@@ -1,7 +1,6 @@
 //! Addresses of Services.
 
-use crate::cluster::Cluster;
-use crate::custom::until;
+use crate::cluster::{Cluster, until};
 use http::Method;
 use serde_json::json;
 

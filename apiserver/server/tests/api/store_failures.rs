@@ -1,13 +1,11 @@
 //! After a failure of the store, nothing is lost and the API server continues without a restart.
 
-use crate::cluster::{Client, Cluster, Etcd, eventually};
+use crate::cluster::{Client, Cluster, Etcd, MAPS, eventually};
 use anyhow::ensure;
 use apiserver_server::ApiServer;
 use bytes::Bytes;
 use http::{Method, StatusCode};
 use serde_json::json;
-
-const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn caches_serve_nothing_without_the_store_and_watches_resume_when_it_is_back() {
@@ -135,7 +133,7 @@ async fn a_restore_that_keeps_the_cluster_id_refills_the_caches() {
     let (_, before) = client.get(MAPS).await;
     cluster.etcd.restore_as("etcd-cluster").await;
     let new = json!({"metadata": {"name": "new"}});
-    crate::custom::until("the store is back", async || {
+    crate::cluster::until("the store is back", async || {
         matches!(client.post(MAPS, new.clone()).await.0, 201 | 409)
     })
     .await;

@@ -1,6 +1,6 @@
 //! The connection between an API server and the store breaks during a write, as at a failover.
 
-use crate::cluster::{Client, Cluster};
+use crate::cluster::{Client, Cluster, MAPS, until};
 use http::Method;
 use serde_json::{Value, json};
 use std::io;
@@ -9,7 +9,6 @@ use support::{BoxedIo, Listener, Network, TokioNetwork};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::Notify;
 
-const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const SERVICES: &str = "/api/v1/namespaces/default/services";
 
 #[derive(Clone, Copy, PartialEq)]
@@ -121,15 +120,11 @@ impl Pair {
 
     /// Waits until the other server has an object that contains `mark`.
     async fn shows(&self, path: &str, mark: &str) {
-        let deadline = tokio::time::Instant::now() + crate::cluster::DEADLINE;
-        loop {
+        until(mark, async || {
             let (code, text) = self.other.text(path).await;
-            if code == 200 && text.contains(mark) {
-                return;
-            }
-            assert!(tokio::time::Instant::now() < deadline, "{text}");
-            tokio::time::sleep(std::time::Duration::from_millis(10)).await;
-        }
+            code == 200 && text.contains(mark)
+        })
+        .await;
     }
 }
 

@@ -1,12 +1,10 @@
 //! A stored value that can't be read is never taken for absent.
 
-use crate::cluster::{Client, Cluster};
+use crate::cluster::{Client, Cluster, DEFAULT};
 use crate::custom::{crd, define};
 use crate::routes::{rule, user_with};
 use http::Method;
 use serde_json::json;
-
-const DEFAULT: &str = "/api/v1/namespaces/default";
 
 async fn force_delete(client: &Client, path: &str) -> u16 {
     let options = json!({"ignoreStoreReadErrorWithClusterBreakingPotential": true});

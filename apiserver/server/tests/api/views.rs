@@ -1,13 +1,11 @@
 //! The forms of responses: list items, tables in watches and of subresources, and the pages about the server itself.
 
-use crate::cluster::{Client, Cluster};
-use crate::custom::until;
+use crate::cluster::{Client, Cluster, MAPS, until};
 use bytes::Bytes;
 use http::Method;
 use http_body_util::BodyExt as _;
 use serde_json::{Value, json};
 
-const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const TABLE: &str = "application/json;as=Table;v=v1;g=meta.k8s.io";
 
 async fn get_as(client: &Client, path: &str, accept: &str) -> (u16, Value) {

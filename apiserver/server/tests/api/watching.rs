@@ -1,7 +1,6 @@
 //! Watches: their start, their events and their end.
 
-use crate::cluster::{Cluster, DEADLINE};
-use crate::custom::until;
+use crate::cluster::{Cluster, DEADLINE, MAPS, until};
 use bytes::Bytes;
 use futures::StreamExt as _;
 use http::Method;
@@ -9,8 +8,6 @@ use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::protocol::Role;
-
-const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_watch_resumes_after_its_revision_and_follows_its_selector() {

@@ -1,20 +1,17 @@
 //! Admission webhooks against a server of the test's own.
 
-use crate::cluster::{Client, Cluster, DEADLINE};
+use crate::cluster::{ADMISSION, Client, Cluster, MAPS};
+use crate::policies::deployment;
 use crate::webhook_server::{WebhookServer, patched};
 use http::Method;
 use serde_json::{Value, json};
-use tokio::time::Instant;
-
-const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
-const GROUP: &str = "/apis/admissionregistration.k8s.io/v1";
 
 fn config_map(name: &str) -> Value {
     json!({"metadata": {"name": name, "labels": {"app": "a"}}, "data": {"k": "v"}})
 }
 
 async fn install(client: &Client, kind: &str, name: &str, hooks: Vec<Value>) {
-    let path = format!("{GROUP}/{kind}webhookconfigurations");
+    let path = format!("{ADMISSION}/{kind}webhookconfigurations");
     client
         .create(&path, json!({"metadata": {"name": name}, "webhooks": hooks}))
         .await;
@@ -42,14 +39,9 @@ async fn a_webhook_rejects_and_is_told_everything() {
     );
     install(&client, "validating", "judge", vec![hook]).await;
     let bad = json!({"metadata": {"generateName": "bad-"}, "data": {"k": "bad"}});
-    let deadline = Instant::now() + DEADLINE;
-    let rejected = loop {
-        let (code, response) = client.post(CONFIG_MAPS, bad.clone()).await;
-        if code != 201 {
-            break response;
-        }
-        assert!(Instant::now() < deadline, "never called");
-    };
+    let (_, rejected) = client
+        .post_until(MAPS, |_| bad.clone(), |code, _| code != 201)
+        .await;
     assert_eq!(
         (rejected["code"].as_u64(), rejected["reason"].as_str()),
         (Some(403), Some("Forbidden"))
@@ -59,7 +51,7 @@ async fn a_webhook_rejects_and_is_told_everything() {
         "admission webhook \"judge.example.com\" denied the request: bad data"
     );
 
-    let path = format!("{CONFIG_MAPS}?fieldManager=me&dryRun=All");
+    let path = format!("{MAPS}?fieldManager=me&dryRun=All");
     let body = config_map("whole").to_string().into();
     let (status, headers, _) = client
         .send(Method::POST, &path, &[("content-type", "application/json")], body)
@@ -90,8 +82,8 @@ async fn a_webhook_rejects_and_is_told_everything() {
     assert_eq!(asked["object"]["kind"], "ConfigMap");
 
     // Updates and deletions show the old object.
-    client.create(CONFIG_MAPS, config_map("kept")).await;
-    let one = format!("{CONFIG_MAPS}/kept");
+    client.create(MAPS, config_map("kept")).await;
+    let one = format!("{MAPS}/kept");
     let change = json!({"data": {"k": "w"}});
     let (code, _) = client.merge(&one, &change).await;
     assert_eq!(code, 200);
@@ -143,7 +135,7 @@ async fn mutating_webhooks_run_in_order_and_see_later_changes_again() {
         vec![server.hook("b", &["CREATE"], &["configmaps"], &Value::Null)],
     )
     .await;
-    let (_, made) = until(&client, CONFIG_MAPS, |_, response| {
+    let (_, made) = until(&client, MAPS, |_, response| {
         response["metadata"]["labels"]["b"] == "b"
     })
     .await;
@@ -178,21 +170,16 @@ async fn selectors_conditions_and_the_failure_policy_decide() {
         json!([{"name": "no-exempt", "expression": "!object.metadata.name.startsWith('exempt')"}]);
     let hook = nowhere(json!({"objectSelector": deny, "matchConditions": condition}));
     install(&client, "validating", "closed", vec![hook]).await;
-    let (code, rejected) = until(&client, CONFIG_MAPS, |code, _| code != 201).await;
+    let (code, rejected) = until(&client, MAPS, |code, _| code != 201).await;
     assert_eq!(code, 500);
     let message = rejected["message"].as_str().expect("a message");
     let start = "Internal error occurred: failed calling webhook \"gone.example.com\": failed to call webhook: Post \"https://127.0.0.1:1/";
     assert!(message.starts_with(start), "{message}");
-    client.create(CONFIG_MAPS, config_map("exempt-1")).await;
+    client.create(MAPS, config_map("exempt-1")).await;
     let mut other = config_map("other");
     other["metadata"]["labels"]["app"] = json!("open");
-    client.create(CONFIG_MAPS, other).await;
-    let (_, metrics) = {
-        let (status, _, text) = client
-            .send(Method::GET, "/metrics", &[], bytes::Bytes::new())
-            .await;
-        (status, String::from_utf8(text.to_vec()).expect("text"))
-    };
+    client.create(MAPS, other).await;
+    let (_, metrics) = client.text("/metrics").await;
     let line = "apiserver_admission_webhook_fail_open_count{name=\"gone.example.com\",type=\"validating\"} 1";
     assert!(metrics.contains(line), "{metrics}");
 }
@@ -210,11 +197,11 @@ async fn a_webhook_that_has_side_effects_is_not_called_for_a_dry_run() {
         vec![server.hook("all", &["*"], &["*"], &Value::Null)],
     )
     .await;
-    until(&client, CONFIG_MAPS, |code, _| code == 400).await;
-    let path = format!("{GROUP}/validatingwebhookconfigurations/all");
+    until(&client, MAPS, |code, _| code == 400).await;
+    let path = format!("{ADMISSION}/validatingwebhookconfigurations/all");
     let (code, _) = client.delete(&path).await;
     assert_eq!(code, 200);
-    until(&client, CONFIG_MAPS, |code, _| code == 201).await;
+    until(&client, MAPS, |code, _| code == 201).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -222,28 +209,20 @@ async fn a_scale_is_shown_and_changed_as_such() {
     let cluster = Cluster::start().await;
     let client = cluster.client();
     let deployments = "/apis/apps/v1/namespaces/default/deployments";
-    let template =
-        json!({"metadata": {"labels": {"a": "b"}}, "spec": {"containers": [{"name": "c", "image": "i"}]}});
-    let spec = json!({"replicas": 1, "selector": {"matchLabels": {"a": "b"}}, "template": template});
-    client
-        .create(deployments, json!({"metadata": {"name": "d"}, "spec": spec}))
-        .await;
+    client.create(deployments, deployment("d", 1)).await;
     let server = WebhookServer::start(&cluster, |_| {
         patched(&json!([{"op": "replace", "path": "/spec/replicas", "value": 3}]))
     })
     .await;
     let hook = server.hook("limit", &["UPDATE"], &["deployments/scale"], &Value::Null);
     install(&client, "mutating", "limit", vec![hook]).await;
-    let deadline = Instant::now() + DEADLINE;
-    loop {
+    crate::cluster::until("the webhook limits the scale", async || {
         let wanted = json!({"spec": {"replicas": 9}});
         let path = format!("{deployments}/d/scale");
         let (_, scale) = client.merge(&path, &wanted).await;
-        if scale["spec"]["replicas"] == 3 {
-            break;
-        }
-        assert!(Instant::now() < deadline, "no effect: {scale}");
-    }
+        scale["spec"]["replicas"] == 3
+    })
+    .await;
     let (_, deployment) = client.get(&format!("{deployments}/d")).await;
     assert_eq!(deployment["spec"]["replicas"], 3);
     let asked = server.seen().pop().expect("a call");
@@ -264,17 +243,8 @@ async fn a_connection_to_a_pod_can_be_rejected() {
     let hook = server.hook("exec", &["CONNECT"], &["pods/exec"], &Value::Null);
     install(&client, "validating", "exec", vec![hook]).await;
     let path = "/api/v1/namespaces/default/pods/p/exec?command=ls&command=-l&stdout=true";
-    let deadline = Instant::now() + DEADLINE;
-    loop {
-        let (code, response) = client.post(path, Value::Null).await;
-        if response["message"]
-            .as_str()
-            .is_some_and(|message| message.contains("denied the request"))
-        {
-            break;
-        }
-        assert!(Instant::now() < deadline, "never asked: {code} {response}");
-    }
+    let is_denied = |_, status: &Value| status["message"].to_string().contains("denied the request");
+    client.post_until(path, |_| Value::Null, is_denied).await;
     let asked = server.seen().pop().expect("a call");
     assert_eq!(
         (&asked["name"], &asked["operation"]),

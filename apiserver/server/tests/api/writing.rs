@@ -1,11 +1,9 @@
 //! Writes: conflicts, dry runs, finalizers, generated names, status, Services.
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, MAPS, until};
 use bytes::Bytes;
 use http::Method;
 use serde_json::{Value, json};
-
-const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_write_with_an_old_resource_version_conflicts_and_a_dry_run_writes_nothing() {
@@ -139,15 +137,11 @@ async fn a_quota_rejects_what_goes_beyond_it() {
     let (code, _) = client.merge(&path, &status).await;
     assert_eq!(code, 200);
     // Writes are charged by the server's own view of the quotas, which follows what is stored.
-    let deadline = tokio::time::Instant::now() + std::time::Duration::from_secs(60);
-    loop {
+    until("the quota is cached", async || {
         let (_, list) = client.get(&format!("{quotas}?resourceVersion=0")).await;
-        if list["items"][0]["status"]["used"]["configmaps"] == "1" {
-            break;
-        }
-        assert!(tokio::time::Instant::now() < deadline, "{list}");
-        tokio::time::sleep(std::time::Duration::from_millis(5)).await;
-    }
+        list["items"][0]["status"]["used"]["configmaps"] == "1"
+    })
+    .await;
     client.create_named(MAPS, "a").await;
     let (code, status) = client.post(MAPS, json!({"metadata": {"name": "b"}})).await;
     assert_eq!(
