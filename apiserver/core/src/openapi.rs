@@ -32,6 +32,7 @@ use sha2::{Digest, Sha256};
 use crate::discovery::{Catalog, CatalogVersion, Document};
 
 pub use aggregated::part;
+pub use v3::MEDIA_TYPES;
 
 /// The content type of [`OpenApi::v2_protobuf`]. Clients also request `spec.v2@v1.0`, but Go can't parse a content
 /// type with an `@` in a response (`kube-openapi/pkg/handler/handler.go`).

@@ -10,14 +10,13 @@ mod response;
 mod socket;
 mod websocket;
 
+pub(crate) use apiserver_core::openapi::MEDIA_TYPES;
 pub(crate) use body::read_body;
 pub use client_certificate::ClientCertificate;
 pub(crate) use gzip::{Compressible, compress};
 pub(crate) use health_check::is_health_check;
 pub(crate) use listener::{Handler, Peer, serve};
-pub(crate) use negotiation::{
-    Accepted, Encoding, MEDIA_TYPES, Offer, Protobuf, View, negotiate, negotiate_any,
-};
+pub(crate) use negotiation::{Accepted, Encoding, Offer, Protobuf, View, negotiate, negotiate_any};
 pub(crate) use response::{
     Body, Response, buffered_size, bytes_response, empty, encode, full, redirect, stream_body, text_response,
 };

@@ -5,7 +5,7 @@
 
 mod cost;
 
-pub(crate) use cost::{Cost, Extent, Items};
+pub(crate) use cost::{Cost, Extent};
 
 use parking_lot::Mutex;
 use std::collections::BTreeMap;

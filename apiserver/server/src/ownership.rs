@@ -22,12 +22,7 @@ pub(crate) enum Ownership {
     Done,
 }
 
-/// Records the writer's field manager as the owner of the fields that it changed.
-pub(crate) fn update(new: &mut Value, old: Option<&Value>, resource: &Resource, writer: &Writer) {
-    request(new, old, &Blanks::default(), resource, writer);
-}
-
-/// Like [`update`], for an object from whose request `blanks` were dropped.
+/// Records the writer's field manager as the owner of the fields that it changed, and of the dropped `blanks`.
 pub(crate) fn request(
     new: &mut Value,
     old: Option<&Value>,

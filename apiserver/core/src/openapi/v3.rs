@@ -8,7 +8,8 @@ use super::parameters::Parameter;
 use super::rest::{Operation, path_items};
 use crate::discovery::CatalogVersion;
 
-pub(super) const MEDIA_TYPES: [&str; 3] = [
+/// The media types of objects in requests and responses.
+pub const MEDIA_TYPES: [&str; 3] = [
     "application/json",
     "application/yaml",
     "application/vnd.kubernetes.protobuf",

@@ -35,10 +35,6 @@ struct BuiltIn {
     hooks: &'static dyn Hooks,
     /// The schema of the first served version. Kinds that have a `metadata.generation` have only one version.
     schema: Option<ObjectRef<'static>>,
-    /// Whether only the status subresource may write `status`. It is then cleared on create and preserved on update.
-    status: bool,
-    /// Whether the server maintains `metadata.generation`.
-    generation: bool,
 }
 
 /// The strategy of a built-in resource.
@@ -53,8 +49,6 @@ pub fn built_in(group: &str, plural: &str) -> Arc<dyn Strategy> {
         group: group.to_owned(),
         plural: plural.to_owned(),
         schema: schema(group, plural),
-        status: hooks.has_status((group, plural)),
-        generation: hooks.counts_generation((group, plural)),
     })
 }
 
@@ -121,11 +115,13 @@ impl Strategy for BuiltIn {
     }
 
     fn prepare_for_create(&self, object: &mut Value) {
-        if self.status {
+        if self.hooks.has_status(self.key()) {
             tree::remove(object, &["status"]);
         }
         // As in upstream, a new CSIDriver has no generation, and a PriorityClass keeps its first generation.
-        if (self.generation && self.plural != "csidrivers") || self.plural == "priorityclasses" {
+        if (self.hooks.counts_generation(self.key()) && self.plural != "csidrivers")
+            || self.plural == "priorityclasses"
+        {
             first_generation(object);
         }
         self.hooks.prepare_create(self.key(), object);
@@ -133,14 +129,14 @@ impl Strategy for BuiltIn {
     }
 
     fn prepare_for_update(&self, new: &mut Value, old: &Value) {
-        if self.status || self.plural == "nodes" {
+        if self.hooks.has_status(self.key()) || self.plural == "nodes" {
             tree::restore(new, old, &["status"]);
         }
         // As in upstream, these two also count a change of a field that is then dropped.
         let counts_first = matches!(self.plural.as_str(), "endpointslices" | "resourceslices");
         let changed = counts_first.then(|| self.spec_changed(new, old));
         self.hooks.prepare_update(self.key(), new, old);
-        if self.generation {
+        if self.hooks.counts_generation(self.key()) {
             let changed = changed.unwrap_or_else(|| self.spec_changed(new, old));
             count_generation(new, old, changed);
         }
@@ -159,7 +155,7 @@ impl Strategy for BuiltIn {
                 .metadata()
                 .copy_from(Object::new(old).metadata(), *field);
         }
-        if self.generation {
+        if self.hooks.counts_generation(self.key()) {
             // Binding a pod sets `spec.nodeName`, but doesn't increment its generation.
             let changed = !matches!(subresource, "status" | "binding") && self.spec_changed(new, old);
             count_generation(new, old, changed);

@@ -1,5 +1,5 @@
 use super::{Accounts, Budget, Budgets, Cost, Pool, Refusal, Space, Write};
-use crate::ledger::{Extent, Items, Tally};
+use crate::ledger::{Extent, Tally};
 
 const MIB: u64 = 1 << 20;
 
@@ -47,11 +47,12 @@ fn admitted(budget: &Budget, write: Write<'_>) -> usize {
 
 #[test]
 fn the_largest_cluster_fits_into_one_namespace_on_a_machine_of_8_gib() {
-    let items = Items {
+    let extent = Extent {
+        bytes: 8600,
         objects: 60,
         values: 260,
     };
-    let pod = Extent { bytes: 8600, items }.cost("Pod");
+    let pod = extent.cost("Pod");
     assert!(pod.memory >= 21_000, "such a pod was measured at 21 kB");
     // The kernel keeps a part of the machine's memory.
     let budget = counted(7700);

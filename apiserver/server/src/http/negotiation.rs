@@ -6,13 +6,6 @@
 use http::HeaderMap;
 use http::header::{ACCEPT, USER_AGENT};
 
-/// The media types of objects in requests and responses.
-pub(crate) const MEDIA_TYPES: [&str; 3] = [
-    "application/json",
-    "application/yaml",
-    "application/vnd.kubernetes.protobuf",
-];
-
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Encoding {
     Json,

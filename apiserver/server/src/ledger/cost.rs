@@ -40,19 +40,13 @@ pub(crate) struct Cost {
     pub stored: u64,
 }
 
-/// The numbers of JSON objects, and of members and list items.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Items {
-    pub objects: u64,
-    pub values: u64,
-}
-
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Extent {
     /// The length of the JSON.
     pub bytes: u64,
-    /// These leave out the contents of `managedFields`, which no component keeps.
-    pub items: Items,
+    /// The numbers of JSON objects, and of members and list items, outside `managedFields`, which no component keeps.
+    pub objects: u64,
+    pub values: u64,
 }
 
 struct Tariff {
@@ -77,15 +71,13 @@ impl Extent {
         let (size, managed) = (object.size(), managed_fields.map(Value::size).unwrap_or_default());
         Self {
             bytes: size.bytes as u64,
-            items: Items {
-                objects: (size.objects - managed.objects) as u64,
-                values: (size.values - managed.values) as u64,
-            },
+            objects: (size.objects - managed.objects) as u64,
+            values: (size.values - managed.values) as u64,
         }
     }
 
     pub(crate) fn cost(self, kind: &str) -> Cost {
-        let usual = OBJECTS.usual(self.items.objects) + VALUES.usual(self.items.values);
+        let usual = OBJECTS.usual(self.objects) + VALUES.usual(self.values);
         let least = if WORKLOADS.contains(&kind) {
             WORKLOAD_BYTES
         } else {
@@ -100,7 +92,7 @@ impl Extent {
 
     fn with_long_lists(self, memory: u64) -> Cost {
         Cost {
-            memory: memory + OBJECTS.further(self.items.objects) + VALUES.further(self.items.values),
+            memory: memory + OBJECTS.further(self.objects) + VALUES.further(self.values),
             stored: self.bytes,
         }
     }

@@ -3,7 +3,7 @@
 use super::TICK;
 use crate::budget::{Budget, Pool};
 use crate::cache::prefix_end;
-use crate::ledger::{Accounts, Cost, Extent, Items, Tally, account_of};
+use crate::ledger::{Accounts, Cost, Extent, Tally, account_of};
 use crate::state::State;
 use crate::store::layout::EVENTS;
 use crate::store::{Pager, StoreClient, StoreError, StoreEvent, StoreWatch, WatchMessage};
@@ -119,7 +119,8 @@ fn cost(json: &[u8]) -> Cost {
     let values = json.iter().filter(|byte| **byte == b',').count() as u64;
     let extent = Extent {
         bytes: json.len() as u64,
-        items: Items { objects: 0, values },
+        objects: 0,
+        values,
     };
     extent.cost_of_event()
 }

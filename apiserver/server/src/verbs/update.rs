@@ -1,17 +1,17 @@
 //! Replaces an object or one of its subresources (PUT).
 
-use super::write::{Changed, change_object};
+use super::write::change_object;
 use super::{Next, Ownership};
 use crate::call::Call;
 use crate::http::Response;
 use crate::state::State;
 use crate::writer::Writer;
-use apiserver_core::apply::Blanks;
 use apiserver_core::options::{WriteKind, WriteOptions};
 use apiserver_core::{ApiError, Resource, tree};
 use jsontree::Value;
 use kubeview::{Object, View};
 
+/// Replaces an object; creates it where the resource allows that.
 pub(crate) async fn update(
     state: &State,
     resource: &Resource,
@@ -20,22 +20,7 @@ pub(crate) async fn update(
     let options = WriteOptions::from_query(call.query(), WriteKind::Update)?;
     let (object, blanks) = call.decode_with_blanks(&resource.gvk(), options.field_validation)?;
     let mut writer = Writer::from_call(call, &options);
-    let (namespace, name) = (call.info.namespace.clone(), call.info.name.clone());
-    let changed = update_object(state, resource, &mut writer, &namespace, &name, object, blanks).await;
-    call.warnings.append(&mut writer.warnings);
-    changed?.respond(call, resource)
-}
-
-/// Replaces an object; creates it where the resource allows that.
-async fn update_object(
-    state: &State,
-    resource: &Resource,
-    writer: &mut Writer,
-    namespace: &str,
-    name: &str,
-    object: Value,
-    blanks: Blanks,
-) -> Result<Changed, ApiError> {
+    let (namespace, name) = (call.info.namespace.as_str(), call.info.name.as_str());
     if tree::name(&object).is_empty() && Object::new(&object).metadata().generate_name().is_empty() {
         return Err(ApiError::bad_request("name must be provided"));
     }
@@ -69,5 +54,7 @@ async fn update_object(
             ownership: Ownership::Request(blanks.clone()),
         })
     };
-    change_object(state, resource, writer, namespace, name, &mut change).await
+    let changed = change_object(state, resource, &mut writer, namespace, name, &mut change).await;
+    call.warnings.append(&mut writer.warnings);
+    changed?.respond(call, resource)
 }

@@ -249,7 +249,7 @@ pub(super) async fn mutate(
     }
     writer.warnings.extend(owner_references::deduplicate(new, false));
     match ownership {
-        Ownership::Update => crate::ownership::update(new, old, resource, writer),
+        Ownership::Update => crate::ownership::request(new, old, &Default::default(), resource, writer),
         Ownership::Request(blanks) => crate::ownership::request(new, old, blanks, resource, writer),
         Ownership::Done => {}
     }

@@ -93,11 +93,11 @@ async fn initial_events_end_with_a_bookmark_and_a_lost_past_with_410() {
     let bookmarked = format!("{MAPS}?watch=1&resourceVersion=0&timeoutSeconds=3&allowWatchBookmarks=true");
     let mut bookmarked = client.watch(&bookmarked).await;
     assert_eq!(bookmarked.next_name().await.0, "ADDED");
-    assert_eq!(
-        bookmarked.next_name().await.0,
-        "BOOKMARK",
-        "one comes before the end"
-    );
+    let last = bookmarked.next().await.expect("a bookmark before the end");
+    assert_eq!(last["type"], "BOOKMARK");
+    assert_eq!(last["object"]["kind"], "ConfigMap");
+    assert_eq!(last["object"]["apiVersion"], "v1");
+    assert!(last["object"]["metadata"]["resourceVersion"].is_string());
     assert!(bookmarked.next().await.is_none());
     let server = cluster.servers.remove(0);
     server.stop().await;
