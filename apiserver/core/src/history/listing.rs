@@ -171,8 +171,8 @@ impl Entry {
 /// Whether two stored values differ only in their status and managed fields. It parses little, because it runs for
 /// most writes. In doubt it says no, and the values are compared when somebody asks.
 pub fn is_only_status(before: &[u8], after: &[u8]) -> bool {
-    // A status is the last member. Deletions and large kinds without one, such as EndpointSlices, end otherwise.
-    if !after.ends_with(b"}}") {
+    // Skip deletions and kinds without a status, such as EndpointSlices. A status is usually the last member.
+    if !after.ends_with(b"}}") && !str::from_utf8(after).is_ok_and(|text| text.contains(r#""status":"#)) {
         return false;
     }
     let old = jsontree::parse_lazily(before).unwrap_or_default();
@@ -217,6 +217,8 @@ mod tests {
             assert_eq!(entry.is_none(), expected);
         }
         assert!(!is_only_status(b"", b""));
+        let [old, new] = [1, 2].map(|n| json!({"metadata": {}, "status": {"n": n}, "type": "a"}).to_string());
+        assert!(is_only_status(old.as_bytes(), new.as_bytes()));
     }
 
     #[test]
