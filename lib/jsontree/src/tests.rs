@@ -19,6 +19,20 @@ fn unguided(text: &[u8]) -> Option<Value> {
     parse_guided(str::from_utf8(text).ok()?, (), |(), _| Some(()))
 }
 
+#[test]
+fn a_float_keeps_all_its_digits() {
+    for number in (1..1000)
+        .map(|number| f64::from(number).sqrt())
+        .chain([9.204_938_554_384_977])
+    {
+        let text = format!("[{number:?}]");
+        let bytes = text.as_bytes();
+        for value in [parse(bytes).ok(), parse_lazily(bytes).ok(), unguided(bytes)] {
+            assert_eq!(value.unwrap()[0].as_f64(), Some(number));
+        }
+    }
+}
+
 fn name() -> impl Strategy<Value = String> {
     prop_oneof![4 => "[a-h]{0,2}", 1 => "[a\"\\\\\n\u{1}é !#]{0,12}"]
 }
