@@ -3,6 +3,7 @@
 use anyhow::{Context as _, bail, ensure};
 use futures::{Stream, StreamExt as _, stream};
 use nodeagent_server::{NodeAgentConfig, Simulation};
+use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::pin::pin;
@@ -65,15 +66,24 @@ fn indices(count: u16, count_file: Option<&Path>) -> impl Stream<Item = u16> {
     stream::unfold((0_u16, count), move |(index, mut count)| async move {
         while index >= count {
             tokio::time::sleep(REQUEST_POLL).await;
-            count = accept_request(count_file?).unwrap_or(count);
+            match accept_request(count_file?) {
+                Ok(requested) => count = requested,
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                Err(error) => tracing::warn!(%error, "failed to accept the request for more nodes"),
+            }
         }
         Some((index, (index + 1, count)))
     })
 }
 
-fn accept_request(count_file: &Path) -> Option<u16> {
-    std::fs::rename(count_file.with_extension(REQUEST_EXTENSION), count_file).ok()?;
-    std::fs::read_to_string(count_file).ok()?.parse().ok()
+fn accept_request(count_file: &Path) -> io::Result<u16> {
+    let request = count_file.with_extension(REQUEST_EXTENSION);
+    let count = std::fs::read_to_string(&request)?
+        .parse()
+        .map_err(io::Error::other)?;
+    // The rename comes last, because it tells `up` that this process has the new size.
+    std::fs::rename(request, count_file)?;
+    Ok(count)
 }
 
 /// Returns the settings of a node, without its keys.
@@ -125,6 +135,9 @@ mod tests {
         let mut added = Box::pin(indices(1, Some(file.as_path())));
         let mut next = async || timeout(REQUEST_POLL * 4, added.next()).await.ok().flatten();
         assert_eq!([next().await, next().await], [Some(0), None]);
+        std::fs::write(file.with_extension(REQUEST_EXTENSION), "damaged").unwrap();
+        assert_eq!(next().await, None);
+        assert!(!file.exists(), "a damaged request was acknowledged");
         std::fs::write(file.with_extension(REQUEST_EXTENSION), "3").unwrap();
         assert_eq!(
             [next().await, next().await, next().await],
