@@ -68,23 +68,42 @@ async fn put(
     let mut write = parts.clone();
     write.method = Method::PUT;
     write.headers.insert(CONTENT_TYPE, HeaderValue::from_static(JSON));
-    let mut read = write.clone();
-    read.method = Method::GET;
-    read.headers.insert(ACCEPT, HeaderValue::from_static(JSON));
     // Roles grant `get` on the object, not on its status.
-    read.uri = parts
-        .uri
-        .path()
-        .strip_suffix("/status")
-        .unwrap_or_default()
-        .parse::<Uri>()?;
-    let mut response = transport.send(read, Bytes::new()).await?;
-    if response.status().is_success() {
-        let stored = response.into_body().collect().await?.to_bytes();
-        let object = merged(str::from_utf8(&stored)?, patch);
-        response = transport.send(write, Bytes::from(object)).await?;
-    }
+    let path = parts.uri.path().strip_suffix("/status").unwrap_or_default();
+    let response = get(transport, parts, path).await?;
+    let stored = match response.status() {
+        StatusCode::FORBIDDEN => find_in_list(transport, parts, path).await?,
+        status if status.is_success() => Some(text(response).await?),
+        _ => return Ok(Some(response)),
+    };
+    let Some(stored) = stored else {
+        return Ok(None);
+    };
+    let response = transport.send(write, Bytes::from(merged(&stored, patch))).await?;
     Ok((response.status() != StatusCode::FORBIDDEN).then_some(response))
+}
+
+/// Reads an object through its collection. A controller's informer needs `list`, so every role grants that.
+async fn find_in_list(transport: &Transport, parts: &Parts, path: &str) -> Result<Option<String>, BoxError> {
+    let (collection, name) = path.rsplit_once('/').unwrap_or_default();
+    let uri = format!("{collection}?fieldSelector=metadata.name%3D{name}");
+    let list = text(get(transport, parts, &uri).await?).await?;
+    let items = tree::members(&list).and_then(|mut members| members.remove("items"));
+    Ok(items.and_then(|items| tree::items(&items)?.next().map(str::to_owned)))
+}
+
+async fn get(transport: &Transport, parts: &Parts, uri: &str) -> Result<Response<ResponseBody>, BoxError> {
+    let mut read = parts.clone();
+    read.method = Method::GET;
+    read.uri = uri.parse::<Uri>()?;
+    read.headers.remove(CONTENT_TYPE);
+    read.headers.insert(ACCEPT, HeaderValue::from_static(JSON));
+    transport.send(read, Bytes::new()).await
+}
+
+async fn text(response: Response<ResponseBody>) -> Result<String, BoxError> {
+    let body = response.into_body().collect().await?.to_bytes();
+    Ok(String::from_utf8(body.into())?)
 }
 
 /// Applies a JSON merge patch. Values that it doesn't touch keep their text.

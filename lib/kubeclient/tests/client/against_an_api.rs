@@ -350,6 +350,14 @@ async fn a_status_is_written_with_the_verb_that_the_role_grants() {
 
     forbid(&[PUT]);
     let node = set_phase(&nodes, &node, "c").await.unwrap();
-    set_phase(&nodes, &node, "d").await.unwrap();
+    let node = set_phase(&nodes, &node, "d").await.unwrap();
     assert_eq!(sent(), [4, 5], "the refusal is forgotten");
+
+    objects.put("nodes", "", "another", json!({"status": {"unknown": 2}}));
+    forbid(&[PATCH, "GET nodes", "LIST nodes"]);
+    assert_eq!(set_phase(&nodes, &node, "e").await, Err(403));
+    forbid(&[PATCH, "GET nodes"]);
+    set_phase(&nodes, &node, "e").await.unwrap();
+    let stored = objects.get("nodes", "", "n").unwrap();
+    assert_eq!(stored["status"], json!({"phase": "e", "unknown": 1}));
 }
