@@ -4,9 +4,10 @@
 use crate::configuration::store_tls;
 use crate::flags::Server;
 use crate::members;
-use anyhow::{Context as _, bail};
+use anyhow::Context as _;
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use kvstore_backup_cli::{is_transient, repeat_while};
 use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use proto::etcdserverpb::kv_client::KvClient;
 use proto::etcdserverpb::request_op::Request;
@@ -16,10 +17,9 @@ use proto::etcdserverpb::{
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use std::error::Error as _;
 use std::time::Duration;
 use support::Env;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
@@ -34,7 +34,6 @@ pub const UPGRADES: &str = "/registry/trireme/upgrades/";
 const ANSWER: Duration = Duration::from_secs(5);
 /// How long a linearizable read is repeated. etcd fails the reads that are pending when its leader changes.
 const ELECTION: Duration = Duration::from_secs(5);
-const PAUSE: Duration = Duration::from_millis(100);
 /// Page size for listing keys. A key may have a few hundred bytes, and a response is limited to a few MiB.
 const PAGE: i64 = 2000;
 /// Page size for reading values, each of which may have more than a MiB.
@@ -209,7 +208,7 @@ impl Notes {
     async fn scan(&self, prefix: &str, keys_only: bool, visit: Visitor<'_>) -> anyhow::Result<()> {
         let mut start = prefix.as_bytes().to_vec();
         loop {
-            let page = self.ask_for(ELECTION, |client| {
+            let page = self.send_read(|client| {
                 let request = RangeRequest {
                     key: start.clone().into(),
                     range_end: after(prefix).into(),
@@ -233,7 +232,7 @@ impl Notes {
     /// Reads the raw value of a key with a linearizable read.
     pub fn bytes<'a>(&'a self, key: &'a str) -> BoxFuture<'a, anyhow::Result<Option<Note<Bytes>>>> {
         Box::pin(async move {
-            let found = self.ask_for(ELECTION, |mut client| {
+            let found = self.send_read(|mut client| {
                 let request = RangeRequest {
                     key: key.to_owned().into(),
                     ..RangeRequest::default()
@@ -251,7 +250,7 @@ impl Notes {
 
     /// Compacts the store at its current revision, which discards all earlier values.
     pub async fn forget_history(&self) -> anyhow::Result<()> {
-        let newest = self.ask_for(ELECTION, |mut client| async move {
+        let newest = self.send_read(|mut client| async move {
             let request = RangeRequest {
                 key: "/".into(),
                 count_only: true,
@@ -283,39 +282,47 @@ impl Notes {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        self.ask_for(Duration::ZERO, question).await
+        Ok(self.try_members(&question).await?)
     }
 
-    /// Like [`Notes::ask`], but begins again while a member answers `Unavailable`, until `patience` is over.
-    async fn ask_for<T, F>(
-        &self,
-        patience: Duration,
-        question: impl Fn(KvClient<Channel>) -> F,
-    ) -> anyhow::Result<T>
+    /// Like [`Notes::ask`], but begins again during an election.
+    async fn send_read<T, F>(&self, request: impl Fn(KvClient<Channel>) -> F) -> anyhow::Result<T>
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        let deadline = Instant::now() + patience;
-        let mut last = "no member of the store is known".to_owned();
-        loop {
-            let mut may_pass = false;
-            for (endpoint, client) in &self.members {
-                match timeout(ANSWER, question(client.clone())).await {
-                    Ok(Ok(answer)) => return Ok(answer.into_inner()),
-                    Ok(Err(status)) => {
-                        // The status of a failed connection has a source.
-                        may_pass |= status.code() == Code::Unavailable && status.source().is_none();
-                        last = format!("{endpoint}: {}", status.message());
-                    }
-                    Err(_) => last = format!("{endpoint}: no answer within {} s", ANSWER.as_secs()),
-                }
-            }
-            if !may_pass || Instant::now() >= deadline {
-                bail!(last);
-            }
-            sleep(PAUSE).await;
-        }
+        let may_pass = |error: &MembersError| error.is_transient;
+        Ok(repeat_while(ELECTION, may_pass, || self.try_members(&request)).await?)
     }
+
+    async fn try_members<T, F>(&self, request: &impl Fn(KvClient<Channel>) -> F) -> Result<T, MembersError>
+    where
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
+        let mut error = MembersError {
+            last: "no member of the store is known".to_owned(),
+            is_transient: false,
+        };
+        for (endpoint, client) in &self.members {
+            match timeout(ANSWER, request(client.clone())).await {
+                Ok(Ok(response)) => return Ok(response.into_inner()),
+                Ok(Err(status)) => {
+                    error.is_transient |= is_transient(&status);
+                    error.last = format!("{endpoint}: {}", status.message());
+                }
+                Err(_) => error.last = format!("{endpoint}: no answer within {} s", ANSWER.as_secs()),
+            }
+        }
+        Err(error)
+    }
+}
+
+/// A request has failed at every member.
+#[derive(Debug, thiserror::Error)]
+#[error("{last}")]
+struct MembersError {
+    last: String,
+    /// Whether the failure of any member may end with an election.
+    is_transient: bool,
 }
 
 fn put(key: &str, value: &[u8]) -> PutRequest {
@@ -337,10 +344,10 @@ fn after(prefix: &str) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Channel, Duration, KvClient, Notes, Response, Status};
+    use super::{Channel, KvClient, Notes, Response, Status};
     use std::cell::Cell;
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_read_is_repeated_after_a_change_of_the_leader_and_a_write_is_not() {
         // The channel is never used, so it doesn't connect.
         let channel = Channel::from_static("http://member.invalid").connect_lazy();
@@ -355,7 +362,7 @@ mod tests {
                 Err(Status::unavailable("etcdserver: leader changed"))
             })
         };
-        assert!(notes.ask_for(Duration::from_secs(600), question).await.is_ok());
+        assert!(notes.send_read(question).await.is_ok());
         has_failed.set(false);
         assert!(notes.ask(question).await.is_err());
     }

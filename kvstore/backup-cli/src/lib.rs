@@ -19,7 +19,7 @@ pub use client::{Client, ConnectError, ConnectOptions, Token};
 pub use command::{Command, CommandError, run};
 pub use inspect::{InspectError, history_hash, snapshot_status};
 pub use print::WriteOut;
-pub use repeat::{repeat_read, repeat_while};
+pub use repeat::{ELECTION_TIMEOUT, is_transient, repeat_read, repeat_while};
 pub use restore::{RestoreError, RestoreOptions, Restored, restore};
 pub use rewrite::{RewriteError, extend, rewrite};
 pub use run::main;

@@ -2,7 +2,7 @@
 
 use super::kubeadm::{API_SERVER, Component};
 use anyhow::Context as _;
-use kvstore_backup_cli::{ConnectOptions, repeat_read, repeat_while};
+use kvstore_backup_cli::{ConnectOptions, ELECTION_TIMEOUT, repeat_read, repeat_while};
 use proto::etcdserverpb::cluster_client::ClusterClient;
 use proto::etcdserverpb::kv_client::KvClient;
 use proto::etcdserverpb::{
@@ -157,7 +157,7 @@ where
 {
     // Any other error may pass. For example, a removed member breaks its connections when it exits.
     let may_pass = |status: &Status| io_error(status) != Some(ErrorKind::ConnectionRefused);
-    let Err(status) = repeat_while(may_pass, read).await else {
+    let Err(status) = repeat_while(ELECTION_TIMEOUT, may_pass, read).await else {
         return Ok(true);
     };
     // A learner answers `FailedPrecondition`. A member that has started without a quorum doesn't answer at all.
