@@ -1,12 +1,12 @@
 //! Fuzz targets for what clients send to the API server.
 
 use crate::Target;
-use apiserver_cel::{Env, Run, Type};
 use apiserver_core::apply::{self, Writer};
 use apiserver_core::options::FieldValidation;
 use apiserver_core::patch::{PatchType, patch};
 use apiserver_core::{GroupVersionKind, field_selector, field_validation, label_selector};
 use jsontree::{Value, json};
+use kubecel::{Env, Run, Type};
 use kubeschema::protobuf;
 use std::sync::LazyLock;
 
@@ -39,7 +39,7 @@ pub const CEL: Target = Target {
             .ok()?;
         env.estimate(&program);
         let mut run = Run::with_budget(20_000);
-        run.set("o", apiserver_cel::Value::json(&POD));
+        run.set("o", kubecel::Value::json(&POD));
         run.evaluate(&program).ok()?.to_json().ok().map(drop)
     },
     seeds: || {

@@ -110,7 +110,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "kvstore-server",
         ],
     ),
-    ("apiserver-cel", &["jsontree", "duration", "quantity"]),
+    ("kubecel", &["jsontree", "duration", "quantity"]),
     (
         "diagnosis-core",
         &["jsontree", "cron", "kuberules", "kubeview", "quantity"],
@@ -119,7 +119,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         "apiserver-objects-core",
         &[
             "jsontree",
-            "apiserver-cel",
+            "kubecel",
             "kubeschema",
             "kubeview",
             "kuberules",
@@ -132,7 +132,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         &[
             "jsontree",
             "cron",
-            "apiserver-cel",
+            "kubecel",
             "apiserver-objects-core",
             "kubeschema",
             "kubeview",
@@ -144,7 +144,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         "apiserver-core",
         &[
             "jsontree",
-            "apiserver-cel",
+            "kubecel",
             "apiserver-definitions",
             "apiserver-objects-core",
             "apiserver-strategies-core",
@@ -174,15 +174,12 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "yaml",
             "kubeconfig",
             "kubestream",
-            "apiserver-cel",
+            "kubecel",
             "apiserver-core",
             "diagnosis-core",
         ],
     ),
-    (
-        "scheduler-core",
-        &["kuberules", "quantity", "apiserver-cel", "yaml"],
-    ),
+    ("scheduler-core", &["kuberules", "quantity", "kubecel", "yaml"]),
     (
         "scheduler-server",
         &["support", "kubeclient", "kubeschema", "scheduler-core"],

@@ -2,7 +2,7 @@
 //! conditions.
 //!
 //! ```
-//! use apiserver_cel::{Env, Run, Type, Value};
+//! use kubecel::{Env, Run, Type, Value};
 //! let env = Env::new().variable("object", Type::Dyn);
 //! let program = env.compile("object.spec.replicas <= 5").unwrap();
 //! let object = jsontree::json!({"spec": {"replicas": 3}});

@@ -1,6 +1,6 @@
 //! Evaluates random expressions from a fixed seed, and compares the results with those of a naive evaluator.
 
-use apiserver_cel::{Env, Run, Value};
+use kubecel::{Env, Run, Value};
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 

@@ -2,7 +2,7 @@
 //!
 //! Follows `admission/plugin/cel/compile.go` of `k8s.io/apiserver` 1.36.
 
-use apiserver_cel::{Decl, Env, Type};
+use kubecel::{Decl, Env, Type};
 use std::sync::OnceLock;
 
 /// Returns the CEL environment for admission. The variable `params` is declared only if `params` is true.

@@ -4,8 +4,8 @@
 //! `k8s.io/apiserver` 1.36.
 
 use super::review::{Matched, Review};
-use apiserver_cel::{Authorizer, Check, CompileError, Env, EvalError, Program, Run, Value as CelValue};
 use jsontree::Value;
+use kubecel::{Authorizer, Check, CompileError, Env, EvalError, Program, Run, Value as CelValue};
 use kubeview::List;
 use kubeview::admissionregistration_v1::MatchCondition;
 use std::sync::Arc;

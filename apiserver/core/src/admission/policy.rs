@@ -10,12 +10,12 @@ pub mod validating;
 use super::expressions::{BUDGET, Expression, ExpressionError, Inputs, MatchConditions};
 use super::review::{Matched, Review};
 use super::selection::{Equivalents, Matcher, is_exempt};
-use apiserver_cel::{Authorizer, Env, EvalError, Run};
 use apiserver_objects_core::GroupVersionKind;
 use apiserver_objects_core::admission_env::env;
 use apiserver_objects_core::label_selector::LabelSelector;
 use apiserver_objects_core::status::ApiError;
 use jsontree::Value;
+use kubecel::{Authorizer, Env, EvalError, Run};
 use kubeview::View;
 use kubeview::admissionregistration_v1::{ValidatingAdmissionPolicy, ValidatingAdmissionPolicyBinding};
 use std::borrow::Cow;
@@ -112,7 +112,7 @@ impl Policy {
             let ty = expression
                 .program
                 .as_ref()
-                .map_or(apiserver_cel::Type::Dyn, |program| program.ty().clone());
+                .map_or(kubecel::Type::Dyn, |program| program.ty().clone());
             env.computed(name, ty);
             variables.push((name.to_owned(), expression));
         }

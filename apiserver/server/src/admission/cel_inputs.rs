@@ -8,10 +8,10 @@ use crate::authz::{
 use crate::cache::Filter;
 use crate::state::State;
 use crate::user::UserInfo;
-use apiserver_cel::{Authorizer, Check, Decision};
 use apiserver_core::admission::policy::{ParamRef, Params};
 use apiserver_core::{GroupVersionKind, Resource};
 use jsontree::Value;
+use kubecel::{Authorizer, Check, Decision};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -6,9 +6,9 @@ use super::OidcConfig;
 use super::configuration::{Jwt, Mapping};
 use crate::user::UserInfo;
 use anyhow::{Context as _, bail, ensure};
-use apiserver_cel::{Env, Program, Run, Type, Value as CelValue};
 use apiserver_core::tree;
 use jsontree::{Value, json};
+use kubecel::{Env, Program, Run, Type, Value as CelValue};
 use std::collections::BTreeMap;
 
 /// The clock skew in seconds that is tolerated for the `nbf` claim.

@@ -4,10 +4,8 @@
 //! again. Thousands of nodes can then be compared without evaluating anything.
 
 use super::pools::Pools;
-use apiserver_cel::{
-    Attribute, CompileError, Device, Env, EvalError, Program, Run, SELECTOR_BUDGET, device_env,
-};
 use k8s_openapi::api::resource::v1::{Device as Published, DeviceAttribute};
+use kubecel::{Attribute, CompileError, Device, Env, EvalError, Program, Run, SELECTOR_BUDGET, device_env};
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::LazyLock;
 
-use apiserver_cel::{Pattern, Steps, is_date, is_date_time, parse_duration, parse_url};
+use kubecel::{Pattern, Steps, is_date, is_date_time, parse_duration, parse_url};
 
 use crate::names;
 

@@ -1,8 +1,8 @@
 //! Compiles and evaluates the CEL validation rules of CRDs, `x-kubernetes-validations`
 //! (`pkg/apiserver/schema/cel/validation.go`, 1.36).
 
-use apiserver_cel::{CompileError, Decl, Env, EvalError, Program, Run, Type, Value as CelValue};
 use jsontree::Value;
+use kubecel::{CompileError, Decl, Env, EvalError, Program, Run, Type, Value as CelValue};
 use kubeview::View;
 use kubeview::apiextensions_v1::{JSONSchemaProps as Props, ValidationRule};
 

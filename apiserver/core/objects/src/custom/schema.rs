@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
-use apiserver_cel::{Pattern as Regex, PatternError};
 use jsontree::Value;
+use kubecel::{Pattern as Regex, PatternError};
 use kubeschema::{Schema, Shape};
 use kubeview::apiextensions_v1::JSONSchemaProps as Props;
 use kubeview::{Field, List, View};

@@ -4,8 +4,8 @@
 //! On update, only changed values are validated, so an unchanged value may stay even if the schema has become stricter
 //! (`CRDValidationRatcheting`).
 
-use apiserver_cel::Steps;
 use jsontree::Value;
+use kubecel::Steps;
 
 use super::format;
 use super::schema::{Checks, ListType, Node};

@@ -4,8 +4,8 @@ use super::*;
 use crate::admission::Reinvocation;
 use crate::admission::webhook::tests::with as reviewed;
 use crate::registry::test_resource;
-use apiserver_cel::{Check, Decision};
 use jsontree::json;
+use kubecel::{Check, Decision};
 
 /// A fake cluster with one ConfigMap, whose authorizer allows only the verb `use` on `privileges`.
 struct World;

@@ -4,10 +4,10 @@
 //! `admission/plugin/policy/validating/typechecking.go` of `k8s.io/apiserver` 1.36.
 
 use crate::registry::Registry;
-use apiserver_cel::{Decl, Env, Type};
 use apiserver_objects_core::GroupVersionKind;
 use apiserver_objects_core::admission_env::typed_env;
 use jsontree::{Value, json};
+use kubecel::{Decl, Env, Type};
 use kubeschema::{Scalar, Schema, Shape};
 use kubeview::View;
 use kubeview::admissionregistration_v1::{MatchResources, ValidatingAdmissionPolicy, Validation};

@@ -3,9 +3,9 @@
 use super::{Binding, Policy, PolicyContext, PolicyError, VersionedObjects};
 use crate::admission::expressions::{Expression, Inputs};
 use crate::admission::review::Review;
-use apiserver_cel::{Run, Value as CelValue};
 use apiserver_objects_core::status::{ApiError, Cause, Reason};
 use jsontree::{Value, json};
+use kubecel::{Run, Value as CelValue};
 use kubeview::View;
 use kubeview::admissionregistration_v1::{self as api, ValidatingAdmissionPolicy};
 use std::collections::BTreeMap;

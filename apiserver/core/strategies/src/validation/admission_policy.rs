@@ -3,10 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use apiserver_cel::{Env, Type, escape};
 use apiserver_objects_core::admission_env;
 use apiserver_objects_core::field_error::{ErrorList, FieldError, FieldPath};
 use jsontree::Value;
+use kubecel::{Env, Type, escape};
 use kubeview::admissionregistration_v1::{
     ApplyConfiguration, AuditAnnotation, ExpressionWarning, MatchCondition, MatchResources,
     MutatingAdmissionPolicy, MutatingAdmissionPolicySpec, Mutation, ParamKind, ParamRef,

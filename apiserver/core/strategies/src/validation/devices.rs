@@ -7,10 +7,10 @@ mod status;
 
 use std::collections::BTreeSet;
 
-use apiserver_cel::{CompileError, Env, Program, SELECTOR_BUDGET, Type, device_env};
 use apiserver_objects_core::field_error::{ErrorList, FieldError, FieldPath};
 use apiserver_objects_core::names;
 use jsontree::Value;
+use kubecel::{CompileError, Env, Program, SELECTOR_BUDGET, Type, device_env};
 use kubeview::resource_v1::{
     DeviceClaim, DeviceClass, DeviceConstraint, DeviceRequest, DeviceSelector, DeviceToleration,
     ExactDeviceRequest, OpaqueDeviceConfiguration, ResourceClaim, ResourceClaimSpec, ResourceClaimTemplate,

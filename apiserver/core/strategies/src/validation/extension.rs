@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use apiserver_cel::{Url, UrlError, parse_url};
 use apiserver_objects_core::field_error::{ErrorList, FieldError, FieldPath, quote};
 use apiserver_objects_core::names;
 use jsontree::Value;
+use kubecel::{Url, UrlError, parse_url};
 use kubeview::admissionregistration_v1::{
     MutatingWebhook as Webhook, MutatingWebhookConfiguration, RuleWithOperations, ServiceReference,
     WebhookClientConfig,

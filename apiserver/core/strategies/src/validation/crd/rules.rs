@@ -1,8 +1,8 @@
 //! Validates the `x-kubernetes-validations` of a schema: their fields, their expressions and their estimated cost.
 
-use apiserver_cel::{Decl, MAX_REQUEST_BYTES, Type};
 use apiserver_objects_core::custom::{field_path, rule_environment};
 use apiserver_objects_core::field_error::{ErrorList, FieldError, FieldPath};
+use kubecel::{Decl, MAX_REQUEST_BYTES, Type};
 use kubeview::View;
 use kubeview::apiextensions_v1::{JSONSchemaProps as Schema, ValidationRule as Rule};
 

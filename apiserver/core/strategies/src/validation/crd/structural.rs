@@ -1,8 +1,8 @@
 //! Checks that a CRD's schema is structural: every field has a type (`pkg/apiserver/schema/validation.go`).
 
-use apiserver_cel::Pattern;
 use apiserver_objects_core::custom::subschema;
 use apiserver_objects_core::field_error::{ErrorList, FieldError, FieldPath};
+use kubecel::Pattern;
 use kubeview::View;
 use kubeview::apiextensions_v1::JSONSchemaProps as Schema;
 

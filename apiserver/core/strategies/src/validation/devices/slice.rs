@@ -220,7 +220,7 @@ fn attribute(attribute: DeviceAttribute<'_>, path: &FieldPath) -> ErrorList {
     }
     if let Some(version) = attribute
         .version()
-        .filter(|version| !apiserver_cel::is_version(version))
+        .filter(|version| !kubecel::is_version(version))
     {
         let why = "must be a string compatible with semver.org spec 2.0.0";
         errors.push(FieldError::invalid(&path.child("version"), version, why));
