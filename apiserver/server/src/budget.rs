@@ -11,11 +11,11 @@ mod tests;
 
 use crate::config::Budgets;
 use crate::ledger::{Accounts, Cost, Ledger};
-use crate::prometheus::{declare, sample};
 use crate::store::Space;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use support::prometheus::{declare, sample};
 
 /// An account may have this many times the free capacity. Alone, it gets seven eighths.
 const TIMES_FREE: u64 = 7;

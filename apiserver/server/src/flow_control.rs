@@ -7,7 +7,6 @@ mod dump;
 
 use crate::cache::{Filter, Start, Subscription};
 use crate::config::ServingLimits;
-use crate::prometheus::{declare, sample};
 use crate::state::State;
 use crate::user::UserInfo;
 use apiserver_core::flow_control::{Admission, Flow, FlowRequest, FlowSchemas, PriorityLevels};
@@ -18,6 +17,7 @@ use parking_lot::{Mutex, RwLock};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use support::prometheus::{declare, sample};
 use tokio::sync::oneshot;
 
 const GROUP: &str = "flowcontrol.apiserver.k8s.io";

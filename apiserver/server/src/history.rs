@@ -18,7 +18,6 @@ pub(crate) use reader::{Located, Reader};
 pub(crate) use recorder::{is_recorded, record};
 pub(crate) use shares::OMITTED;
 
-use crate::prometheus::{declare, gauge, sample};
 use apiserver_core::history::{Batch, Damaged, Retention};
 use journal::Journal;
 use parking_lot::Mutex;
@@ -27,6 +26,7 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use support::Env;
+use support::prometheus::{declare, gauge, sample};
 use tokio::sync::{Semaphore, watch};
 
 /// The maximum number of searches at a time. Each takes a thread.

@@ -132,7 +132,7 @@ impl InFlight {
 
     pub(crate) fn metrics(&self) -> String {
         let name = "trireme_apiserver_response_bytes_in_flight";
-        crate::prometheus::gauge(name, self.total.load(Relaxed))
+        support::prometheus::gauge(name, self.total.load(Relaxed))
     }
 }
 

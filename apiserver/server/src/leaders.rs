@@ -10,6 +10,7 @@ use kubeview::View;
 use kubeview::coordination_v1::Lease;
 use std::ops::RangeInclusive;
 use std::time::Duration;
+use support::prometheus::{declare, describe, sample};
 
 /// The components that elect a leader. Each uses the Lease `kube-system/kube-NAME`.
 pub(crate) const COMPONENTS: [&str; 2] = ["scheduler", "controller-manager"];
@@ -48,12 +49,13 @@ pub(crate) async fn check(state: &State, component: &str) -> Result<(), NotWorki
 
 /// The gauge `trireme_leader_working`, in Prometheus' text format.
 pub(crate) async fn metrics(state: &State) -> String {
-    let mut text = "# HELP trireme_leader_working Whether the component has a leader that works.\n\
-                    # TYPE trireme_leader_working gauge\n"
-        .to_owned();
+    const NAME: &str = "trireme_leader_working";
+    let mut text = String::new();
+    describe(&mut text, NAME, "Whether the component has a leader that works.");
+    declare(&mut text, NAME, "gauge");
     for component in COMPONENTS {
         let works = u8::from(check(state, component).await.is_ok());
-        text += &format!("trireme_leader_working{{component=\"{component}\"}} {works}\n");
+        sample(&mut text, NAME, &format!("component=\"{component}\""), works);
     }
     text
 }

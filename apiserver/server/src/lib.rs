@@ -58,7 +58,6 @@ mod openapi;
 mod ownership;
 mod patching;
 mod private_key;
-mod prometheus;
 mod reachability;
 mod reviews;
 mod revocation;

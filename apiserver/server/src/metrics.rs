@@ -3,7 +3,6 @@
 
 pub(crate) mod delays;
 
-use crate::prometheus::{Histogram, declare, gauge, sample};
 use apiserver_core::{Registry, RequestInfo};
 use delays::Delays;
 use jiff::SignedDuration;
@@ -12,6 +11,7 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use support::prometheus::{Histogram, declare, gauge, sample};
 
 const BUCKETS: [f64; 23] = [
     0.005, 0.025, 0.05, 0.1, 0.2, 0.4, 0.6, 0.8, 1.0, 1.25, 1.5, 2.0, 3.0, 4.0, 5.0, 6.0, 8.0, 10.0, 15.0,

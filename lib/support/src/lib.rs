@@ -18,6 +18,7 @@ mod injected_bug;
 mod net;
 pub mod panics;
 mod private_directory;
+pub mod prometheus;
 mod random;
 mod shared_call;
 pub mod shortcut;

@@ -8,11 +8,11 @@
 //!   looking healthy after one of its tasks has died.
 //! - Values that a panic's message quotes are not logged, because they may be secrets.
 
+use crate::prometheus::{declare, describe, sample};
 use crate::tasks::BoxFuture;
 use parking_lot::Mutex;
 use std::cell::Cell;
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
 use std::panic::{self, AssertUnwindSafe};
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -106,11 +106,12 @@ impl<F: Future> Future for Contained<F> {
 
 /// The counter `trireme_panics_total` of this process, in Prometheus' text format.
 pub fn metrics() -> String {
-    let mut text = "# HELP trireme_panics_total Panics that ended a unit of work.\n\
-                    # TYPE trireme_panics_total counter\n"
-        .to_owned();
+    const NAME: &str = "trireme_panics_total";
+    let mut text = String::new();
+    describe(&mut text, NAME, "Panics that ended a unit of work.");
+    declare(&mut text, NAME, "counter");
     for (unit, count) in COUNTS.lock().iter() {
-        let _infallible = writeln!(text, "trireme_panics_total{{unit=\"{unit}\"}} {count}");
+        sample(&mut text, NAME, &format!("unit=\"{unit}\""), count);
     }
     text
 }

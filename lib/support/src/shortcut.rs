@@ -18,6 +18,7 @@ pub use body::Body;
 pub use grpc::GrpcChannel;
 
 use crate::Random;
+use crate::prometheus::{declare, describe, sample};
 use body::Piece;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, Version};
@@ -65,13 +66,12 @@ impl Shortcuts {
     /// The counter `trireme_shortcut_requests_total`, in Prometheus' text format.
     pub fn metrics(&self) -> String {
         const NAME: &str = "trireme_shortcut_requests_total";
-        let mut text =
-            format!("# HELP {NAME} Requests between components of this process.\n# TYPE {NAME} counter\n");
+        let mut text = String::new();
+        describe(&mut text, NAME, "Requests between components of this process.");
+        declare(&mut text, NAME, "counter");
         for (server, count) in self.requests.lock().iter() {
-            text += &format!(
-                "{NAME}{{server=\"{server}\"}} {}\n",
-                count.load(Ordering::Relaxed)
-            );
+            let labels = format!("server=\"{server}\"");
+            sample(&mut text, NAME, &labels, count.load(Ordering::Relaxed));
         }
         text
     }

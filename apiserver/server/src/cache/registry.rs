@@ -169,7 +169,7 @@ impl Caches {
     }
 
     pub(crate) fn metrics(&self) -> String {
-        crate::prometheus::gauge("trireme_apiserver_unreadable_objects", self.unreadable_count())
+        support::prometheus::gauge("trireme_apiserver_unreadable_objects", self.unreadable_count())
     }
 
     /// Waits until the initial list of `cache` is complete.

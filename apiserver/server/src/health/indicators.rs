@@ -1,8 +1,8 @@
 //! The results of health checks as metrics, for `/metrics/slis` (`component-base/metrics/prometheus/slis`).
 
-use crate::prometheus::{declare, sample};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use support::prometheus::{declare, sample};
 
 /// The results by their labels, which name the check and the endpoint.
 #[derive(Default)]

@@ -1,11 +1,11 @@
 //! What this replica knows about aggregated API servers.
 
-use crate::prometheus::{declare, sample};
 use jsontree::Value;
 use parking_lot::{Mutex, RwLock};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use support::prometheus::{declare, sample};
 use support::tls::Identity;
 use tokio::time::Instant;
 

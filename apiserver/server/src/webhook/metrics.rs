@@ -2,10 +2,10 @@
 //! `policy/*/metrics`).
 
 use crate::metrics::delays;
-use crate::prometheus::{Histogram, declare, sample};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::time::Duration;
+use support::prometheus::{Histogram, declare, sample};
 
 const BUCKETS: [f64; 6] = [0.005, 0.025, 0.1, 0.5, 1.0, 2.5];
 

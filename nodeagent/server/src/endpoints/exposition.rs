@@ -3,7 +3,8 @@
 use super::response::{self, Response};
 use http::StatusCode;
 use std::collections::BTreeMap;
-use std::fmt::{Display, Write as _};
+use std::fmt::Display;
+use support::prometheus::{declare, sample};
 
 /// The labels of a sample, in the form `a="1",b="2"`.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,15 +41,11 @@ impl Exposition {
     }
 
     fn sample(&mut self, name: &str, kind: &str, labels: &Labels, value: &dyn Display) {
-        let text = self
-            .0
-            .entry(name.to_owned())
-            .or_insert_with(|| format!("# TYPE {name} {kind}\n"));
-        // Writing to a string cannot fail.
-        let _ = match labels.0.as_str() {
-            "" => writeln!(text, "{name} {value}"),
-            labels => writeln!(text, "{name}{{{labels}}} {value}"),
-        };
+        let text = self.0.entry(name.to_owned()).or_default();
+        if text.is_empty() {
+            declare(text, name, kind);
+        }
+        sample(text, name, &labels.0, value);
     }
 
     pub fn into_text(self) -> String {

@@ -4,6 +4,7 @@ use super::response::{self, Response};
 use http::StatusCode;
 use nodeagent_server_host::config::NodeAgentConfig;
 use std::sync::atomic::Ordering;
+use support::prometheus::{declare, describe, sample};
 
 const RECEIVED: &str = "trireme_simulated_node_received_bytes_total";
 
@@ -14,10 +15,11 @@ pub(super) fn handle(config: &NodeAgentConfig, path: &[&str]) -> Option<Response
         // The agent's usual metrics are those of the process, which has many nodes.
         ["metrics"] => {
             let bytes = node.received.load(Ordering::Relaxed);
-            let text = format!(
-                "# HELP {RECEIVED} Bytes that the node has received from API servers, including TLS and HTTP/2 framing.\n\
-                 # TYPE {RECEIVED} counter\n{RECEIVED} {bytes}\n"
-            );
+            let help = "Bytes that the node has received from API servers, including TLS and HTTP/2 framing.";
+            let mut text = String::new();
+            describe(&mut text, RECEIVED, help);
+            declare(&mut text, RECEIVED, "counter");
+            sample(&mut text, RECEIVED, "", bytes);
             Some(response::text(StatusCode::OK, text))
         }
         [
