@@ -7,6 +7,7 @@ use jiff::Timestamp;
 use jsontree::Value;
 use kuberules::built_in::Part;
 use kuberules::selector::{Operator, Selector};
+use kuberules::status::is_terminal_phase;
 use kubeview::core_v1::{self, Pod};
 use kubeview::meta_v1::{Condition, LabelSelector, ObjectMeta};
 use kubeview::{List, Object, Read, View};
@@ -144,7 +145,7 @@ pub(crate) fn is_deleted(object: &Value) -> bool {
 }
 
 pub(crate) fn has_ended(pod: &Value) -> bool {
-    matches!(Pod::new(pod).status().phase(), "Succeeded" | "Failed")
+    is_terminal_phase(Pod::new(pod).status().phase())
 }
 
 /// The conditions of any kind, as far as they follow the API conventions.
@@ -154,10 +155,7 @@ pub(crate) fn conditions(object: &Value) -> List<'_, Condition<'_>> {
 
 /// Returns a condition, which reads as empty if the object lacks it.
 pub(crate) fn condition<'a>(object: &'a Value, name: &str) -> Condition<'a> {
-    conditions(object)
-        .iter()
-        .find(|condition| condition.type_() == name)
-        .unwrap_or_default()
+    conditions(object).find_type(name).unwrap_or_default()
 }
 
 pub(crate) fn holds(object: &Value, name: &str) -> bool {

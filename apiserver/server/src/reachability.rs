@@ -60,10 +60,7 @@ async fn probe(state: &State, name: &str, node: Option<Arc<Entry>>) {
 fn ready_agent(node: &Entry) -> Option<Backend> {
     let node = node.value();
     let status = Node::new(&node).status();
-    let is_ready = status
-        .conditions()
-        .iter()
-        .any(|condition| condition.type_() == "Ready" && condition.status() == "True");
+    let is_ready = status.conditions().find_true("Ready").is_some();
     let is_real = node["metadata"]["labels"]["trireme.io/simulated"].is_null();
     let has_port = status.daemon_endpoints().kubelet_endpoint().port() > 0;
     Backend::for_node(&node)

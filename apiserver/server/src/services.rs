@@ -144,11 +144,7 @@ async fn more_networks(state: &State) -> Result<Vec<IpNet>, ApiError> {
     let mut networks = Vec::new();
     for range in ranges.iter().map(|entry| entry.shared()) {
         let range = ServiceCIDR::new(&range);
-        let is_ready = range
-            .status()
-            .conditions()
-            .iter()
-            .any(|c| c.type_() == "Ready" && c.status() == "True");
+        let is_ready = range.status().conditions().find_true("Ready").is_some();
         if is_ready && range.metadata().deletion_timestamp().is_none() {
             networks.extend(range.spec().cidrs().iter().flat_map(str::parse::<IpNet>));
         }

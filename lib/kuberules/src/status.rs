@@ -20,12 +20,21 @@ pub fn is_pod_terminal(pod: &Pod) -> bool {
 }
 
 pub fn pod_condition<'a>(pod: &'a Pod, kind: &str) -> Option<&'a PodCondition> {
-    let conditions = pod.status.as_ref()?.conditions.as_ref()?;
-    conditions.iter().find(|condition| condition.type_ == kind)
+    condition(pod.status.as_ref()?, kind)
 }
 
 pub fn is_pod_ready(pod: &Pod) -> bool {
-    pod_condition(pod, "Ready").is_some_and(|ready| ready.status == "True")
+    pod.status.as_ref().is_some_and(is_ready)
+}
+
+/// Whether a pod with this status is ready.
+pub fn is_ready(status: &PodStatus) -> bool {
+    condition(status, "Ready").is_some_and(|ready| ready.status == "True")
+}
+
+fn condition<'a>(status: &'a PodStatus, kind: &str) -> Option<&'a PodCondition> {
+    let conditions = status.conditions.as_ref()?;
+    conditions.iter().find(|condition| condition.type_ == kind)
 }
 
 /// Returns the node's `Ready` condition, whatever it says.

@@ -34,6 +34,7 @@
 //! ```
 
 mod collections;
+mod conditions;
 mod pods;
 #[cfg(test)]
 mod tests;

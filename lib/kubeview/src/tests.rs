@@ -91,3 +91,14 @@ fn a_default_replaces_a_zero_only_on_request() {
         json!({"priority": 0, "dnsPolicy": "ClusterFirst", "hostname": "kept", "subdomain": "s"})
     );
 }
+
+#[test]
+fn a_condition_is_found_by_its_type_and_status() {
+    let all = json!([{"type": "Initialized", "status": "True"}, {"type": "Ready", "status": "False"}]);
+    let pod = json!({"status": {"conditions": all}});
+    let conditions = Pod::new(&pod).status().conditions();
+    assert_eq!(conditions.find_type("Ready").unwrap().status(), "False");
+    assert!(conditions.find_type("PodScheduled").is_none());
+    assert!(conditions.find_true("Ready").is_none());
+    assert!(conditions.find_true("Initialized").is_some());
+}

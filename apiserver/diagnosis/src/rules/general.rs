@@ -95,9 +95,7 @@ pub(super) fn warning(context: &Context<'_>, object: &Value) -> Option<Finding> 
         return None;
     }
     let is_built_in = !kind.group().contains('.');
-    let ready = conditions(object)
-        .iter()
-        .find(|one| one.type_() == "Ready" && one.status() == "True");
+    let ready = conditions(object).find_true("Ready");
     let recovered = ready.map_or(i64::MAX, |ready| context.lasted(object, ready));
     let event = context.events(object).into_iter().find(|event| {
         let is_judged = is_built_in && JUDGED.split(' ').any(|reason| reason == event.reason);

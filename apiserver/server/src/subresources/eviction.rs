@@ -19,6 +19,7 @@ use bytes::Bytes;
 use diagnosis_core::Attempt;
 use diagnosis_core::kind::DISRUPTION_BUDGET;
 use jsontree::{Value, json};
+use kuberules::status::is_terminal_phase;
 use kubeschema::protobuf;
 use kubeview::View;
 use kubeview::core_v1::{Pod, PodCondition, PodStatus};
@@ -229,15 +230,13 @@ fn disrupted(pod: &Value, now: &str) -> Value {
 
 /// Whether the pod has ended or is being deleted, so that no budget will count it again.
 fn is_leaving(pod: &Value) -> bool {
-    matches!(Pod::new(pod).status().phase(), "Succeeded" | "Failed")
+    is_terminal_phase(Pod::new(pod).status().phase())
         || Pod::new(pod).metadata().deletion_timestamp().is_some()
 }
 
 fn is_ready(pod: &Value) -> bool {
     let conditions = Pod::new(pod).status().conditions();
-    conditions
-        .iter()
-        .any(|c| c.type_() == "Ready" && c.status() == "True")
+    conditions.find_true("Ready").is_some()
 }
 
 /// Takes a disruption from the pod's budget, if it has one. Returns whether the budget exempts the pod as unready.

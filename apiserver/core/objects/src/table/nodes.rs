@@ -45,7 +45,7 @@ pub const NODES: Printer = Printer {
 };
 
 fn status(node: Node<'_>) -> String {
-    let ready = match node.status().conditions().iter().find(|c| c.type_() == "Ready") {
+    let ready = match node.status().conditions().find_type("Ready") {
         Some(ready) if ready.status() == "True" => "Ready",
         Some(_) => "NotReady",
         None => "Unknown",

@@ -176,7 +176,7 @@ fn readiness_gates(pod: Pod<'_>) -> String {
 
 /// Whether the pod's condition of type `kind` is true.
 fn holds(pod: Pod<'_>, kind: &str) -> bool {
-    let found = pod.status().conditions().iter().find(|c| c.type_() == kind);
+    let found = pod.status().conditions().find_type(kind);
     found.is_some_and(|c| c.status() == "True")
 }
 

@@ -64,8 +64,7 @@ pub fn check_ports(
 
 /// Returns the addresses of a pod that is ready. With `publishNotReadyAddresses`, its endpoint doesn't tell.
 fn ready_addresses(context: &Context, pod: &PodView) -> Option<Vec<String>> {
-    let mut conditions = pod.status.conditions.iter().flatten();
-    if pod.model.is_deleted() || !conditions.any(|one| one.type_ == "Ready" && one.status == "True") {
+    if pod.model.is_deleted() || !kuberules::status::is_ready(&pod.status) {
         return None;
     }
     Some(match pod.model.host_network() {
