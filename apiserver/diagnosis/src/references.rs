@@ -4,6 +4,7 @@ use crate::context::{metadata, selector};
 use crate::kind::{self, Kind};
 use crate::report::Reference;
 use jsontree::Value;
+use kuberules::names::SUBDOMAIN_MAX;
 use kuberules::selector::Selector;
 use kubeview::admissionregistration_v1::{ValidatingAdmissionPolicyBinding, ValidatingWebhookConfiguration};
 use kubeview::apiextensions_v1::CustomResourceDefinition;
@@ -146,7 +147,7 @@ impl<'a> Needs<'a> {
     }
 
     fn keys(&mut self, object: Reference, optional: Option<bool>, keys: &[&'a str]) {
-        if (1..=253).contains(&object.name.len()) && optional != Some(true) {
+        if (1..=SUBDOMAIN_MAX).contains(&object.name.len()) && optional != Some(true) {
             self.0.entry(object).or_default().extend(keys);
         }
     }

@@ -24,6 +24,7 @@ use apiserver_core::request_info::query_value;
 use apiserver_core::{ApiError, GroupResource, RequestInfo};
 use diagnosis_core::{Findings, Gap};
 use jsontree::json;
+use kuberules::names::SUBDOMAIN_MAX;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -170,7 +171,7 @@ async fn subject(state: &State, user: &UserInfo, query: &str) -> Result<Subject,
         .map(|key| query_value(query, key).unwrap_or_default());
     if [&namespace, &name]
         .iter()
-        .any(|text| text.contains('/') || text.len() > 253)
+        .any(|text| text.contains('/') || text.len() > SUBDOMAIN_MAX)
     {
         return Err(ApiError::bad_request(
             "namespace and name must be names of objects",

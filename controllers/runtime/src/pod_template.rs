@@ -5,6 +5,7 @@ use crate::packing::unpacked;
 use k8s_openapi::api::core::v1::{Pod, PodTemplateSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use kuberules::hash::fnv1a;
+use kuberules::names::{SUBDOMAIN_MAX, SUFFIX_ALPHABET};
 use kuberules::template::hash_input;
 
 /// Builds a pod from `template` in the owner's namespace, with `<owner>-` as its `generateName`.
@@ -29,7 +30,7 @@ pub fn pod_from_template(template: &PodTemplateSpec, owner: &ObjectMeta, referen
 
 /// The `generateName` for an owner's pods: `<owner>-`, or the bare name if the dash would make it too long.
 fn pods_prefix(owner: &str) -> String {
-    if owner.len() < 253 {
+    if owner.len() < SUBDOMAIN_MAX {
         format!("{owner}-")
     } else {
         owner.to_owned()
@@ -38,7 +39,9 @@ fn pods_prefix(owner: &str) -> String {
 
 /// `<owner>-<hash>`. The owner's name is shortened if the result would be longer than a name may be.
 pub fn name_with_hash(owner: &str, hash: &str) -> String {
-    let kept = owner.get(..252_usize.saturating_sub(hash.len())).unwrap_or(owner);
+    let kept = owner
+        .get(..SUBDOMAIN_MAX.saturating_sub(hash.len() + 1))
+        .unwrap_or(owner);
     format!("{}-{hash}", kept.trim_end_matches('.'))
 }
 
@@ -54,9 +57,8 @@ pub fn template_hash(template: &PodTemplateSpec, collisions: Option<i32>) -> Str
 
 /// Encodes text in an alphabet without vowels, so that it can't spell words (upstream's `rand.SafeEncodeString`).
 fn safe_encode(text: &str) -> String {
-    const ALPHABET: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
     text.bytes()
-        .map(|byte| char::from(ALPHABET[usize::from(byte) % ALPHABET.len()]))
+        .map(|byte| char::from(SUFFIX_ALPHABET[usize::from(byte) % SUFFIX_ALPHABET.len()]))
         .collect()
 }
 

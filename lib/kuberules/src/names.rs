@@ -298,7 +298,7 @@ pub fn ip(text: &str) -> Vec<String> {
 }
 
 /// The alphabet of generated names. It has no vowels and no easily confused characters.
-const SUFFIX_ALPHABET: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
+pub const SUFFIX_ALPHABET: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
 /// A `generateName` prefix is truncated to this length, so that the name with its suffix fits a DNS label.
 const GENERATED_BASE_MAX: usize = 58;
 

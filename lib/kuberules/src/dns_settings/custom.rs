@@ -1,13 +1,12 @@
 //! Names outside the cluster's zone that the administrator defines, in the keys `hosts` and `aliases` of the ConfigMap
 //! `kube-system/kube-dns`.
 
-use crate::names::is_dns1123_label;
+use crate::names::{SUBDOMAIN_MAX, is_dns1123_label};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 pub(super) const HOSTS: &str = "hosts";
 pub(super) const ALIASES: &str = "aliases";
-const MAX_NAME: usize = 253;
 /// The longest chain of aliases that a query follows, as in CoreDNS.
 pub const MAX_ALIASES: usize = 11;
 
@@ -120,8 +119,9 @@ fn lines<'a>(data: &'a BTreeMap<String, String>, key: &str) -> impl Iterator<Ite
 
 fn name(text: &str) -> Result<String, CustomNameError> {
     let name = text.strip_suffix('.').unwrap_or(text).to_ascii_lowercase();
-    if name.len() > MAX_NAME || !name.split('.').all(is_dns1123_label) || name.parse::<IpAddr>().is_ok() {
-        return Err(CustomNameError::NotAName(format!("{text:.MAX_NAME$}")));
+    if name.len() > SUBDOMAIN_MAX || !name.split('.').all(is_dns1123_label) || name.parse::<IpAddr>().is_ok()
+    {
+        return Err(CustomNameError::NotAName(format!("{text:.SUBDOMAIN_MAX$}")));
     }
     Ok(name)
 }

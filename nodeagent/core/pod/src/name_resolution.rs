@@ -3,10 +3,9 @@
 //! Follows kubelet `pkg/kubelet/network/dns/dns.go` and `kubelet_pods.go` (`GeneratePodHostNameAndDomain`).
 
 use crate::pod_model::PodModel;
+use kuberules::names::{LABEL_MAX, SUBDOMAIN_MAX};
 use std::collections::BTreeSet;
 
-const MAX_HOSTNAME: usize = 63;
-const MAX_DOMAIN: usize = 253;
 const MAX_SERVERS: usize = 3;
 const MAX_SEARCHES: usize = 32;
 const MAX_SEARCH_LINE: usize = 2048;
@@ -74,7 +73,7 @@ impl ResolvConf {
         let (servers, searches) = (self.servers.len(), self.searches.len());
         self.servers.truncate(MAX_SERVERS);
         self.searches.truncate(MAX_SEARCHES);
-        self.searches.retain(|domain| domain.len() <= MAX_DOMAIN);
+        self.searches.retain(|domain| domain.len() <= SUBDOMAIN_MAX);
         while self.searches.join(" ").len() > MAX_SEARCH_LINE {
             self.searches.pop();
         }
@@ -166,7 +165,7 @@ pub fn hostname(model: &PodModel, node_name: &str, cluster_domain: &str) -> (Str
         .and_then(|s| s.hostname.clone())
         .filter(|n| !n.is_empty())
         .unwrap_or_else(|| model.name.clone());
-    name.truncate(name.floor_char_boundary(MAX_HOSTNAME));
+    name.truncate(name.floor_char_boundary(LABEL_MAX));
     let name = name.trim_end_matches(['-', '.']).to_owned();
     let subdomain = spec
         .and_then(|s| s.subdomain.as_deref())
