@@ -13,11 +13,11 @@ use kubeview::meta_v1::{Condition, LabelSelector, ObjectMeta};
 use kubeview::{List, Object, Read, View};
 
 /// The seconds after which a state that healthy objects pass through quickly is a problem.
-pub(crate) const PATIENCE: i64 = 30;
+pub(crate) const GRACE_PERIOD: i64 = 30;
 /// The same for what may be slow although nothing has failed, such as the pull of an image.
-pub(crate) const LONG_PATIENCE: i64 = 120;
+pub(crate) const LONG_GRACE_PERIOD: i64 = 120;
 /// The seconds within which the objects of one manifest are created, in any order.
-pub(crate) const APPLYING: i64 = 10;
+pub(crate) const APPLY_WINDOW: i64 = 10;
 
 #[derive(Clone, Copy)]
 pub struct Context<'a> {

@@ -8,7 +8,7 @@ use crate::words::{Meaning, list, meaning, span};
 pub const SCHEDULER: &str = "scheduler";
 pub const CONTROLLERS: &str = "controller-manager";
 /// A certificate is a problem this many seconds before it expires. Ours are renewed much earlier.
-const EXPIRES_SOON: i64 = 14 * 86_400;
+const EXPIRY_THRESHOLD: i64 = 14 * 86_400;
 const START_THE_ONLY_MEMBER: &str = "Start the store's member, or repair the network. For a local cluster, run \
     `trireme start -p NAME`; on a server, `sudo systemctl start trireme-server`.";
 const MAKE_ROOM: &str = "Free space on that disk, raise the quota if there is one, or delete objects.";
@@ -140,7 +140,7 @@ pub fn certificate(name: &str, server: &str, left: i64) -> Option<Finding> {
             "The certificate {name} expired {} ago.",
             span(left.saturating_neg())
         ),
-        0..EXPIRES_SOON => format!("The certificate {name} expires in {}.", span(left)),
+        0..EXPIRY_THRESHOLD => format!("The certificate {name} expires in {}.", span(left)),
         _ => return None,
     };
     let remedy = "Renew it. The server's log says why that hasn't happened by itself.";

@@ -39,7 +39,7 @@ use support::tls::ClientTls;
 /// The interval between checks of all APIServices. A change of an APIService triggers a check at once.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// The delay before a retry after a store error.
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Remote {
@@ -159,7 +159,7 @@ pub(crate) async fn run(state: Arc<State>) {
             if error.code != 404 {
                 tracing::warn!(%error, "failed to sync the APIServices; retrying");
             }
-            tokio::time::sleep(RETRY).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 }

@@ -20,9 +20,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The delay before a failed watch or status update is retried.
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// How long discovery waits for the CRD cache to catch up. After that, it serves the CRDs that it has.
-const CATCH_UP: Duration = Duration::from_secs(1);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Looks up the resource of a request. For an unknown one, catches up with the store first, because its CRD may be new.
 ///
@@ -50,7 +50,7 @@ pub(crate) async fn resource_of(state: &State, info: &RequestInfo) -> Result<Arc
 /// Like [`catch_up`], but gives up after a short time and ignores errors.
 pub(crate) async fn try_catch_up(state: &State) {
     let caught_up = tokio::time::timeout(
-        state.store.connectivity().scaled_timeout(CATCH_UP),
+        state.store.connectivity().scaled_timeout(CATCH_UP_TIMEOUT),
         catch_up(state),
     )
     .await;
@@ -150,7 +150,7 @@ pub(crate) async fn run(state: Arc<State>) {
     loop {
         if let Err(error) = watch_crds(&state, &mut cleanups).await {
             tracing::warn!(%error, "failed to watch the CRDs; retrying");
-            tokio::time::sleep(RETRY).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 }
@@ -179,7 +179,7 @@ async fn watch_crds(state: &State, cleanups: &mut cleanup::Cleanups) -> Result<(
             change = changes.recv() => if change.is_none() {
                 return Ok(());
             },
-            () = tokio::time::sleep(RETRY), if !all_settled => {}
+            () = tokio::time::sleep(RETRY_DELAY), if !all_settled => {}
         }
         while changes.try_recv().is_ok() {}
     }

@@ -17,12 +17,12 @@ const GROUP: &str = "flowcontrol.apiserver.k8s.io";
 /// The field manager with which upstream applies the condition.
 const MANAGER: &str = "api-priority-and-fairness-config-consumer-v1";
 /// The pause before each round. It batches changes, and delays the retry after an error.
-const PAUSE: Duration = Duration::from_millis(500);
+const BATCH_DELAY: Duration = Duration::from_millis(500);
 
 /// Keeps the conditions up to date until dropped.
 pub(crate) async fn run(state: &State) {
     loop {
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(BATCH_DELAY).await;
         if let Err(error) = sync_until_change(state).await {
             tracing::debug!(%error, "failed to update the conditions of FlowSchemas; retrying");
         }

@@ -36,8 +36,8 @@ use tokio::time::{Instant, sleep};
 use turns::{Lane, Turns};
 
 /// The shortest pause between the diagnoses for metrics, and how long a result is served.
-const METRICS_PAUSE: Duration = Duration::from_secs(60);
-const METRICS_LIFE: Duration = Duration::from_secs(600);
+const MIN_METRICS_INTERVAL: Duration = Duration::from_secs(60);
+const METRICS_TTL: Duration = Duration::from_secs(600);
 const PROBLEMS: &str = "trireme_problems";
 const GAPS: &str = "trireme_diagnosis_gaps";
 
@@ -119,9 +119,7 @@ impl Diagnosis {
     pub(crate) fn write_metrics(&self, text: &mut String) {
         self.scraped.notify_waiters();
         let counts = self.counts.lock();
-        let counts = counts
-            .as_ref()
-            .filter(|counts| counts.at.elapsed() < METRICS_LIFE);
+        let counts = counts.as_ref().filter(|counts| counts.at.elapsed() < METRICS_TTL);
         declare(text, PROBLEMS, "gauge");
         for (labels, count) in counts.iter().flat_map(|counts| &counts.by_labels) {
             sample(text, PROBLEMS, labels, count);
@@ -160,7 +158,7 @@ impl Diagnosis {
                     gaps: gaps.len(),
                 });
             }
-            sleep(METRICS_PAUSE.max(10 * began.elapsed())).await;
+            sleep(MIN_METRICS_INTERVAL.max(10 * began.elapsed())).await;
         }
     }
 }

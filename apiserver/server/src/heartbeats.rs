@@ -9,9 +9,9 @@ use parking_lot::Mutex;
 use std::time::Duration;
 use tokio::time::Instant;
 
-const SHORTEST: Duration = Duration::from_millis(50);
+const MIN_WINDOW: Duration = Duration::from_millis(50);
 /// A renewal of the shortest Lease times out after 250 ms.
-const LONGEST: Duration = Duration::from_millis(200);
+const MAX_WINDOW: Duration = Duration::from_millis(200);
 /// A window lasts as long as this many renewals took in the previous one. Larger batches save little more.
 const BATCH: u32 = 25;
 /// Renewals wait only if the previous window had at least this many.
@@ -28,7 +28,7 @@ struct Window {
 }
 
 impl Heartbeats {
-    /// Waits for at most [`LONGEST`] if the request renews a node's Lease.
+    /// Waits for at most [`MAX_WINDOW`] if the request renews a node's Lease.
     pub(crate) async fn gather(&self, info: &RequestInfo) {
         let is_renewal = info.resource == "leases"
             && info.namespace == "kube-node-lease"
@@ -45,7 +45,7 @@ impl Heartbeats {
         let window = current.get_or_insert_with(|| {
             let busy = ended.filter(|ended| ended.renewals >= BUSY && now < ended.end + ended.length);
             let length = busy.as_ref().map(|busy| busy.length * BATCH / busy.renewals);
-            let length = length.unwrap_or(LONGEST).clamp(SHORTEST, LONGEST);
+            let length = length.unwrap_or(MAX_WINDOW).clamp(MIN_WINDOW, MAX_WINDOW);
             Window {
                 length,
                 end: now + length,
@@ -60,7 +60,7 @@ impl Heartbeats {
 
 #[cfg(test)]
 mod tests {
-    use super::{Duration, Heartbeats, Instant, LONGEST, SHORTEST};
+    use super::{Duration, Heartbeats, Instant, MAX_WINDOW, MIN_WINDOW};
     use std::collections::BTreeSet;
 
     /// The times at which the renewals of one second go on, each with how long it has waited.
@@ -77,13 +77,13 @@ mod tests {
     async fn only_frequent_renewals_wait_for_each_other() {
         let (heartbeats, start) = (Heartbeats::default(), Instant::now());
         let busy = one_second(&heartbeats, start, 500);
-        assert!(busy.iter().all(|(_, waited)| *waited <= SHORTEST));
+        assert!(busy.iter().all(|(_, waited)| *waited <= MIN_WINDOW));
         let batches: BTreeSet<Instant> = busy[100..].iter().map(|(end, _)| *end).collect();
         assert_eq!(batches.len(), 16);
 
         let moderate = one_second(&heartbeats, start + Duration::from_secs(2), 40);
         let waits = moderate.iter().map(|(_, waited)| *waited);
-        assert_eq!(waits.max(), Some(LONGEST));
+        assert_eq!(waits.max(), Some(MAX_WINDOW));
 
         let quiet = one_second(&heartbeats, start + Duration::from_secs(4), 10);
         assert!(quiet.iter().all(|(_, waited)| waited.is_zero()));

@@ -10,7 +10,7 @@ use apiserver_core::ApiError;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-const TICK: Duration = Duration::from_secs(1);
+const TICK_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the server looks for the first objects of a resource, which another server may have written.
 const CENSUS_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -40,7 +40,7 @@ async fn follow_space(state: &State, budget: &Budget) {
             Err(error) => tracing::debug!(%error, "failed to read the size of the store"),
         }
         budget.tick(space);
-        sleep(TICK).await;
+        sleep(TICK_INTERVAL).await;
     }
 }
 
@@ -53,7 +53,7 @@ async fn count_objects(state: &State, budget: &Budget) {
             }
             Err(error) => {
                 tracing::debug!(%error, "failed to count the stored objects");
-                sleep(TICK).await;
+                sleep(TICK_INTERVAL).await;
             }
         }
     }

@@ -19,17 +19,17 @@ use std::time::Duration;
 
 /// A node gets this path to learn whether the server can connect to it.
 pub const REACHABILITY_PATH: &str = "/trireme/reachability";
-const PAUSE: Duration = Duration::from_secs(5);
+const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 /// How many nodes get their turn in a round, besides the failing ones. So the cost is the same in a large cluster.
 const NODES_PER_ROUND: usize = 8;
 /// The timeout of a connection that a joining node waits for.
-const BRIEF: Duration = Duration::from_secs(3);
+const JOIN_DIAL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Connects to the Ready nodes in turn, until dropped.
 pub(crate) async fn probe_nodes(state: Arc<State>) {
     let mut next = String::new();
     loop {
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(PROBE_INTERVAL).await;
         let Ok(nodes) = state.filled("", "nodes").await else {
             continue;
         };
@@ -86,7 +86,7 @@ pub(crate) async fn call_back(state: &State, node: &str, remote: IpAddr) -> Resu
             agent.address
         )));
     }
-    let error = agent.dial(state, BRIEF).await.err();
+    let error = agent.dial(state, JOIN_DIAL_TIMEOUT).await.err();
     let result = json!({"error": error, "seenFrom": remote.to_canonical()});
     Ok(bytes_response(
         StatusCode::OK,

@@ -18,9 +18,9 @@ use support::{Backoff, Env};
 use tokio::sync::watch;
 
 /// How often the list is read without a change, because a watch notices neither a hung member nor a restore.
-const REREAD: Duration = Duration::from_secs(10);
-const RETRY: Duration = Duration::from_millis(100);
-const RETRY_MAX: Duration = Duration::from_secs(1);
+const RESYNC_INTERVAL: Duration = Duration::from_secs(10);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
+const MAX_BACKOFF: Duration = Duration::from_secs(1);
 /// The most certificates that one connection may use. Only console tokens give it more than one.
 const MAX_PER_CONNECTION: usize = 16;
 const DAMAGED: &str = "the list of revoked certificates is damaged; `trireme keys unrevoke --all` empties it";
@@ -117,7 +117,7 @@ impl Revocations {
 
     /// Keeps the copy up to date, until dropped.
     pub(crate) async fn follow(&self, store: &StoreClient, env: &Env) {
-        let mut backoff = Backoff::new(RETRY, RETRY_MAX, env.random.fork());
+        let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF, env.random.fork());
         loop {
             match self.refresh(store).await {
                 Ok(()) => backoff.reset(),
@@ -150,7 +150,9 @@ impl Revocations {
             while !matches!(watch.next(store).await?, WatchMessage::Events { .. }) {}
             Ok(())
         };
-        tokio::time::timeout(REREAD, changed).await.unwrap_or(Ok(()))
+        tokio::time::timeout(RESYNC_INTERVAL, changed)
+            .await
+            .unwrap_or(Ok(()))
     }
 }
 

@@ -32,17 +32,17 @@ use tokio::time::Instant;
 
 /// Upstream's intervals: endpoint reconciler and identity lease 10 s, system namespaces 1 min, repair 3 min.
 const INTERVAL: Duration = Duration::from_secs(10);
-const OBJECTS_EVERY: Duration = Duration::from_secs(60);
-const REPAIR_EVERY: Duration = Duration::from_secs(180);
-const RETRY: Duration = Duration::from_millis(300);
-const RETRY_MAX: Duration = Duration::from_secs(3);
+const OBJECTS_INTERVAL: Duration = Duration::from_secs(60);
+const REPAIR_INTERVAL: Duration = Duration::from_secs(180);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(300);
+const MAX_BACKOFF: Duration = Duration::from_secs(3);
 /// The interval between repairs of Service IP reservations during start-up. It is longer than any store call, so no
 /// write in progress can own a reservation that has had no Service for this long.
-const REPAIR_AT_START: Duration = Duration::from_secs(20);
+const STARTUP_REPAIR_INTERVAL: Duration = Duration::from_secs(20);
 
 /// Creates the start-up objects, marks the server as started, and maintains the objects until dropped.
 pub(crate) async fn run(state: Arc<State>, health: Arc<Health>, disabled: Disabled) {
-    let mut backoff = Backoff::new(RETRY, RETRY_MAX, state.env.random.fork());
+    let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF, state.env.random.fork());
     let (mut suspects, mut repair_at) = (BTreeMap::new(), Instant::now());
     while let Err(error) = objects(&state, disabled).await {
         tracing::warn!(%error, "failed to create the start-up objects; retrying");
@@ -53,7 +53,7 @@ pub(crate) async fn run(state: Arc<State>, health: Arc<Health>, disabled: Disabl
         // A replica may have reserved the IP of `default/kubernetes` and died before it wrote the Service. Without
         // a repair, no replica would ever become ready.
         if Instant::now() >= repair_at {
-            repair_at = Instant::now() + REPAIR_AT_START;
+            repair_at = Instant::now() + STARTUP_REPAIR_INTERVAL;
             log(
                 "failed to repair the IP and node port reservations of Services",
                 repair(&state, &mut suspects).await,
@@ -63,7 +63,10 @@ pub(crate) async fn run(state: Arc<State>, health: Arc<Health>, disabled: Disabl
     }
     disabled_parts::warn_if_overruled(&state, disabled);
     health.started.store(true, Ordering::Relaxed);
-    let (mut objects_at, mut repair_at) = (Instant::now() + OBJECTS_EVERY, Instant::now() + REPAIR_EVERY);
+    let (mut objects_at, mut repair_at) = (
+        Instant::now() + OBJECTS_INTERVAL,
+        Instant::now() + REPAIR_INTERVAL,
+    );
     let mut suspects = BTreeMap::new();
     let maintenance = async {
         loop {
@@ -76,14 +79,14 @@ pub(crate) async fn run(state: Arc<State>, health: Arc<Health>, disabled: Disabl
                 local_services::mark_available(&state).await,
             );
             if Instant::now() >= objects_at {
-                objects_at = Instant::now() + OBJECTS_EVERY;
+                objects_at = Instant::now() + OBJECTS_INTERVAL;
                 log(
                     "failed to reconcile the start-up objects",
                     objects(&state, disabled).await,
                 );
             }
             if Instant::now() >= repair_at {
-                repair_at = Instant::now() + REPAIR_EVERY;
+                repair_at = Instant::now() + REPAIR_INTERVAL;
                 log(
                     "failed to repair the IP and node port reservations of Services",
                     repair(&state, &mut suspects).await,
@@ -113,7 +116,7 @@ fn next_renewal(took: Duration, succeeded: bool) -> Duration {
         // On a busy server, the next renewal may take as long as this one, so it begins that much earlier.
         INTERVAL.saturating_sub(took)
     } else {
-        took + RETRY_MAX
+        took + MAX_BACKOFF
     }
 }
 

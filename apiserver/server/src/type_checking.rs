@@ -14,7 +14,7 @@ use kubeview::{Object, View};
 use std::sync::Arc;
 use std::time::Duration;
 
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Type-checks each new or changed policy until dropped.
 pub(crate) async fn check_types(state: Arc<State>) {
@@ -25,11 +25,11 @@ pub(crate) async fn check_types(state: Arc<State>) {
             registry.lookup(group, "v1", plural),
             state.filled(group, plural).await,
         ) else {
-            tokio::time::sleep(RETRY).await;
+            tokio::time::sleep(RETRY_DELAY).await;
             continue;
         };
         let Ok(mut subscription) = cache.subscribe(Start::Snapshot, Filter::default()) else {
-            tokio::time::sleep(RETRY).await;
+            tokio::time::sleep(RETRY_DELAY).await;
             continue;
         };
         for (_, event) in std::mem::take(&mut subscription.initial) {

@@ -23,11 +23,11 @@ use std::time::Duration;
 use tokio::sync::Mutex as AsyncMutex;
 
 /// Readings younger than this are reused.
-const FRESH: SignedDuration = SignedDuration::from_secs(10);
+const READING_TTL: SignedDuration = SignedDuration::from_secs(10);
 /// Older readings aren't used, because the result would be an average over too long a time.
-const OLD: SignedDuration = SignedDuration::from_secs(60);
+const MAX_READING_AGE: SignedDuration = SignedDuration::from_secs(60);
 /// The pause between the first two readings of a node.
-const PAUSE: Duration = Duration::from_secs(1);
+const FIRST_READING_INTERVAL: Duration = Duration::from_secs(1);
 /// A node that doesn't respond within this time is omitted.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The number of nodes that are scraped concurrently.
@@ -120,11 +120,11 @@ async fn readings<'a>(
 async fn pair(state: &State, node: &Value, slot: &AsyncMutex<Option<Pair>>) -> Result<Pair, ApiError> {
     let mut known = slot.lock().await;
     let before = match &*known {
-        Some(pair) if pair.0.age(state.now()) < FRESH => return Ok(pair.clone()),
-        Some((last, _)) if last.age(state.now()) <= OLD => Arc::clone(last),
+        Some(pair) if pair.0.age(state.now()) < READING_TTL => return Ok(pair.clone()),
+        Some((last, _)) if last.age(state.now()) <= MAX_READING_AGE => Arc::clone(last),
         _ => {
             let first = read(state, node).await?;
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(FIRST_READING_INTERVAL).await;
             first
         }
     };

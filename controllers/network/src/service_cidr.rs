@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 const FINALIZER: &str = "networking.k8s.io/service-cidr-finalizer";
 /// API servers may still assign addresses of a range for this long after it was deleted.
-const GRACE: SignedDuration = SignedDuration::from_secs(10);
+const DELETION_GRACE_PERIOD: SignedDuration = SignedDuration::from_secs(10);
 
 pub struct Observed {
     pub range: Arc<ServiceCIDR>,
@@ -40,7 +40,7 @@ pub fn plan(observed: &Observed) -> Plan {
         let why = "There are still IPAddresses referencing the ServiceCIDR, please remove them or create a new ServiceCIDR";
         return ready(observed, false, "Terminating", why);
     }
-    match time_left(GRACE - observed.now.duration_since(deleted.0)) {
+    match time_left(DELETION_GRACE_PERIOD - observed.now.duration_since(deleted.0)) {
         Some(left) => Plan::wait(left),
         None => vec![Action::remove_finalizer(range, FINALIZER)].into(),
     }

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 const PERIOD: Duration = Duration::from_secs(20);
 /// How long a node must be missing before its pods are deleted. The delay gives a new node time to register.
-const QUARANTINE: SignedDuration = SignedDuration::from_secs(40);
+const QUARANTINE_PERIOD: SignedDuration = SignedDuration::from_secs(40);
 
 /// Values of the index of collectable pods. The first one is also the key of its plan.
 const UNASSIGNED: &str = "unassigned";
@@ -64,7 +64,7 @@ pub fn plan(observed: &Observed) -> Plan {
 }
 
 fn is_lost(missing_since: Timestamp, now: Timestamp) -> bool {
-    now.duration_since(missing_since) >= QUARANTINE
+    now.duration_since(missing_since) >= QUARANTINE_PERIOD
 }
 
 /// Force-deletes the pod. An unfinished pod is first marked as failed, because its Job may be waiting for that. With a

@@ -32,7 +32,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// How often to recheck a pod whose eviction is delayed because no other node could run its replacement.
-const RECHECK: Duration = Duration::from_secs(5);
+const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 pub struct Observed {
     pub pod: Arc<Pod>,
@@ -52,7 +52,7 @@ pub fn plan(observed: &Observed) -> Plan {
         return evict(&observed.pod, observed.now, &stalled_disk::EVICTION).into();
     }
     if observed.is_held_up && observed.taints.is_empty() {
-        return Plan::wait(RECHECK);
+        return Plan::wait(RECHECK_INTERVAL);
     }
     let pod = observed.pod.as_ref();
     if observed.taints.is_empty() || pod.metadata.is_terminating() || pod_state::is_finished(pod) {
@@ -63,7 +63,7 @@ pub fn plan(observed: &Observed) -> Plan {
     };
     match time_left(deadline.duration_since(observed.now)) {
         Some(left) if observed.extended.is_empty() => Plan::wait(left),
-        Some(left) => Plan::wait(left.min(RECHECK)),
+        Some(left) => Plan::wait(left.min(RECHECK_INTERVAL)),
         None => evict(pod, observed.now, &EVICTION).into(),
     }
 }
@@ -231,7 +231,7 @@ impl TaintEvictionController {
 
     fn loads(&self) -> Arc<Loads> {
         let mut kept = self.loads.lock();
-        kept.take_if(|(since, _)| since.elapsed() >= RECHECK);
+        kept.take_if(|(since, _)| since.elapsed() >= RECHECK_INTERVAL);
         let (_, loads) = kept.get_or_insert_with(|| (Instant::now(), Arc::default()));
         Arc::clone(loads)
     }

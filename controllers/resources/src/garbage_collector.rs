@@ -34,7 +34,7 @@ use support::{Env, InjectedBug};
 
 /// How often to recheck an object whose owner exists but isn't in the graph yet. Upstream also requeues it
 /// (`processAttemptToDeleteWorker`, 1.36).
-const UNSEEN_OWNER_RECHECK: Duration = Duration::from_secs(10);
+const UNSEEN_OWNER_RECHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// How many resources are listed concurrently to find the dependents to orphan.
 const CONCURRENT_LISTS: usize = 16;
 
@@ -196,7 +196,7 @@ impl Controller for GarbageCollector {
             if unseen {
                 // The owner may be created and deleted before the watch shows it, and then no event would
                 // requeue this object.
-                plan.schedule_requeue(UNSEEN_OWNER_RECHECK);
+                plan.schedule_requeue(UNSEEN_OWNER_RECHECK_INTERVAL);
             }
             Ok(plan)
         })

@@ -18,7 +18,7 @@ use test_api::{Api, Violation, World, Write};
 /// After this number of rounds without faults, nothing may change any more.
 const HEALING: usize = 400;
 /// The simulated time between two rounds.
-const ROUND: Duration = Duration::from_secs(1);
+const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 const CONTROLLERS: [&str; 5] = ["deployment", "replicaset", "statefulset", "daemonset", "job"];
 
 pub struct Cluster {
@@ -55,7 +55,7 @@ impl Cluster {
     /// Runs several rounds of controllers and agents, with faults.
     pub async fn run_with_faults(&mut self, rounds: usize) {
         for _ in 0..rounds {
-            tokio::time::sleep(ROUND).await;
+            tokio::time::sleep(ROUND_INTERVAL).await;
             let actor = self.env.random.below(0..CONTROLLERS.len() as u64 + 2) as usize;
             match CONTROLLERS.get(actor) {
                 Some(controller) => self.reconcile(controller, true).await,
@@ -67,7 +67,7 @@ impl Cluster {
     /// Ends all faults and runs until nothing changes any more.
     pub async fn heal(&mut self) {
         for _ in 0..HEALING {
-            tokio::time::sleep(ROUND).await;
+            tokio::time::sleep(ROUND_INTERVAL).await;
             let before = self.api.revision();
             for controller in CONTROLLERS {
                 self.reconcile(controller, false).await;

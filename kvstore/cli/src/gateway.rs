@@ -21,9 +21,9 @@ use tokio::time::{Instant, timeout};
 pub const COMMAND: &str = "gateway";
 
 /// The timeout for connecting to a member.
-const CONNECT: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause after a failed accept, for example for lack of file descriptors.
-const ACCEPT_RETRY: Duration = Duration::from_millis(50);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// The options of the gateway.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -164,7 +164,7 @@ async fn run(flags: Flags) -> std::io::Result<()> {
                 }
                 Err(error) => {
                     tracing::warn!(%error, "failed to accept a connection");
-                    tokio::time::sleep(ACCEPT_RETRY).await;
+                    tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                 }
             },
         }
@@ -231,7 +231,7 @@ impl Members {
             if member.is_avoided() {
                 continue;
             }
-            match timeout(CONNECT, TcpStream::connect(&member.address)).await {
+            match timeout(CONNECT_TIMEOUT, TcpStream::connect(&member.address)).await {
                 Ok(Ok(connection)) => return Some(connection),
                 _ => {
                     tracing::warn!(

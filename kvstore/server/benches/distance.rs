@@ -20,9 +20,9 @@ use std::time::{Duration, Instant};
 /// The number of writes whose latency is measured.
 const WRITES: usize = 9;
 /// The interval between write attempts after the leader is killed. An attempt doesn't wait for the previous one.
-const ATTEMPTS: Duration = Duration::from_millis(25);
+const ATTEMPT_INTERVAL: Duration = Duration::from_millis(25);
 /// The timeout of each step. A store that exceeds it is reported as not working.
-const PATIENCE: Duration = Duration::from_secs(60);
+const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 
 struct Figures {
     latency: Duration,
@@ -93,27 +93,27 @@ fn median(sorted: &[Duration]) -> Duration {
 /// Measures one store with the settings of one table cell. Returns `None` if the store doesn't work with them.
 async fn measure(program: &[String], cell: Cell, kills: u64) -> Option<Figures> {
     let mut cluster = Cluster::start(program, cell).await;
-    let (leader, first_term) = tokio::time::timeout(PATIENCE, cluster.settled()).await.ok()?;
+    let (leader, first_term) = tokio::time::timeout(STEP_TIMEOUT, cluster.settled()).await.ok()?;
     let mut latencies = Vec::new();
     for _ in 0..WRITES {
         let begun = Instant::now();
         while !cluster.put(leader).await {
-            (begun.elapsed() < PATIENCE).then_some(())?;
+            (begun.elapsed() < STEP_TIMEOUT).then_some(())?;
         }
         latencies.push(begun.elapsed());
     }
     let mut failovers = Vec::new();
-    let mut settled = tokio::time::timeout(PATIENCE, cluster.settled()).await.ok()?;
+    let mut settled = tokio::time::timeout(STEP_TIMEOUT, cluster.settled()).await.ok()?;
     for _ in 0..kills {
         let (leader, _) = settled;
         cluster.kill(leader);
         let killed = Instant::now();
-        tokio::time::timeout(PATIENCE, first_write(&cluster, leader))
+        tokio::time::timeout(STEP_TIMEOUT, first_write(&cluster, leader))
             .await
             .ok()?;
         failovers.push(killed.elapsed());
         cluster.start_member(leader);
-        settled = tokio::time::timeout(PATIENCE, cluster.settled()).await.ok()?;
+        settled = tokio::time::timeout(STEP_TIMEOUT, cluster.settled()).await.ok()?;
     }
     latencies.sort_unstable();
     failovers.sort_unstable();
@@ -127,7 +127,7 @@ async fn measure(program: &[String], cell: Cell, kills: u64) -> Option<Figures> 
 /// Returns when a write through one of the members other than `dead` is acknowledged.
 async fn first_write(cluster: &Cluster, dead: usize) {
     let mut attempts = FuturesUnordered::new();
-    let mut pace = tokio::time::interval(ATTEMPTS);
+    let mut pace = tokio::time::interval(ATTEMPT_INTERVAL);
     loop {
         tokio::select! {
             Some(written) = attempts.next() => if written { return },

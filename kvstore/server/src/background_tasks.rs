@@ -18,10 +18,10 @@ use tokio_util::sync::CancellationToken;
 /// write and would wake it each time.
 const HEALTH_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a leader that is stopping waits for another one to take over.
-const HANDOVER: Duration = Duration::from_secs(2);
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How often a member checks whether it has become a voter.
-const VOTER_RETRY: Duration = Duration::from_millis(20);
+const VOTER_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Publishes this member's name and client addresses, if the cluster doesn't know them.
 pub async fn publish(
@@ -52,7 +52,7 @@ pub async fn publish(
         tokio::select! {
             biased;
             () = cancel.cancelled() => return Ok(()),
-            () = tokio::time::sleep(VOTER_RETRY) => {}
+            () = tokio::time::sleep(VOTER_POLL_INTERVAL) => {}
         }
     }
     loop {
@@ -107,7 +107,7 @@ pub async fn transfer_leadership(consensus: &Consensus) {
     let Some(next) = consensus.next_leader().filter(|_| view.is_leader) else {
         return;
     };
-    if let Err(status) = consensus.transfer_leader(next, HANDOVER).await {
+    if let Err(status) = consensus.transfer_leader(next, HANDOVER_TIMEOUT).await {
         tracing::warn!(%status, "failed to transfer leadership before stopping");
     }
 }

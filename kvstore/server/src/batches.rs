@@ -11,7 +11,7 @@ use tokio::sync::{Semaphore, mpsc};
 pub const WRITES_IN_FLIGHT: usize = 4;
 /// When proposals have waited this long, a batch starts even beyond the usual limit, up to `SLOW_IN_FLIGHT` extra
 /// batches. This helps between regions and on slow disks, where batches are slow although the leader isn't busy.
-const LONGEST_WAIT: Duration = Duration::from_millis(20);
+const MAX_BATCH_DELAY: Duration = Duration::from_millis(20);
 const SLOW_IN_FLIGHT: usize = 32;
 /// The maximum number of proposals in a batch. A batch also ends once it reaches `MAX_BYTES`.
 const MAX_PROPOSALS: usize = 1024;
@@ -34,7 +34,7 @@ pub async fn run<P, F>(
             biased;
             permit = Arc::clone(&permits).acquire_owned() => permit,
             permit = async {
-                tokio::time::sleep(LONGEST_WAIT).await;
+                tokio::time::sleep(MAX_BATCH_DELAY).await;
                 Arc::clone(&further).acquire_owned().await
             } => permit,
         };

@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 /// The longest time for which a notice is held. It delays only watches and serializable reads at a follower.
-const HOLD: Duration = Duration::from_millis(1);
+const MAX_NOTICE_DELAY: Duration = Duration::from_millis(1);
 
 /// The highest index that a follower must apply before it can respond to a write or a linearizable read.
 #[derive(Clone, Default)]
@@ -47,14 +47,15 @@ impl<N> Notices<N> {
     pub fn offer(&mut self, notice: N) -> Option<N> {
         let offered = *self.offered.get_or_insert_with(Instant::now);
         self.held = Some(notice);
-        self.held.take_if(|_| !self.is_dense || offered.elapsed() >= HOLD)
+        self.held
+            .take_if(|_| !self.is_dense || offered.elapsed() >= MAX_NOTICE_DELAY)
     }
 
     /// Records an append. It replaces the notice that is held, because a leader's commit index only rises.
     pub fn sent(&mut self, committed: u64, has_entries: bool) {
         (self.announced, self.held) = (committed, None);
         if let Some(offered) = self.offered.take_if(|_| has_entries) {
-            self.is_dense = offered.elapsed() < HOLD;
+            self.is_dense = offered.elapsed() < MAX_NOTICE_DELAY;
         }
     }
 
@@ -67,7 +68,7 @@ impl<N> Notices<N> {
         let offered = self.offered.filter(|_| self.is_holding())?;
         let (mut awaited, announced) = (self.awaited.0.subscribe(), self.announced);
         let needed = awaited.wait_for(|awaited| *awaited > announced);
-        drop(tokio::time::timeout_at(offered + HOLD, needed).await);
+        drop(tokio::time::timeout_at(offered + MAX_NOTICE_DELAY, needed).await);
         self.held.take()
     }
 }

@@ -16,10 +16,10 @@ const PAUSE_FACTOR: u32 = 3;
 /// All members compact at the same moment, so they start with a tenth of the time.
 const GENTLE_PAUSE_FACTOR: u32 = 9;
 /// A compaction that isn't finished after this time speeds up, so that it keeps up with the writes.
-const GENTLE_FOR: Duration = Duration::from_secs(60);
+const THROTTLE_PERIOD: Duration = Duration::from_secs(60);
 
 fn pause_factor(running_for: Duration, is_awaited: bool) -> u32 {
-    if is_awaited || running_for >= GENTLE_FOR {
+    if is_awaited || running_for >= THROTTLE_PERIOD {
         PAUSE_FACTOR
     } else {
         GENTLE_PAUSE_FACTOR
@@ -111,12 +111,12 @@ fn take(store: &Store, events: usize, mut visited: VisitedPuts) -> Result<Step, 
 
 #[cfg(test)]
 mod tests {
-    use super::{Duration, GENTLE_FOR, pause_factor};
+    use super::{Duration, THROTTLE_PERIOD, pause_factor};
 
     #[test]
     fn a_compaction_speeds_up_if_it_is_late_or_awaited() {
         let gentle = pause_factor(Duration::ZERO, false);
-        assert!(pause_factor(GENTLE_FOR, false) < gentle);
+        assert!(pause_factor(THROTTLE_PERIOD, false) < gentle);
         assert!(pause_factor(Duration::ZERO, true) < gentle);
     }
 }

@@ -37,16 +37,16 @@ use tokio::time::Instant;
 use tonic::{Code, Status};
 
 /// How often a request checks again for a leader while there is none; well below the duration of an election.
-const LEADER_RETRY: Duration = Duration::from_millis(10);
+const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How often a waiting request checks whether this member has begun to refuse its clients.
-const REFUSAL_CHECK: Duration = Duration::from_millis(500);
+const REFUSAL_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// A follower that lacks at most this many entries can catch up within milliseconds.
 const CLOSE: u64 = 500;
 /// After this number of election timeouts without contact, a leader no longer counts as the leader.
 const TIMEOUTS_CONNECTED: u32 = 2;
 
 /// A member that hasn't responded to its leader for this long counts as disconnected.
-const SILENCE: Duration = Duration::from_secs(2);
+const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The Raft term, leader and log indexes as this member sees them.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -203,7 +203,12 @@ impl Consensus {
                 let others = heard.keys().copied().filter(|id| *id != self.id);
                 let silence = |id| self.contact.silence_of(metrics.current_term, id);
                 others
-                    .map(|id| (id, silence(id).is_some_and(|silence| silence < SILENCE)))
+                    .map(|id| {
+                        (
+                            id,
+                            silence(id).is_some_and(|silence| silence < DISCONNECT_TIMEOUT),
+                        )
+                    })
                     .collect()
             }
             None => metrics.current_leader.map(|id| (id, true)).into_iter().collect(),
@@ -253,13 +258,13 @@ impl Consensus {
         let transfer = async {
             while self.view().is_leader && !(is_close() == Some(true) && self.successors().contains(&target))
             {
-                tokio::time::sleep(LEADER_RETRY).await;
+                tokio::time::sleep(LEADER_POLL_INTERVAL).await;
             }
             let trigger = self.raft.trigger();
             let triggered = self.seeded(trigger.transfer_leader(target)).await;
             triggered.map_err(|_| status::stopped())?;
             while self.view().leader != Some(target) {
-                tokio::time::sleep(LEADER_RETRY).await;
+                tokio::time::sleep(LEADER_POLL_INTERVAL).await;
             }
             Ok(())
         };
@@ -329,7 +334,7 @@ impl Consensus {
                         return Ok(response);
                     }
                 }
-                tokio::time::sleep(LEADER_RETRY).await;
+                tokio::time::sleep(LEADER_POLL_INTERVAL).await;
             }
         };
         let outcome = tokio::select! {
@@ -351,7 +356,7 @@ impl Consensus {
                     Ok(done) => return Ok(done),
                     Err(LocalError::Failed(status)) => return Err(status),
                     Err(LocalError::Leader(_)) if !self.view().is_leader => return Err(status::not_leader()),
-                    Err(LocalError::Leader(_)) => tokio::time::sleep(LEADER_RETRY).await,
+                    Err(LocalError::Leader(_)) => tokio::time::sleep(LEADER_POLL_INTERVAL).await,
                 }
             }
         })
@@ -372,7 +377,7 @@ impl Consensus {
                     return Err(status::not_leader());
                 }
                 while self.leads_without_quorum() {
-                    tokio::time::sleep(LEADER_RETRY).await;
+                    tokio::time::sleep(LEADER_POLL_INTERVAL).await;
                 }
                 let data = commands.iter().cloned().map(CommandBytes);
                 let write = self.raft.client_write_many(data);
@@ -397,7 +402,7 @@ impl Consensus {
                 if !self.view().is_leader {
                     return Err(status::not_leader());
                 }
-                tokio::time::sleep(LEADER_RETRY).await;
+                tokio::time::sleep(LEADER_POLL_INTERVAL).await;
             }
         })
         .await
@@ -436,13 +441,13 @@ impl Consensus {
                 };
                 match response {
                     Err(status) if status.code() == Code::FailedPrecondition => {
-                        tokio::time::sleep(LEADER_RETRY).await;
+                        tokio::time::sleep(LEADER_POLL_INTERVAL).await;
                     }
                     Err(status) if status::is_transport_error(&status) => {
                         if let Some(id) = view.leader {
                             self.peers.reconnect(id);
                         }
-                        tokio::time::sleep(LEADER_RETRY).await;
+                        tokio::time::sleep(LEADER_POLL_INTERVAL).await;
                     }
                     other => return other,
                 }
@@ -483,7 +488,7 @@ impl Consensus {
     async fn timed_out(&self) {
         let deadline = Instant::now() + self.timeout;
         loop {
-            tokio::time::sleep_until(deadline.min(Instant::now() + REFUSAL_CHECK)).await;
+            tokio::time::sleep_until(deadline.min(Instant::now() + REFUSAL_CHECK_INTERVAL)).await;
             if Instant::now() >= deadline || self.store.stalls.is_refusing() {
                 return;
             }

@@ -28,7 +28,7 @@ use tokio_util::sync::CancellationToken;
 /// How often the leader checks whether a comparison is due.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The minimum time between two consistency checks that members have requested.
-const SPACING: Duration = Duration::from_secs(10);
+const MIN_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// The interval at which a member that is still hashing is asked again.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The timeout of a request.
@@ -86,7 +86,7 @@ impl Checker {
                     let rested = last.ended.elapsed();
                     let interval = self.options.interval.max(last.took * PAUSE_FACTOR);
                     let changed = self.store.applied.get() > last.applied;
-                    (wanted && rested >= SPACING.max(last.took)) || (changed && rested >= interval)
+                    (wanted && rested >= MIN_CHECK_INTERVAL.max(last.took)) || (changed && rested >= interval)
                 }
             };
             if !due {

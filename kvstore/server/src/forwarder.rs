@@ -22,7 +22,7 @@ use tonic::{Code, Status};
 /// The maximum number of queued proposals. Further ones get the same error as from an overloaded leader.
 const QUEUE: usize = 16 * 1024;
 /// How long to wait for a replaced leader's response. It may still report the results of what it has written.
-const LAST_RESPONSES: Duration = Duration::from_millis(200);
+const OLD_LEADER_GRACE_PERIOD: Duration = Duration::from_millis(200);
 
 /// The presumed leader.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -143,7 +143,7 @@ impl ProposalSender {
             // The leader was replaced, and may or may not have written the commands.
             () = async {
                 replaced(&self.raft, target.id).await;
-                tokio::time::sleep(LAST_RESPONSES).await;
+                tokio::time::sleep(OLD_LEADER_GRACE_PERIOD).await;
             } => Err(status::leader_changed()),
         };
         let responses = match response {

@@ -58,10 +58,10 @@ use tokio::runtime::{Builder, Runtime};
 use tokio_util::sync::CancellationToken;
 
 /// How long open streams may take to end after the services were stopped.
-const DRAIN: Duration = Duration::from_secs(2);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The interval of pings on idle connections between members.
-const PEER_KEEPALIVE: Duration = Duration::from_secs(2);
+const PEER_KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Builds the tokio runtime for a member.
 ///
@@ -304,7 +304,7 @@ impl OpenMember {
         }
         services.cancel();
         let drained = async { while tasks.join_next().await.is_some() {} };
-        if tokio::time::timeout(DRAIN, drained).await.is_err() {
+        if tokio::time::timeout(DRAIN_TIMEOUT, drained).await.is_err() {
             tasks.shutdown().await;
         }
         if let Err(error) = raft.shutdown().await {
@@ -498,7 +498,7 @@ impl OpenMember {
         let tls = self.config.peer_tls.as_ref().filter(|_| peers.tls);
         let security = Security::from(tls.map(|tls| tls.server.clone()));
         let limits = ConnectionLimits {
-            ping_interval: Some(PEER_KEEPALIVE),
+            ping_interval: Some(PEER_KEEPALIVE_INTERVAL),
             ..ConnectionLimits::default()
         };
         let raft = RaftService::new(

@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 /// A member that has its snapshot loses its pin when it acknowledges no entry for this long.
-const STALL: Duration = Duration::from_secs(30);
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The index up to which each rule would purge the log; 0 for no entry.
 #[derive(Debug, Clone, Copy, Default)]
@@ -106,7 +106,7 @@ impl Retention {
                 *index = matched;
                 *since = now;
             }
-            *index < level && now.duration_since(*since) < STALL
+            *index < level && now.duration_since(*since) < STALL_TIMEOUT
         });
         let following = pins.following.values().map(|(index, _)| index);
         following.chain(&pins.sending).min().copied()
@@ -159,17 +159,17 @@ mod tests {
         let failed = retention.pin(100);
         let repeated = retention.pin(100);
         drop(failed);
-        assert_eq!(advance(0, STALL * 9), Some(100));
+        assert_eq!(advance(0, STALL_TIMEOUT * 9), Some(100));
         drop(repeated);
         assert_eq!(advance(0, Duration::ZERO), None);
 
         retention.pin(100).delivered(member, start);
-        assert_eq!(advance(0, STALL / 2), Some(100));
-        assert_eq!(advance(400, STALL * 2), Some(400));
-        assert_eq!(advance(1_000, STALL * 2), None, "it is level");
+        assert_eq!(advance(0, STALL_TIMEOUT / 2), Some(100));
+        assert_eq!(advance(400, STALL_TIMEOUT * 2), Some(400));
+        assert_eq!(advance(1_000, STALL_TIMEOUT * 2), None, "it is level");
 
         retention.pin(100).delivered(member, start);
-        assert_eq!(advance(100, STALL), None, "it is dead");
+        assert_eq!(advance(100, STALL_TIMEOUT), None, "it is dead");
 
         retention.pin(100).delivered(member, start);
         assert_eq!(

@@ -17,7 +17,7 @@ use support::{Bug, Fitness, Standstill};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-const TICK: Duration = Duration::from_millis(250);
+const TICK_INTERVAL: Duration = Duration::from_millis(250);
 /// If the others elect nobody, the pause before the next offer doubles, at most this many times.
 const MOST_DOUBLINGS: u32 = 5;
 
@@ -90,8 +90,8 @@ impl StallMonitor {
         // This clock counts ticks, so that a pause of the whole process isn't blamed on the disk.
         let mut now = Instant::now();
         loop {
-            sleep(TICK).await;
-            now += TICK;
+            sleep(TICK_INTERVAL).await;
+            now += TICK_INTERVAL;
             let applied = self.consensus.store().applied.get();
             let committed = self.log.committed().map_or(0, |id| id.index).max(applied);
             let stored = contact.last_log().map_or(0, |id| id.index);
@@ -174,7 +174,7 @@ impl StallMonitor {
             blocked_since.or_else(|| (standstill >= self.patience / 3).then(|| Instant::now() - standstill))
         };
         loop {
-            sleep(TICK).await;
+            sleep(TICK_INTERVAL).await;
             if suspected_since().is_none() {
                 continue;
             }
@@ -193,7 +193,7 @@ impl StallMonitor {
         let mut offers = 0;
         let mut next_offer = Instant::now();
         loop {
-            sleep(TICK).await;
+            sleep(TICK_INTERVAL).await;
             if stalls.current().is_none() {
                 offers = 0;
                 next_offer = Instant::now();

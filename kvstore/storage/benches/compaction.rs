@@ -16,7 +16,7 @@ const KEYS: u64 = 10_000;
 const PUTS_ALONE: u64 = 2_000;
 /// The same values as in a member (`kvstore/server/src/compactor.rs`).
 const STEP: usize = 1_000;
-const PAUSE: Duration = Duration::from_millis(10);
+const MIN_PAUSE: Duration = Duration::from_millis(10);
 const REST: u32 = 3;
 
 fn put(number: u64) -> Command {
@@ -112,7 +112,7 @@ fn main() {
                 if step.finished {
                     break;
                 }
-                std::thread::sleep(PAUSE.max(took * REST));
+                std::thread::sleep(MIN_PAUSE.max(took * REST));
             }
             finished.store(true, Ordering::Release);
             println!(

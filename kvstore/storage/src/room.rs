@@ -16,7 +16,7 @@ const MAX_RESERVE: u64 = 64 << 20;
 /// The reserve leaves this much free, for small files.
 const SLACK: u64 = 1 << 20;
 /// The pause between two attempts to write to a full disk.
-const PAUSE: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// A write gives up after this many pauses in which nobody has kept the reserve: the member is stopping, or none runs.
 const UNATTENDED_PAUSES: u32 = 200;
 const EXT4: FsWord = 0xef53;
@@ -179,7 +179,7 @@ impl Room {
                     clippy::disallowed_methods,
                     reason = "only a real disk gets here, in a blocking call"
                 )]
-                std::thread::sleep(PAUSE);
+                std::thread::sleep(RETRY_DELAY);
                 let kept = self.kept.load(Ordering::Relaxed);
                 unattended = if kept == seen { unattended + 1 } else { 0 };
                 seen = kept;

@@ -19,7 +19,7 @@ use support::tls::{ClientTls, Trust};
 use support::{BoxedIo, Network};
 
 /// How long the proxy waits for its turn. A firewall may drop direct connections without a response.
-const HEAD_START: Duration = Duration::from_millis(500);
+const FALLBACK_DELAY: Duration = Duration::from_millis(500);
 
 /// Connects to the HTTPS server at `host:port`, directly or else through the proxy. The caller adds TLS.
 pub async fn dial_https(net: &dyn Network, address: &str) -> io::Result<BoxedIo> {
@@ -50,7 +50,7 @@ async fn prefer_direct<T>(
         io::Error::new(direct.kind(), format!("{direct}; proxyconnect: {proxied}"))
     };
     let delayed = async {
-        tokio::time::sleep(HEAD_START).await;
+        tokio::time::sleep(FALLBACK_DELAY).await;
         proxied.as_mut().await
     };
     tokio::select! {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 /// A control loop is considered stuck after this long without progress. This is longer than the request timeout, so one
 /// slow webhook call doesn't make a loop look stuck.
-pub(crate) const STUCK_AFTER: Duration = Duration::from_secs(90);
+pub(crate) const STUCK_THRESHOLD: Duration = Duration::from_secs(90);
 
 /// A health check of a candidate. Its argument is the time since it was elected, which is zero for a standby.
 pub(crate) type Check = Arc<dyn Fn(Duration) -> Option<Degraded> + Send + Sync>;
@@ -27,6 +27,6 @@ pub enum Degraded {
 impl Degraded {
     /// Returns `Stuck` if a loop with pending work has made no progress for too long.
     pub fn for_stalled_loop(name: &'static str, stalled_for: Duration) -> Option<Self> {
-        (stalled_for >= STUCK_AFTER).then_some(Self::Stuck(name))
+        (stalled_for >= STUCK_THRESHOLD).then_some(Self::Stuck(name))
     }
 }

@@ -45,9 +45,9 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 /// After a failed request, a candidate waits for one to two times this duration.
-const RETRY: Duration = Duration::from_millis(125);
+const RETRY_DELAY: Duration = Duration::from_millis(125);
 /// How often a candidate reports that its requests keep failing.
-const WARN_AGAIN: Duration = Duration::from_secs(30);
+const WARN_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The Lease of an election and the name of this candidate.
 #[derive(Debug, Clone)]
@@ -242,7 +242,7 @@ impl LeaderElection {
                 () = sleep_until(free_at) => {}
             }
             if !self.candidacy.lock().may_campaign(free_at.elapsed()) {
-                sleep(RETRY).await;
+                sleep(RETRY_DELAY).await;
                 continue;
             }
             let taken = async {
@@ -255,14 +255,14 @@ impl LeaderElection {
                 Ok(Some(leadership)) => return leadership,
                 Ok(None) => {}
                 Err(error) => {
-                    if quiet_since.elapsed() >= WARN_AGAIN {
+                    if quiet_since.elapsed() >= WARN_INTERVAL {
                         quiet_since = Instant::now();
                         let error = &error as &dyn std::error::Error;
                         tracing::warn!(lease = self.config.name, error, "failed to acquire the lease");
                     }
                     // Restart the wait for the lease to expire: while the API is down, the leader can't renew it.
                     observed.since = Instant::now();
-                    sleep(self.env.random.jitter(RETRY, 1.0)).await;
+                    sleep(self.env.random.jitter(RETRY_DELAY, 1.0)).await;
                 }
             }
         }

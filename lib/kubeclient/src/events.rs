@@ -23,7 +23,7 @@ use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 /// If an event repeats within this time, the count of the existing Event is increased (client-go: 10 minutes).
-const AGGREGATION: Duration = Duration::from_secs(600);
+const AGGREGATION_WINDOW: Duration = Duration::from_secs(600);
 /// The maximum number of event series that are tracked. Beyond this, the least recently used series is forgotten, so
 /// its next event creates a new object (client-go: 4096).
 const MAX_SERIES: usize = 4096;
@@ -161,7 +161,7 @@ impl Writer {
     fn forget_ended(&mut self, now: Instant) {
         while let Some(oldest) = self.oldest.first_entry() {
             let series = self.series.get(oldest.get());
-            if series.is_some_and(|series| now.duration_since(series.last) <= AGGREGATION) {
+            if series.is_some_and(|series| now.duration_since(series.last) <= AGGREGATION_WINDOW) {
                 break;
             }
             self.series.remove(&oldest.remove());
@@ -277,7 +277,8 @@ fn whole_seconds(at: Timestamp) -> Timestamp {
 #[cfg(test)]
 mod tests {
     use super::{
-        AGGREGATION, Client, Env, EventKind, ObjectReference, Occurrence, Timestamp, Writer, next_suffix,
+        AGGREGATION_WINDOW, Client, Env, EventKind, ObjectReference, Occurrence, Timestamp, Writer,
+        next_suffix,
     };
     use kube::client::Body;
     use std::convert::Infallible;
@@ -306,7 +307,7 @@ mod tests {
                 (counted, writer.series.len(), writer.oldest.len()),
                 (count, kept, kept)
             );
-            tokio::time::advance(AGGREGATION / 2).await;
+            tokio::time::advance(AGGREGATION_WINDOW / 2).await;
         }
     }
 

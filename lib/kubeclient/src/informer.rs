@@ -42,8 +42,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 /// The backoff after a failed watch. The first retry is quick, because another server is usually available. The maximum
 /// delay is short, because a stale cache is worse than a failed connection attempt.
-const RETRY_INITIAL: Duration = Duration::from_millis(50);
-const RETRY_MAX: Duration = Duration::from_secs(2);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
+const MAX_BACKOFF: Duration = Duration::from_secs(2);
 
 /// Keeps a [`Store`] up to date in the background until its last clone is dropped.
 ///
@@ -186,7 +186,7 @@ impl Task {
         // After a panic, the task restarts and lists again, which replaces the contents of the cache.
         let handle = support::spawn(async move {
             panics::supervise("informer", || {
-                reflector.run(Backoff::new(RETRY_INITIAL, RETRY_MAX, random.clone()))
+                reflector.run(Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF, random.clone()))
             })
             .await;
         });

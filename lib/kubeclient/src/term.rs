@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 pub(crate) const FENCE: HeaderName = HeaderName::from_static("trireme-fence");
 /// How long the leader keeps using the longer lease duration after it last used a server without fencing. This is as
 /// long as the longest request.
-const UNFENCED_FOR: Duration = Duration::from_secs(65);
+const UNFENCED_PERIOD: Duration = Duration::from_secs(65);
 /// Without fencing, a leader stops writing this long before its lease expires, as upstream.
 pub(crate) const UNFENCED_MARGIN: Duration = Duration::from_secs(5);
 
@@ -114,7 +114,7 @@ impl Term {
         let mut announced = (Protection::Fence, Duration::ZERO);
         self.margin.send_if_modified(|margin| {
             let protection = match margin.needed_at {
-                Some(at) if at.elapsed() < UNFENCED_FOR => Protection::Margin,
+                Some(at) if at.elapsed() < UNFENCED_PERIOD => Protection::Margin,
                 _ => Protection::Fence,
             };
             announced = (protection, duration_of(protection));

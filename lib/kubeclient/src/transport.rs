@@ -55,18 +55,18 @@ use tower::BoxError;
 /// The timeout for the response headers. The API server's own request timeout is one minute.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(65);
 /// If a caller drops its request after waiting this long, the connection is no longer used.
-const SUSPECT_AFTER: Duration = Duration::from_millis(400);
+const SUSPECT_THRESHOLD: Duration = Duration::from_millis(400);
 /// While no server completes a write, a slow connection is kept until it has this age. Even an only server isn't kept
 /// forever, because its address may be that of a load balancer.
-const PATIENCE: Duration = Duration::from_secs(10);
-const PATIENCE_OF_MANY: Duration = Duration::from_secs(30);
+const MIN_CONNECTION_AGE: Duration = Duration::from_secs(10);
+const LARGE_CLUSTER_MIN_CONNECTION_AGE: Duration = Duration::from_secs(30);
 /// If connecting takes longer than this and a few round trips, the next server is tried at the same time.
-const HEAD_START: Duration = Duration::from_millis(500);
+const FALLBACK_DELAY: Duration = Duration::from_millis(500);
 /// The minimum time between switches to another API server while all servers reject requests.
 const MIN_SWITCH_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a client that is one of many keeps opening its watches on a working server that it no longer prefers. Each
 /// move leaves a connection behind, for as long as its watches last.
-const MIN_STAY: Duration = Duration::from_secs(1200);
+const WATCH_AFFINITY_PERIOD: Duration = Duration::from_secs(1200);
 /// A path that every API server can serve without accessing the store.
 const PING: &str = "/livez/ping";
 
@@ -115,7 +115,7 @@ struct Inner {
     prober: OnceLock<AbortOnDropHandle<Result<(), Panicked>>>,
 }
 
-/// Switches to another server if the caller drops its request after waiting for `SUSPECT_AFTER`.
+/// Switches to another server if the caller drops its request after waiting for `SUSPECT_THRESHOLD`.
 struct AbandonGuard<'a> {
     transport: &'a Transport,
     channel: &'a Channel,
@@ -126,7 +126,7 @@ struct AbandonGuard<'a> {
 
 impl Drop for AbandonGuard<'_> {
     fn drop(&mut self) {
-        if self.is_armed && self.since.elapsed() >= SUSPECT_AFTER {
+        if self.is_armed && self.since.elapsed() >= SUSPECT_THRESHOLD {
             self.transport.give_up(self.channel, self.connection);
         }
     }
@@ -366,8 +366,8 @@ impl Transport {
     /// Leaves a connection that was too slow for a caller, unless all servers have been tried and were no better.
     fn give_up(&self, channel: &Channel, connection: &Connection) {
         let patience = match connection.is_one_of_many {
-            true => PATIENCE_OF_MANY,
-            false => PATIENCE,
+            true => LARGE_CLUSTER_MIN_CONNECTION_AGE,
+            false => MIN_CONNECTION_AGE,
         };
         if connection.age() >= patience || !self.are_all_late() {
             self.leave(channel, connection);
@@ -392,7 +392,7 @@ impl Transport {
         let known = self.0.handle.servers().current();
         let stays = |current: &Connection| {
             current.is_one_of_many
-                && current.age() < MIN_STAY
+                && current.age() < WATCH_AFFINITY_PERIOD
                 && known.iter().any(|known| known == current.server())
                 && !self.choice().is_suspect(current.server())
         };
@@ -438,13 +438,14 @@ impl Transport {
     }
 
     /// Connects to the first server that responds. Attempts overlap: a silent server delays the next attempt only by
-    /// `HEAD_START`, so each attempt can have a long timeout. The head start grows while all servers are slow.
+    /// `FALLBACK_DELAY`, so each attempt can have a long timeout. That delay grows while all servers are
+    /// slow.
     async fn connect_any<T, F: Future<Output = io::Result<T>>>(
         &self,
         connect: impl Fn(String) -> F,
     ) -> Result<(String, T), TransportError> {
         let order = self.order();
-        let head_start = HEAD_START + self.slow_handshake().unwrap_or_default();
+        let head_start = FALLBACK_DELAY + self.slow_handshake().unwrap_or_default();
         let mut attempts = FuturesUnordered::new();
         let mut last = io::Error::other("no server");
         for index in 0.. {

@@ -3,7 +3,7 @@
 //! Invariants:
 //! - The end of one direction doesn't end the other. What a peer sent before it left is still delivered, and a peer
 //!   that is still sending gets the rest of its output.
-//! - Once a peer is gone, its streams end within [`LINGER`].
+//! - Once a peer is gone, its streams end within [`LINGER_TIMEOUT`].
 
 mod linger;
 pub mod port_forward;
@@ -16,7 +16,7 @@ mod testing;
 pub mod upgrade;
 mod websocket;
 
-pub use linger::LINGER;
+pub use linger::LINGER_TIMEOUT;
 pub use relay::relay;
 pub use subprotocol::Subprotocol;
 pub use websocket::{WebSocket, tunnel};

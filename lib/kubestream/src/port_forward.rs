@@ -3,7 +3,7 @@
 //! Each connection has a data stream and an error stream. Follows `portforward/httpstream.go` and
 //! `portforward/websocket.go` of `k8s.io/cri-streaming` (Kubernetes 1.36).
 
-use crate::LINGER;
+use crate::LINGER_TIMEOUT;
 use crate::spdy::{Role, Session, Stream, StreamWriter};
 use crate::subprotocol::Subprotocol;
 use crate::websocket::{Incoming, Outgoing, WebSocket};
@@ -32,7 +32,7 @@ const MAX_WAITING: usize = 256;
 /// A channel's number is one byte, and each port has two channels.
 const MAX_PORTS: usize = 128;
 /// How long the client can go on sending after the pod has closed its side, as in containerd.
-const GRACE: Duration = Duration::from_secs(1);
+const HALF_CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Why the `port` parameters of a request are invalid.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -136,7 +136,7 @@ where
     }
     // The client has disconnected. The pod still gets what the client has sent.
     drop(session);
-    let _ = timeout(LINGER, connections.join_all()).await;
+    let _ = timeout(LINGER_TIMEOUT, connections.join_all()).await;
 }
 
 async fn serve_pair(
@@ -253,7 +253,7 @@ async fn copy(pod: BoxedIo, mut input: stream::BoxStream<'_, Bytes>, output: &Wr
         biased;
         result = &mut outbound => {
             result?;
-            let _ = timeout(GRACE, inbound).await;
+            let _ = timeout(HALF_CLOSE_TIMEOUT, inbound).await;
             Ok(())
         }
         () = &mut inbound => outbound.await,

@@ -48,7 +48,7 @@ async fn copy(mut from: ReadHalf<BoxedIo>, mut to: WriteHalf<BoxedIo>, broken: &
 #[cfg(test)]
 mod tests {
     use super::relay;
-    use crate::LINGER;
+    use crate::LINGER_TIMEOUT;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
     use tokio::time::Instant;
 
@@ -64,7 +64,11 @@ mod tests {
         backend.read_to_end(&mut input).await.expect("the input");
         assert_eq!(input.len(), 200_000);
         relayed.await.expect("no panic");
-        assert_eq!(started.elapsed(), LINGER, "the backend never closed its side");
+        assert_eq!(
+            started.elapsed(),
+            LINGER_TIMEOUT,
+            "the backend never closed its side"
+        );
     }
 
     #[tokio::test(start_paused = true)]
@@ -72,7 +76,7 @@ mod tests {
         let ((mut client, front), (back, mut backend)) = (duplex(16), duplex(16));
         tokio::spawn(relay(Box::new(front), Box::new(back)));
         client.shutdown().await.expect("closed");
-        tokio::time::sleep(2 * LINGER).await;
+        tokio::time::sleep(2 * LINGER_TIMEOUT).await;
         backend.write_u8(7).await.expect("sent");
         assert_eq!(client.read_u8().await.expect("a byte"), 7);
     }

@@ -10,11 +10,11 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
 /// Shorter polls are free. For those, taking turns is enough.
-const LONG_POLL: Duration = Duration::from_millis(5);
+const LONG_POLL_THRESHOLD: Duration = Duration::from_millis(5);
 /// The share of this much idle time can be spent at once.
-const BURST: Duration = Duration::from_secs(1);
+const BURST_WINDOW: Duration = Duration::from_secs(1);
 /// A poll also seems long if the process was paused, so a rest has a limit.
-const MAX_REST: Duration = Duration::from_secs(1);
+const MAX_THROTTLE_DELAY: Duration = Duration::from_secs(1);
 
 /// One party's share of the CPU time.
 pub struct CpuShare {
@@ -51,7 +51,7 @@ impl CpuShare {
     pub fn is_unspent(&self) -> bool {
         self.spent_until
             .lock()
-            .is_none_or(|until| until.elapsed() >= BURST)
+            .is_none_or(|until| until.elapsed() >= BURST_WINDOW)
     }
 
     async fn rest(&self) {
@@ -67,10 +67,10 @@ impl CpuShare {
 
     fn charge(&self, began: Instant) {
         let took = began.elapsed();
-        if took >= LONG_POLL {
+        if took >= LONG_POLL_THRESHOLD {
             let mut until = self.spent_until.lock();
-            let from = (*until).max(began.checked_sub(BURST)).unwrap_or(began);
-            *until = Some((from + took.div_f64(self.threads)).min(began + took + MAX_REST));
+            let from = (*until).max(began.checked_sub(BURST_WINDOW)).unwrap_or(began);
+            *until = Some((from + took.div_f64(self.threads)).min(began + took + MAX_THROTTLE_DELAY));
         }
     }
 }

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 const MOST_DOUBLINGS: u32 = 6;
 /// After this long without a hand-over, the patience is back at its first value.
-const FORGOTTEN_AFTER: Duration = Duration::from_secs(600);
+const BACKOFF_RESET_PERIOD: Duration = Duration::from_secs(600);
 
 /// Measures how long a position has stood still while work was waiting.
 #[derive(Debug, Default)]
@@ -98,7 +98,7 @@ impl HandOver {
     }
 
     fn doublings(&self, now: Instant) -> u32 {
-        let recent = self.recent.filter(|(_, last)| now < *last + FORGOTTEN_AFTER);
+        let recent = self.recent.filter(|(_, last)| now < *last + BACKOFF_RESET_PERIOD);
         recent.map_or(0, |(count, _)| count)
     }
 }

@@ -83,7 +83,9 @@ pub fn init_with(logging: &Logging) -> io::Result<()> {
     let outputs = Outputs::open(&logging.outputs)?;
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
-        .with_writer(Spool::start(spool::PATIENCE, move |line| outputs.write(line))?)
+        .with_writer(Spool::start(spool::WRITE_TIMEOUT, move |line| {
+            outputs.write(line)
+        })?)
         .with_ansi(false)
         .with_timer(Rfc3339);
     let discreet = filter_fn(|event| !NEVER_LOGGED.iter().any(|name| event.target().starts_with(name)));

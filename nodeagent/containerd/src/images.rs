@@ -18,7 +18,7 @@ use tonic::transport::Channel;
 
 /// How long an import waits until the CRI has its images. The CRI ignores some, such as artifacts.
 const CRI_TIMEOUT: Duration = Duration::from_secs(10);
-const CRI_POLL: Duration = Duration::from_millis(10);
+const CRI_POLL_INTERVAL: Duration = Duration::from_millis(10);
 const MAX_LIST_BYTES: usize = 16 << 20;
 
 impl Client {
@@ -83,7 +83,7 @@ impl Client {
         while let Ok(tags) = self.tags(id).await
             && !tags.iter().any(|tag| tag == name)
         {
-            sleep(CRI_POLL).await;
+            sleep(CRI_POLL_INTERVAL).await;
         }
     }
 

@@ -5,9 +5,9 @@ use nodeagent_pod_core::SandboxConfig;
 use std::time::Duration;
 
 /// How long failures must go on. A plugin may still be starting.
-const LASTING: Duration = Duration::from_secs(15);
+const FAILURE_GRACE_PERIOD: Duration = Duration::from_secs(15);
 /// Pods retry far more often, so after this pause none is waiting.
-const OVER: Duration = Duration::from_secs(60);
+const FAILURE_TTL: Duration = Duration::from_secs(60);
 /// With a lower limit, a runtime may fail to start the sandbox.
 const ENOUGH_MEMORY: i64 = 16 << 20;
 
@@ -29,11 +29,11 @@ impl SandboxFailures {
 
     pub fn are_lasting(&self, now: Duration) -> bool {
         self.ongoing(now)
-            .is_some_and(|(first, last)| last >= first + LASTING)
+            .is_some_and(|(first, last)| last >= first + FAILURE_GRACE_PERIOD)
     }
 
     fn ongoing(&self, now: Duration) -> Option<(Duration, Duration)> {
-        self.first_and_last.filter(|(_, last)| now < *last + OVER)
+        self.first_and_last.filter(|(_, last)| now < *last + FAILURE_TTL)
     }
 }
 

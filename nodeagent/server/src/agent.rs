@@ -43,7 +43,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-const RUNTIME_POLL: Duration = Duration::from_millis(200);
+const RUNTIME_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The handles that a graceful node shutdown needs.
 type Running = (Arc<Context>, Arc<PodManager>);
@@ -185,7 +185,7 @@ impl NodeAgent {
                 Ok(health) => break health,
                 Err(error) => {
                     tracing::debug!(%error, "waiting for the container runtime");
-                    sleep(RUNTIME_POLL).await;
+                    sleep(RUNTIME_POLL_INTERVAL).await;
                 }
             }
         };

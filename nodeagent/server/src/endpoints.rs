@@ -40,7 +40,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument as _;
 
-const ADDRESS_RETRY: Duration = Duration::from_secs(1);
+const ADDRESS_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The state that handlers share.
 pub(crate) struct Endpoints {
@@ -61,7 +61,7 @@ pub(crate) async fn serve(
     let listener = loop {
         match context.env.net.listen(&listen).await {
             // Wait until the machine has the listen address. Meanwhile, the node's status reports the missing address.
-            Err(error) if error.kind() == ErrorKind::AddrNotAvailable => sleep(ADDRESS_RETRY).await,
+            Err(error) if error.kind() == ErrorKind::AddrNotAvailable => sleep(ADDRESS_RETRY_DELAY).await,
             result => break result.with_context(|| format!("failed to listen on {listen}"))?,
         }
     };

@@ -42,7 +42,7 @@ const PARALLEL_STARTS: usize = 8;
 /// The duration of a waiting node's Lease. It is the longest that an agent chooses, which shortens it again.
 const WAITING_LEASE_SECONDS: i32 = 40;
 /// The shortest interval between its renewals, and their timeout.
-const WAITING_RENEWAL: Duration = Duration::from_secs(8);
+const WAITING_RENEWAL_INTERVAL: Duration = Duration::from_secs(8);
 
 /// What the simulated nodes of one process share.
 pub struct Simulation {
@@ -138,11 +138,11 @@ async fn keep_lease(env: Env, api: ClientConfig, name: String) -> Result<(), Cli
     let leases: Api<Lease> = Api::namespaced(kubeclient::client(&env, &api)?, "kube-node-lease");
     let params = PatchParams::default();
     loop {
-        let pause = sleep(env.random.jitter(WAITING_RENEWAL, 0.4));
+        let pause = sleep(env.random.jitter(WAITING_RENEWAL_INTERVAL, 0.4));
         let now = MicroTime(env.clock.now());
         let spec = json!({"renewTime": now, "leaseDurationSeconds": WAITING_LEASE_SECONDS});
         let patch = Patch::Merge(json!({"spec": spec}));
-        match timeout(WAITING_RENEWAL, leases.patch(&name, &params, &patch)).await {
+        match timeout(WAITING_RENEWAL_INTERVAL, leases.patch(&name, &params, &patch)).await {
             Ok(Ok(_)) => {}
             Ok(Err(kube::Error::Api(response))) if response.is_not_found() => return Ok(()),
             Ok(Err(error)) => tracing::warn!(%error, "failed to renew a waiting node's lease"),

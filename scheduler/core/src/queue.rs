@@ -24,7 +24,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(10);
 const IDLE_BACKOFF: Duration = Duration::from_millis(5);
 const MAX_IDLE_BACKOFF: Duration = Duration::from_secs(1);
 /// An unschedulable pod is tried again after this long even if nothing seems to have changed.
-const MAX_UNSCHEDULABLE: Duration = Duration::from_secs(300);
+const UNSCHEDULABLE_TIMEOUT: Duration = Duration::from_secs(300);
 
 #[derive(Debug, Default)]
 pub struct SchedulingQueue {
@@ -193,7 +193,7 @@ impl SchedulingQueue {
         let flush = self
             .unschedulable
             .first()
-            .map(|(since, _)| *since + MAX_UNSCHEDULABLE);
+            .map(|(since, _)| *since + UNSCHEDULABLE_TIMEOUT);
         [backoff, flush].into_iter().flatten().min()
     }
 
@@ -241,7 +241,7 @@ impl SchedulingQueue {
         while self
             .unschedulable
             .first()
-            .is_some_and(|(since, _)| *since + MAX_UNSCHEDULABLE <= now)
+            .is_some_and(|(since, _)| *since + UNSCHEDULABLE_TIMEOUT <= now)
         {
             let Some((_, key)) = self.unschedulable.first().cloned() else {
                 return;

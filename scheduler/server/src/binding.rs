@@ -22,13 +22,13 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 const VOLUME_TIMEOUT: Duration = Duration::from_secs(600);
 /// The initial interval for polling the informer cache until a pod's PVCs are bound. The interval doubles after each
 /// poll.
-const VOLUME_POLL_FIRST: Duration = Duration::from_millis(10);
-const VOLUME_POLL_MAX: Duration = Duration::from_millis(500);
+const MIN_VOLUME_POLL_INTERVAL: Duration = Duration::from_millis(10);
+const MAX_VOLUME_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The timeout of one write, after which the object is read to learn the outcome. It is long because slow
 /// webhooks may use the API server's whole request timeout. The client detects a dead server by itself.
 pub(crate) const BIND_TIMEOUT: Duration = Duration::from_secs(60);
 /// Interval between attempts to learn the outcome of a binding.
-pub(crate) const READ_RETRY: Duration = Duration::from_millis(500);
+pub(crate) const READ_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A scheduling decision: a pod, its node, and the writes that its volumes and devices need.
 pub(crate) struct Binding {
@@ -148,7 +148,7 @@ impl Binder {
                         Outcome::Failed(error)
                     };
                 }
-                Ok(_) => tokio::time::sleep(READ_RETRY).await,
+                Ok(_) => tokio::time::sleep(READ_RETRY_INTERVAL).await,
                 Err(_) => return Outcome::Unknown,
             }
         }
@@ -172,11 +172,11 @@ impl Binder {
             }
         }
         drop(permit);
-        let mut pause = VOLUME_POLL_FIRST;
+        let mut pause = MIN_VOLUME_POLL_INTERVAL;
         let bound = async {
             while !self.claims_are_bound(binding, &requested)? {
                 tokio::time::sleep(pause).await;
-                pause = (pause * 2).min(VOLUME_POLL_MAX);
+                pause = (pause * 2).min(MAX_VOLUME_POLL_INTERVAL);
             }
             self.check_node_affinity(binding).await
         };

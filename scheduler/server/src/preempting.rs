@@ -13,7 +13,7 @@ use tokio::sync::Semaphore;
 
 /// How long to wait for the informer to show the victims as terminating. No other victims are chosen meanwhile.
 const SEEN_TIMEOUT: Duration = Duration::from_secs(5);
-const SEEN_POLL: Duration = Duration::from_millis(10);
+const SEEN_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Evicts `victims` for `pod`, one at a time, each under a permit of the semaphore. Stops if the lease is
 /// lost. Returns whether all of them were seen terminating.
@@ -50,7 +50,7 @@ pub(crate) async fn evict(
     };
     let seen = async {
         while victims.iter().any(stays) {
-            tokio::time::sleep(SEEN_POLL).await;
+            tokio::time::sleep(SEEN_POLL_INTERVAL).await;
         }
     };
     tokio::time::timeout(SEEN_TIMEOUT, seen).await.is_ok()

@@ -21,7 +21,7 @@ use tokio::time::Instant;
 /// The name of the scheduling loop in panic reports.
 pub(crate) const UNIT: &str = "scheduling cycle";
 /// The delay after a panic, so that repeated panics don't keep a core busy.
-pub(crate) const PAUSE: Duration = Duration::from_millis(250);
+pub(crate) const PANIC_DELAY: Duration = Duration::from_millis(250);
 
 pub(crate) struct View {
     watches: Watches,
@@ -71,7 +71,7 @@ impl View {
             };
             if panics::contained(UNIT, step).await.is_err() {
                 self.reset_after_panic();
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(PANIC_DELAY).await;
             }
             tokio::task::yield_now().await;
         }

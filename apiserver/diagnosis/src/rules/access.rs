@@ -1,6 +1,6 @@
 //! Clients that lack a permission or a certificate.
 
-use crate::context::{Context, PATIENCE, condition, holds};
+use crate::context::{Context, GRACE_PERIOD, condition, holds};
 use crate::finding::Finding;
 use crate::report::Reference;
 use crate::source::Attempt;
@@ -36,7 +36,7 @@ pub(super) fn signing_request(context: &Context<'_>, request: &Value) -> Option<
     // A denial is somebody's decision.
     if !view.status().certificate().is_empty()
         || holds(request, "Denied")
-        || context.unchanged_for(request) < PATIENCE
+        || context.unchanged_for(request) < GRACE_PERIOD
     {
         return None;
     }

@@ -1,7 +1,7 @@
 //! Jobs that fail, and CronJobs that don't run.
 
 use super::{pod, workload};
-use crate::context::{Context, PATIENCE, condition, controller_of, holds, metadata};
+use crate::context::{Context, GRACE_PERIOD, condition, controller_of, holds, metadata};
 use crate::finding::Finding;
 use crate::kind;
 use crate::plane::{CONTROLLERS, lease_of};
@@ -42,7 +42,7 @@ pub(super) fn job(context: &Context<'_>, job: &Value, is_subject: bool) -> Optio
             Finding::failing("job", &cause, remedy).evidence(failed.message()),
         ));
     }
-    let is_idle = context.unchanged_for(job) >= PATIENCE;
+    let is_idle = context.unchanged_for(job) >= GRACE_PERIOD;
     if view.spec().suspend() == Some(true) || view.spec().parallelism() == Some(0) {
         // A queue suspends its Jobs until it is their turn.
         let is_queued = view
@@ -136,7 +136,7 @@ pub(super) fn cron_job(context: &Context<'_>, cron_job: &Value) -> Option<Findin
         });
     };
     let late = context.now.as_second() - due.as_second();
-    if late < PATIENCE || context.unchanged_for(cron_job) < PATIENCE {
+    if late < GRACE_PERIOD || context.unchanged_for(cron_job) < GRACE_PERIOD {
         return None;
     }
     let active = list(view.status().active().iter().map(|job| job.name()));

@@ -1,7 +1,7 @@
 //! Why a container doesn't run. The reasons are those of the kubelet (`pkg/kubelet/container/sync_result.go`,
 //! `pkg/kubelet/images/types.go`, 1.36).
 
-use crate::context::{Context, PATIENCE, metadata};
+use crate::context::{Context, GRACE_PERIOD, metadata};
 use crate::finding::Finding;
 use crate::kind;
 use crate::report::{Log, Reference};
@@ -11,7 +11,7 @@ use kubeview::View;
 use kubeview::core_v1::{Container, ContainerStatus, Pod};
 
 /// A container that has run for this many seconds has recovered. The kubelet resets its back-off after the same time.
-const RECOVERED: i64 = 600;
+const RECOVERY_PERIOD: i64 = 600;
 const FORBIDDEN_USER: &str = "runAsNonRoot forbids its user";
 const LOW_LIMIT: &str = "its memory limit is too low";
 
@@ -197,7 +197,7 @@ fn crash(
     let recent = || {
         events
             .iter()
-            .filter(|event| event.age <= ended.unwrap_or(0) + 4 * PATIENCE)
+            .filter(|event| event.age <= ended.unwrap_or(0) + 4 * GRACE_PERIOD)
     };
     let subject = if container.is_sidecar() {
         "Init container"
@@ -211,9 +211,11 @@ fn crash(
         .since(end.started_at())
         .zip(ended)
         .map_or(0, |(start, end)| start - end);
-    let is_isolated = status.restart_count() < 2 || ran > RECOVERED || end.reason().ends_with("Unknown");
+    let is_isolated =
+        status.restart_count() < 2 || ran > RECOVERY_PERIOD || end.reason().ends_with("Unknown");
     let running = context.since(state.running().started_at());
-    if running.is_some_and(|running| running > RECOVERED || (is_isolated && !is_oom && probe.is_none())) {
+    if running.is_some_and(|running| running > RECOVERY_PERIOD || (is_isolated && !is_oom && probe.is_none()))
+    {
         return None;
     }
 

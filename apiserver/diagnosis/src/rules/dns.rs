@@ -1,6 +1,6 @@
 //! The objects around the DNS server that is built into the nodes.
 
-use crate::context::{Context, PATIENCE, metadata};
+use crate::context::{Context, GRACE_PERIOD, metadata};
 use crate::finding::Finding;
 use crate::kind;
 use crate::references::pod_selector;
@@ -80,7 +80,7 @@ pub(super) fn is_for_coredns(config_map: &Value) -> bool {
 
 pub(super) fn unread_settings(context: &Context<'_>, config_map: &Value) -> Option<Finding> {
     let service = context.find(&kind::SERVICE.named(NAMESPACE, DNS_NAME))?;
-    if context.age(config_map) < PATIENCE || !is_served_by_nodes(context, &service) {
+    if context.age(config_map) < GRACE_PERIOD || !is_served_by_nodes(context, &service) {
         return None;
     }
     let (name, all) = (metadata(config_map).name(), Selector::default());

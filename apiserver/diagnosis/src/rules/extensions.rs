@@ -1,7 +1,7 @@
 //! The extensions on which requests depend: admission webhooks, aggregated APIs and CRDs.
 
 use super::{general, service};
-use crate::context::{APPLYING, Context, PATIENCE, condition, selector};
+use crate::context::{APPLY_WINDOW, Context, GRACE_PERIOD, condition, selector};
 use crate::finding::Finding;
 use crate::kind;
 use crate::references::needs;
@@ -54,7 +54,7 @@ pub(super) fn webhooks(context: &Context<'_>, configuration: &Value) -> Vec<Find
             let failed = failures.iter().find(|series| series.what == webhook.name());
             let dead = backend
                 .as_ref()
-                .filter(|_| failed.is_some() || context.age(configuration) >= APPLYING)
+                .filter(|_| failed.is_some() || context.age(configuration) >= APPLY_WINDOW)
                 .and_then(|backend| dead_backend(context, backend, target.port()));
             let repair = "Repair the webhook, or delete this configuration if it was left behind.";
             let (why, remedy) = match &dead {
@@ -97,7 +97,7 @@ pub(super) fn webhooks(context: &Context<'_>, configuration: &Value) -> Vec<Find
 
 pub(super) fn api_service(context: &Context<'_>, api: &Value) -> Option<Finding> {
     let available = condition(api, "Available");
-    if available.status() != "False" || context.lasted(api, available) < PATIENCE {
+    if available.status() != "False" || context.lasted(api, available) < GRACE_PERIOD {
         return None;
     }
     let backend = needs(api).0.into_keys().next();
@@ -126,7 +126,7 @@ pub(super) fn definition(context: &Context<'_>, crd: &Value) -> Option<Finding> 
         .0
         .into_keys()
         .next()
-        .filter(|_| context.age(crd) >= PATIENCE);
+        .filter(|_| context.age(crd) >= GRACE_PERIOD);
     let Some(why) = backend
         .as_ref()
         .and_then(|backend| dead_backend(context, backend, None))

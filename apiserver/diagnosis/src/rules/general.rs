@@ -1,7 +1,8 @@
 //! The rules that hold for any kind, including custom resources.
 
 use crate::context::{
-    APPLYING, Context, LONG_PATIENCE, PATIENCE, conditions, has_ended, holds, is_deleted, metadata,
+    APPLY_WINDOW, Context, GRACE_PERIOD, LONG_GRACE_PERIOD, conditions, has_ended, holds, is_deleted,
+    metadata,
 };
 use crate::finding::Finding;
 use crate::kind::{self, Kind};
@@ -66,7 +67,11 @@ pub(super) fn bad_condition(context: &Context<'_>, object: &Value) -> Option<Fin
     let parts = status.as_object()?.values().filter_map(Value::as_array).flatten();
     let nested = parts.flat_map(|part| List::<Condition<'_>>::read(part.get("conditions")));
     let is_working = holds(object, "Progressing") || holds(object, "Reconciling");
-    let patience = if is_working { LONG_PATIENCE } else { PATIENCE };
+    let patience = if is_working {
+        LONG_GRACE_PERIOD
+    } else {
+        GRACE_PERIOD
+    };
     let all = conditions(object).iter().chain(nested);
     let bad = Vec::from_iter(all.filter(|one| is_bad(*one) && context.lasted(object, *one) >= patience));
     let finding = match bad.first() {
@@ -99,7 +104,7 @@ pub(super) fn warning(context: &Context<'_>, object: &Value) -> Option<Finding> 
     let recovered = ready.map_or(i64::MAX, |ready| context.lasted(object, ready));
     let event = context.events(object).into_iter().find(|event| {
         let is_judged = is_built_in && JUDGED.split(' ').any(|reason| reason == event.reason);
-        let repeats = event.is_warning && event.count >= REPEATS && event.seconds >= PATIENCE;
+        let repeats = event.is_warning && event.count >= REPEATS && event.seconds >= GRACE_PERIOD;
         repeats
             && !is_judged
             && event.age < recovered
@@ -137,7 +142,7 @@ pub(super) fn unobserved(context: &Context<'_>, object: &Value) -> Option<Findin
     // These two don't record each generation that they have seen.
     if seen >= generation
         || matches!(kind, kind::POD | kind::AUTOSCALER)
-        || context.unchanged_for(object) < PATIENCE
+        || context.unchanged_for(object) < GRACE_PERIOD
     {
         return None;
     }
@@ -157,7 +162,7 @@ pub(super) fn unobserved(context: &Context<'_>, object: &Value) -> Option<Findin
 }
 
 pub(super) fn references(context: &Context<'_>, object: &Value) -> Vec<Finding> {
-    if context.age(object) < APPLYING {
+    if context.age(object) < APPLY_WINDOW {
         return Vec::new();
     }
     let kind = Kind::of(object);
@@ -210,7 +215,7 @@ pub(super) fn deletion(context: &Context<'_>, object: &Value) -> Option<Finding>
     // A pod's timestamp is the end of its grace period.
     let late = context
         .since(metadata(object).deletion_timestamp())
-        .filter(|late| *late >= PATIENCE)?;
+        .filter(|late| *late >= GRACE_PERIOD)?;
     let finalizers = metadata(object).finalizers();
     let stuck = |why: &str, remedy: &str| {
         Finding::warning("deletion", &format!("Its deletion is stuck: {why}."), remedy)
@@ -220,10 +225,10 @@ pub(super) fn deletion(context: &Context<'_>, object: &Value) -> Option<Finding>
     let is_stopping = |pod: &Value| {
         context
             .since(metadata(pod).deletion_timestamp())
-            .is_some_and(|late| late < PATIENCE)
+            .is_some_and(|late| late < GRACE_PERIOD)
     };
     let waits_for_pods = |namespace: &str| {
-        late < 2 * PATIENCE || context.visible(kind::POD, namespace).any(|pod| is_stopping(&pod))
+        late < 2 * GRACE_PERIOD || context.visible(kind::POD, namespace).any(|pod| is_stopping(&pod))
     };
     let finding = match own.kind() {
         // A node confirms with a grace period of zero. It reports the end of the containers before it releases the
@@ -270,7 +275,7 @@ pub(super) fn deletion(context: &Context<'_>, object: &Value) -> Option<Finding>
             let user = context
                 .visible(kind::POD, &own.namespace)
                 .find(|pod| claims(pod).contains(&own));
-            if user.as_ref().map_or(late < 2 * PATIENCE, is_deleted) {
+            if user.as_ref().map_or(late < 2 * GRACE_PERIOD, is_deleted) {
                 return None;
             }
             stuck("a pod still uses it", "Delete the pods that mount it.")

@@ -1,6 +1,6 @@
 //! Why an Ingress routes nothing. The general rules find its missing Services and Secrets.
 
-use crate::context::{APPLYING, Context, PATIENCE, metadata};
+use crate::context::{APPLY_WINDOW, Context, GRACE_PERIOD, metadata};
 use crate::finding::Finding;
 use crate::kind;
 use crate::references::backends;
@@ -11,10 +11,10 @@ use kubeview::core_v1::{Secret, Service};
 use kubeview::networking_v1::{Ingress, IngressServiceBackend};
 
 /// A certificate is a problem this many seconds before it expires.
-const EXPIRES_SOON: i64 = 2 * 86_400;
+const EXPIRY_THRESHOLD: i64 = 2 * 86_400;
 
 pub(super) fn examine(context: &Context<'_>, ingress: &Value) -> Vec<Finding> {
-    if context.age(ingress) < APPLYING {
+    if context.age(ingress) < APPLY_WINDOW {
         return Vec::new();
     }
     let namespace = metadata(ingress).namespace();
@@ -69,7 +69,7 @@ fn certificate(context: &Context<'_>, namespace: &str, name: &str) -> Option<Fin
     let cause = match left {
         None => "Its certificate can't be parsed.".to_owned(),
         Some(left @ ..0) => format!("Its certificate expired {} ago.", span(-left)),
-        Some(left @ 0..EXPIRES_SOON) => format!("Its certificate expires in {}.", span(left)),
+        Some(left @ 0..EXPIRY_THRESHOLD) => format!("Its certificate expires in {}.", span(left)),
         Some(_) => return None,
     };
     Some(
@@ -105,7 +105,7 @@ fn unserved(context: &Context<'_>, ingress: &Value) -> Option<Finding> {
             &format!("Its IngressClass {class} doesn't exist."),
             "Correct ingressClassName.",
         ),
-        _ if context.age(ingress) < 3 * PATIENCE => return None,
+        _ if context.age(ingress) < 3 * GRACE_PERIOD => return None,
         Some(_) => Finding::warning(
             "ingress",
             "Its controller hasn't given it an address.",

@@ -1,7 +1,7 @@
 //! The objects that bound a workload: autoscalers, disruption budgets, quotas and the server's budgets.
 
 use super::service::workload_for;
-use crate::context::{Context, PATIENCE, condition, holds, is_deleted, metadata, selects, workload_of};
+use crate::context::{Context, GRACE_PERIOD, condition, holds, is_deleted, metadata, selects, workload_of};
 use crate::finding::Finding;
 use crate::kind;
 use crate::references::{needs, pod_selector};
@@ -27,7 +27,11 @@ pub(super) fn autoscaler(context: &Context<'_>, scaler: &Value) -> Option<Findin
         let text = format!("{}: {}", one.reason(), one.message());
         // New pods have no metrics for a while.
         let lacks_samples = one.reason().ends_with("ResourceMetric") && !text.contains("missing request");
-        let patience = if lacks_samples { 3 * PATIENCE } else { PATIENCE };
+        let patience = if lacks_samples {
+            3 * GRACE_PERIOD
+        } else {
+            GRACE_PERIOD
+        };
         if one.status() == "False"
             && one.reason() != "ScalingDisabled"
             && context.lasted(scaler, one) >= patience
@@ -44,7 +48,7 @@ pub(super) fn autoscaler(context: &Context<'_>, scaler: &Value) -> Option<Findin
     let limited = condition(scaler, "ScalingLimited");
     (limited.status() == "True"
         && limited.reason() == "TooManyReplicas"
-        && context.lasted(scaler, limited) >= 2 * PATIENCE)
+        && context.lasted(scaler, limited) >= 2 * GRACE_PERIOD)
         .then(|| {
             Finding::warning(
                 "autoscaler",
@@ -57,13 +61,13 @@ pub(super) fn autoscaler(context: &Context<'_>, scaler: &Value) -> Option<Findin
 
 pub(super) fn disruption_budget(context: &Context<'_>, budget: &Value) -> Option<Finding> {
     const RULE: &str = "disruption-budget";
-    if context.age(budget) < PATIENCE {
+    if context.age(budget) < GRACE_PERIOD {
         return None;
     }
     let status = PodDisruptionBudget::new(budget).status();
     let own = Reference::to(budget);
     let allowed = condition(budget, "DisruptionAllowed");
-    if allowed.reason() == "SyncFailed" && context.lasted(budget, allowed) >= PATIENCE {
+    if allowed.reason() == "SyncFailed" && context.lasted(budget, allowed) >= GRACE_PERIOD {
         return Some(
             Finding::warning(
                 RULE,
@@ -111,7 +115,7 @@ pub(super) fn disruption_budget(context: &Context<'_>, budget: &Value) -> Option
     let refusals = context.source.failures(&own, Attempt::Eviction).pop();
     let finding = if status.expected_pods() > 0
         && status.desired_healthy() >= status.expected_pods()
-        && context.unchanged_for(budget) >= PATIENCE
+        && context.unchanged_for(budget) >= GRACE_PERIOD
     {
         Finding::failing(
             RULE,
@@ -119,7 +123,7 @@ pub(super) fn disruption_budget(context: &Context<'_>, budget: &Value) -> Option
             "Run more replicas, lower minAvailable or raise maxUnavailable.",
         )
         .warning_if(refusals.is_none())
-    } else if refusals.as_ref()?.seconds >= 2 * PATIENCE {
+    } else if refusals.as_ref()?.seconds >= 2 * GRACE_PERIOD {
         let unready = pods.find(|pod| !holds(pod, "Ready") && !is_deleted(pod));
         Finding::failing(
             RULE,

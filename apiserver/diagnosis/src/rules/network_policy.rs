@@ -2,7 +2,7 @@
 //! and blocked DNS are failures.
 
 use super::service::{number, workload_for};
-use crate::context::{APPLYING, Context, metadata, selector, selects, workload_of};
+use crate::context::{APPLY_WINDOW, Context, metadata, selector, selects, workload_of};
 use crate::finding::Finding;
 use crate::kind;
 use crate::references::pod_selector;
@@ -81,7 +81,7 @@ pub(super) fn blocked(context: &Context<'_>, service: &Value, pod: &Value) -> Op
     let mut why = format!("no rule allows port {}", targets.first()?.1);
     let mut policies = Vec::new();
     for policy in isolating(context, pod, "Ingress") {
-        if context.age(&policy) < APPLYING {
+        if context.age(&policy) < APPLY_WINDOW {
             return None;
         }
         for rule in NetworkPolicy::new(&policy).spec().ingress() {
@@ -114,7 +114,7 @@ pub(super) fn blocked(context: &Context<'_>, service: &Value, pod: &Value) -> Op
 }
 
 pub(super) fn examine(context: &Context<'_>, policy: &Value) -> Option<Finding> {
-    if context.age(policy) < APPLYING {
+    if context.age(policy) < APPLY_WINDOW {
         return None;
     }
     let spec = NetworkPolicy::new(policy).spec();

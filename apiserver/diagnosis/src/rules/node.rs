@@ -1,7 +1,7 @@
 //! Why a node is out of order. A cordoned node isn't, as long as another one takes pods.
 
 use super::general::{describe, is_bad};
-use crate::context::{Context, PATIENCE, condition, conditions, metadata};
+use crate::context::{Context, GRACE_PERIOD, condition, conditions, metadata};
 use crate::finding::Finding;
 use crate::kind;
 use crate::report::Reference;
@@ -28,7 +28,7 @@ const TROUBLES: &[Meaning] = &[
 
 pub(super) fn examine(context: &Context<'_>, node: &Value) -> Option<Finding> {
     let ready = condition(node, "Ready");
-    let is_joining = context.age(node) < PATIENCE;
+    let is_joining = context.age(node) < GRACE_PERIOD;
     let finding = match ready.status() {
         "True" => pressure(node, is_joining)
             .or_else(|| failing_plugin(node))

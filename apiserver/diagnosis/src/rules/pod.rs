@@ -3,7 +3,7 @@
 use super::container::{self, PROBES, STARTS};
 use super::scheduling;
 use crate::context::{
-    APPLYING, Context, LONG_PATIENCE, PATIENCE, condition, conditions, controller_of, holds,
+    APPLY_WINDOW, Context, GRACE_PERIOD, LONG_GRACE_PERIOD, condition, conditions, controller_of, holds,
 };
 use crate::finding::Finding;
 use crate::kind;
@@ -16,7 +16,7 @@ use kubeview::View;
 use kubeview::core_v1::{Container, ContainerStatus, Pod};
 
 /// For this many seconds, a pod that its node has evicted or rejected matters although it has been replaced.
-const REMEMBERED: i64 = 600;
+const EVICTION_RETENTION: i64 = 600;
 
 #[rustfmt::skip]
 const FAILURES: &[Meaning] = &[
@@ -49,7 +49,7 @@ pub(super) fn examine(context: &Context<'_>, pod: &Value, is_subject: bool) -> V
             .fold(context.age(pod), i64::min);
         let by_node = !matches!(view.status().reason(), "" | "Terminated" | "NodeShutdown");
         return Vec::from_iter(
-            (is_alone || (by_node && ended < REMEMBERED))
+            (is_alone || (by_node && ended < EVICTION_RETENTION))
                 .then(|| failure(context, pod).warning_if(!is_alone)),
         );
     }
@@ -130,12 +130,12 @@ fn without_node(context: &Context<'_>, pod: &Value) -> Option<Finding> {
     }
     let node = node_of(pod);
     let finding = match context.source.get(&node) {
-        Lookup::Absent if context.age(pod) >= APPLYING => Finding::failing(
+        Lookup::Absent if context.age(pod) >= APPLY_WINDOW => Finding::failing(
             "reference",
             &format!("It is bound to the node {}, which doesn't exist.", node.name),
             "Correct or remove nodeName.",
         ),
-        Lookup::Found(found) if !holds(&found, "Ready") && context.age(&found) >= PATIENCE => {
+        Lookup::Found(found) if !holds(&found, "Ready") && context.age(&found) >= GRACE_PERIOD => {
             Finding::failing(
                 "unready",
                 &format!("Its node {} isn't ready.", node.name),
@@ -174,10 +174,10 @@ fn not_started(context: &Context<'_>, pod: &Value) -> Option<Finding> {
         );
         let finding = Finding::warning("start", &cause, "Read in its log what it waits for.")
             .evidence(&format!("It has run for {}", span(seconds)));
-        return (seconds >= 2 * PATIENCE).then(|| with_log(finding, pod, init));
+        return (seconds >= 2 * GRACE_PERIOD).then(|| with_log(finding, pod, init));
     }
     let waited = context.lasted(pod, condition(pod, "PodScheduled"));
-    if waited < APPLYING {
+    if waited < APPLY_WINDOW {
         return None;
     }
     let start = "Its containers haven't started";
@@ -187,7 +187,8 @@ fn not_started(context: &Context<'_>, pod: &Value) -> Option<Finding> {
         .into_iter()
         .find(|event| event.is_warning && event.reason != "FailedScheduling");
     // Volumes and the network have been set up once the sandbox is ready.
-    let warning = warning.filter(|event| !holds(pod, "PodReadyToStartContainers") || event.age < APPLYING);
+    let warning =
+        warning.filter(|event| !holds(pod, "PodReadyToStartContainers") || event.age < APPLY_WINDOW);
     let waiting = containers(pod)
         .map(|(_, status)| status.state().waiting().message())
         .find(|text| !text.is_empty());
@@ -197,7 +198,7 @@ fn not_started(context: &Context<'_>, pod: &Value) -> Option<Finding> {
     else {
         let finding = Finding::warning("start", &format!("{start}."), otherwise)
             .evidence(&format!("It has been on its node for {}", span(waited)));
-        return (waited >= LONG_PATIENCE).then(|| finding.vague().suspect([node_of(pod)]));
+        return (waited >= LONG_GRACE_PERIOD).then(|| finding.vague().suspect([node_of(pod)]));
     };
     let (cause, remedy) = explain(start, STARTS, &text, otherwise);
     Some(
@@ -211,7 +212,7 @@ fn not_started(context: &Context<'_>, pod: &Value) -> Option<Finding> {
 fn not_ready(context: &Context<'_>, pod: &Value) -> Option<Finding> {
     let ready = condition(pod, "Ready");
     let waited = context.lasted(pod, ready);
-    if waited < PATIENCE {
+    if waited < GRACE_PERIOD {
         return None;
     }
     let unready = containers(pod).find(|(_, status)| !status.ready() && status.state().running().is_set());
@@ -256,7 +257,7 @@ fn not_ready(context: &Context<'_>, pod: &Value) -> Option<Finding> {
     let running = context
         .since(status.state().running().started_at())
         .unwrap_or(waited);
-    if running < allowed.max(PATIENCE) {
+    if running < allowed.max(GRACE_PERIOD) {
         return None;
     }
     let failure = context.reported(pod, &["Unhealthy"]);
@@ -279,7 +280,7 @@ fn not_ready(context: &Context<'_>, pod: &Value) -> Option<Finding> {
 
 fn resize(context: &Context<'_>, pod: &Value) -> Option<Finding> {
     let pending = condition(pod, "PodResizePending");
-    (pending.status() == "True" && context.lasted(pod, pending) >= PATIENCE).then(|| {
+    (pending.status() == "True" && context.lasted(pod, pending) >= GRACE_PERIOD).then(|| {
         Finding::warning(
             "resize",
             "Its node has no room for its new size.",

@@ -1,6 +1,6 @@
 //! Why a pod has no node, and what the reasons of the scheduler's plugins mean for the user.
 
-use crate::context::{APPLYING, Context, PATIENCE, condition, holds, metadata, selector};
+use crate::context::{APPLY_WINDOW, Context, GRACE_PERIOD, condition, holds, metadata, selector};
 use crate::finding::Finding;
 use crate::kind;
 use crate::plane::{SCHEDULER, lease_of};
@@ -46,11 +46,11 @@ pub(super) fn examine(context: &Context<'_>, pod: &Value) -> Option<Finding> {
         // A nominated pod waits for the pods that it has preempted.
         let is_nominated = !Pod::new(pod).status().nominated_node_name().is_empty();
         let waited = context.lasted(pod, scheduled);
-        let is_expected = waited < APPLYING
-            || (waited < 2 * PATIENCE && (is_nominated || has_leaving_sibling(context, pod)));
+        let is_expected = waited < APPLY_WINDOW
+            || (waited < 2 * GRACE_PERIOD && (is_nominated || has_leaving_sibling(context, pod)));
         return (!is_expected).then(|| refused(context, pod, scheduled.message()));
     }
-    if context.unchanged_for(pod) < PATIENCE {
+    if context.unchanged_for(pod) < GRACE_PERIOD {
         return None;
     }
     if !gates.is_empty() {

@@ -2,7 +2,7 @@
 
 use super::{dns, network_policy, pod, refusals, workload};
 use crate::context::{
-    APPLYING, Context, PATIENCE, condition, holds, is_deleted, metadata, selects, workload_of,
+    APPLY_WINDOW, Context, GRACE_PERIOD, condition, holds, is_deleted, metadata, selects, workload_of,
 };
 use crate::finding::Finding;
 use crate::kind::{self, Kind};
@@ -26,7 +26,7 @@ pub(super) const SAMPLE: usize = 8;
 const NEIGHBOURS: usize = 100;
 
 pub(super) fn examine(context: &Context<'_>, service: &Value) -> Vec<Finding> {
-    if context.age(service) < APPLYING || dns::is_served_by_nodes(context, service) {
+    if context.age(service) < APPLY_WINDOW || dns::is_served_by_nodes(context, service) {
         return Vec::new();
     }
     if Service::new(service).spec().type_() == "ExternalName" {
@@ -106,7 +106,7 @@ fn no_endpoints(context: &Context<'_>, service: &Value) -> Option<Finding> {
                 true => (context
                     .lasted(&one, condition(&one, "Ready"))
                     .min(context.unchanged_for(service))
-                    >= PATIENCE)
+                    >= GRACE_PERIOD)
                     .then(|| {
                         finding(", although a pod is ready", "Check that the controllers work.")
                             .suspect([lease_of(CONTROLLERS)])
@@ -130,7 +130,7 @@ fn no_endpoints(context: &Context<'_>, service: &Value) -> Option<Finding> {
     if Kind::of(&owner).group() == "batch" {
         None
     } else if Deployment::new(&owner).spec().replicas() == Some(0) {
-        (context.unchanged_for(&owner) >= PATIENCE).then(|| {
+        (context.unchanged_for(&owner) >= GRACE_PERIOD).then(|| {
             finding(&format!(": the {name} is scaled to 0"), "Scale it up.")
                 .warning_if(true)
                 .see(Some(name))
@@ -305,7 +305,7 @@ fn load_balancer(context: &Context<'_>, service: &Value) -> Option<Finding> {
     let view = Service::new(service);
     if view.spec().type_() != "LoadBalancer"
         || !view.status().load_balancer().ingress().is_empty()
-        || context.unchanged_for(service) < PATIENCE
+        || context.unchanged_for(service) < GRACE_PERIOD
     {
         return None;
     }

@@ -1,7 +1,7 @@
 //! Names such as `db.shop.svc:5432` in a workload's variables and arguments that lead nowhere. The program may never
 //! use them, so these are warnings.
 
-use crate::context::{Context, PATIENCE};
+use crate::context::{Context, GRACE_PERIOD};
 use crate::finding::Finding;
 use crate::kind::{self, Kind};
 use crate::references::template;
@@ -21,7 +21,7 @@ pub(super) fn examine(context: &Context<'_>, object: &Value) -> Option<Finding> 
         kind::POD => Pod::new(object).spec(),
         _ => template(object)?.spec(),
     };
-    if context.age(object) < PATIENCE || !spec.host_aliases().is_empty() {
+    if context.age(object) < GRACE_PERIOD || !spec.host_aliases().is_empty() {
         return None;
     }
     let mut texts = Vec::new();

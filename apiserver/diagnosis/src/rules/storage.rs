@@ -1,6 +1,6 @@
 //! Why a claim has no volume. The Events' reasons are those of `pkg/controller/volume/events` (1.36).
 
-use crate::context::{APPLYING, Context, PATIENCE, conditions, holds, selector, selects};
+use crate::context::{APPLY_WINDOW, Context, GRACE_PERIOD, conditions, holds, selector, selects};
 use crate::finding::Finding;
 use crate::kind;
 use crate::source::Lookup;
@@ -27,7 +27,7 @@ pub(super) fn claim(context: &Context<'_>, claim: &Value) -> Option<Finding> {
     if view.status().phase() == "Bound" {
         return expansion(context, claim);
     }
-    if context.age(claim) < APPLYING {
+    if context.age(claim) < APPLY_WINDOW {
         return None;
     }
     let reported = context.reported(claim, &["ProvisioningFailed", "FailedBinding", "VolumeMismatch"]);
@@ -55,7 +55,7 @@ pub(super) fn claim(context: &Context<'_>, claim: &Value) -> Option<Finding> {
             "Restore the PersistentVolume, or create the claim again.",
         )
     } else if !volume.is_empty() {
-        if context.unchanged_for(claim) < APPLYING {
+        if context.unchanged_for(claim) < APPLY_WINDOW {
             return None;
         }
         failing(
@@ -108,7 +108,7 @@ pub(super) fn claim(context: &Context<'_>, claim: &Value) -> Option<Finding> {
                         "Its volume can't be provisioned.",
                         &format!("Correct the claim, or check the provisioner {provisioner}."),
                     )
-                } else if waits_for_pod || context.unchanged_for(claim) < PATIENCE {
+                } else if waits_for_pod || context.unchanged_for(claim) < GRACE_PERIOD {
                     return None;
                 } else {
                     Finding::warning(
@@ -177,7 +177,7 @@ fn expansion(context: &Context<'_>, claim: &Value) -> Option<Finding> {
     // The file system grows when a pod next mounts it.
     if quantity::whole(&wanted) <= quantity::whole(&has)
         || holds(claim, "FileSystemResizePending")
-        || context.unchanged_for(claim) < 2 * PATIENCE
+        || context.unchanged_for(claim) < 2 * GRACE_PERIOD
     {
         return None;
     }

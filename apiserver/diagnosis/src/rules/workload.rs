@@ -1,7 +1,9 @@
 //! Why a workload is incomplete when its pods don't explain it.
 
 use super::scheduling::node_rules;
-use crate::context::{APPLYING, Context, LONG_PATIENCE, PATIENCE, condition, holds, is_deleted, metadata};
+use crate::context::{
+    APPLY_WINDOW, Context, GRACE_PERIOD, LONG_GRACE_PERIOD, condition, holds, is_deleted, metadata,
+};
 use crate::finding::Finding;
 use crate::kind::{self, Kind};
 use crate::plane::{CONTROLLERS, lease_of};
@@ -43,7 +45,7 @@ pub(super) fn examine(context: &Context<'_>, workload: &Value) -> Option<Finding
     let failure = condition(workload, "ReplicaFailure");
     if failure.status() == "True" {
         return refused(context, "pods", failure.message())
-            .filter(|_| context.lasted(workload, failure) >= APPLYING);
+            .filter(|_| context.lasted(workload, failure) >= APPLY_WINDOW);
     }
     let is_unobserved = view.status().observed_generation() < view.metadata().generation();
     if (present < wanted || is_unobserved)
@@ -64,7 +66,7 @@ pub(super) fn examine(context: &Context<'_>, workload: &Value) -> Option<Finding
         );
     }
     let idle = context.unchanged_for(workload);
-    if idle < PATIENCE || is_unobserved {
+    if idle < GRACE_PERIOD || is_unobserved {
         return None;
     }
     if let Some(finding) = held_rollout(workload, wanted) {
@@ -81,7 +83,7 @@ pub(super) fn examine(context: &Context<'_>, workload: &Value) -> Option<Finding
             .evidence("Its desiredNumberScheduled is 0"),
         );
     }
-    if present < wanted && idle >= LONG_PATIENCE && !waits_for_a_pod(context, workload) {
+    if present < wanted && idle >= LONG_GRACE_PERIOD && !waits_for_a_pod(context, workload) {
         return Some(
             Finding::failing(
                 "workload",
@@ -154,7 +156,8 @@ pub(super) fn failed_creation(context: &Context<'_>, workload: &Value, what: &st
         .into_iter()
         .find(|event| event.reason == "FailedCreate")?;
     let still_holds = event.age <= context.unchanged_for(workload) + 1;
-    refused(context, what, &event.message).filter(|_| still_holds && event.age + event.seconds >= APPLYING)
+    refused(context, what, &event.message)
+        .filter(|_| still_holds && event.age + event.seconds >= APPLY_WINDOW)
 }
 
 fn refused(context: &Context<'_>, what: &str, message: &str) -> Option<Finding> {

@@ -9,7 +9,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
 
 /// The log hangs while an event has waited this long.
-const HUNG_AFTER: Duration = Duration::from_secs(3);
+const HANG_TIMEOUT: Duration = Duration::from_secs(3);
 /// No request is accepted while the log hangs. So this is room for the last events of those that are still open.
 const CAPACITY: usize = 1 << 18;
 
@@ -73,7 +73,7 @@ impl Queue {
     }
 
     pub(super) fn push(&self, line: String, time: Timestamp) -> Receipt {
-        let deadline = Instant::now() + HUNG_AFTER;
+        let deadline = Instant::now() + HANG_TIMEOUT;
         let (sender, done) = oneshot::channel();
         let event = Event {
             line,

@@ -20,8 +20,8 @@ const MIN_PAGE: i64 = 20;
 const DECODED_AT_ONCE: usize = 100;
 /// How often an idle cache requests a progress notification. This advances the revision in bookmarks, so that a
 /// watching client's resourceVersion isn't compacted away.
-const IDLE_PROGRESS: Duration = Duration::from_secs(30);
-const PROGRESS_RETRY: Duration = Duration::from_secs(1);
+const IDLE_PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
+const PROGRESS_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// If a store member doesn't respond to a progress request within this time, the watch moves to another member.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(4);
 
@@ -221,7 +221,9 @@ async fn run(
             }
             // etcd drops progress requests while a watch is catching up or is ahead of the member, so the request is
             // repeated until it is answered.
-            () = tokio::time::sleep(if requested_at.is_some() { PROGRESS_RETRY } else { IDLE_PROGRESS }), if exact_progress => {
+            () = tokio::time::sleep(
+                if requested_at.is_some() { PROGRESS_RETRY_INTERVAL } else { IDLE_PROGRESS_INTERVAL }
+            ), if exact_progress => {
                 watch.request_progress();
                 requested_at.get_or_insert_with(Instant::now);
                 continue;

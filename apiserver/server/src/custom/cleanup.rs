@@ -19,8 +19,8 @@ use support::{Backoff, Bug};
 use tokio::task::JoinSet;
 
 /// The backoff between checks of objects that still have finalizers.
-const RETRY: Duration = Duration::from_millis(100);
-const RETRY_MAX: Duration = Duration::from_secs(5);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
+const MAX_BACKOFF: Duration = Duration::from_secs(5);
 
 /// The clean-up tasks, one for each deleted CRD. Dropping this aborts them.
 pub(super) struct Cleanups {
@@ -58,7 +58,7 @@ impl Cleanups {
 
 /// Deletes all objects of a CRD, waits until they are gone, and removes the CRD's finalizer.
 async fn clean_up(state: &State, crd: &Arc<Crd>) {
-    let mut backoff = Backoff::new(RETRY, RETRY_MAX, state.env.random.fork());
+    let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF, state.env.random.fork());
     let mut reported = false;
     loop {
         let left = match crd.storage_resource() {

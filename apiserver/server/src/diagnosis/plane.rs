@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 pub(super) const STORE_PATH: &str = "/console/api/store";
 /// How long a good verdict on the store is reused. Each new one costs a write through every member.
-const GOOD_FOR: Duration = Duration::from_secs(2);
+const HEALTHY_TTL: Duration = Duration::from_secs(2);
 /// The process knows where its certificates are, and reports their ends in this metric.
 const EXPIRY: &str = "trireme_certificate_expiration_timestamp_seconds{certificate=\"";
 
@@ -165,7 +165,7 @@ impl Plane {
             return health.clone();
         }
         let health = evaluate(&observe(state.store.members(), |_| None).await);
-        let life = of_store(&health).map_or(GOOD_FOR, |_| Duration::ZERO);
+        let life = of_store(&health).map_or(HEALTHY_TTL, |_| Duration::ZERO);
         *last = Some((Instant::now() + life, health.clone()));
         health
     }

@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep};
 
 /// After this time, the rest is reported as a gap.
 const TIME_LIMIT: Duration = Duration::from_secs(20);
-const SLICE: Duration = Duration::from_millis(5);
+const TIME_SLICE: Duration = Duration::from_millis(5);
 /// The work for one namespace, so that it leaves time for the others.
 const MAX_NAMESPACE_WORK: usize = 10 * MAX_WORK;
 /// How many objects are reached from a subject.
@@ -323,7 +323,7 @@ impl<'a> Survey<'a> {
     /// Simulated time stands still during a poll, so a simulation never rests.
     async fn rest(&mut self) -> Option<()> {
         let worked = self.rested.elapsed();
-        if worked >= SLICE {
+        if worked >= TIME_SLICE {
             sleep(worked.min(Duration::from_secs(1))).await;
             self.rested = Instant::now();
         }

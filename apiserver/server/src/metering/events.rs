@@ -1,6 +1,6 @@
 //! Counts the Events. They have no cache unless a client watches them, so this keeps just the cost of each.
 
-use super::TICK;
+use super::TICK_INTERVAL;
 use crate::budget::{Budget, Pool};
 use crate::cache::prefix_end;
 use crate::ledger::{Accounts, Cost, Extent, Tally, account_of};
@@ -49,7 +49,7 @@ pub(super) async fn count(state: &State, budget: &Budget) {
         if matches!(error, StoreError::Compacted) {
             meter.revision = 0;
         }
-        tokio::time::sleep(TICK).await;
+        tokio::time::sleep(TICK_INTERVAL).await;
     }
 }
 

@@ -13,7 +13,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 const PREFIX: &str = "/registry/masterleases/";
-const ALIVE_FOR: Duration = Duration::from_secs(15);
+const LEASE_TTL: Duration = Duration::from_secs(15);
 /// The value of the store key that marks a replica as live. Earlier releases, which keep the front proxy's CA in a
 /// Secret, write `EARLIER_VALUE`.
 const VALUE: &[u8] = br#"{"version":2}"#;
@@ -32,7 +32,7 @@ pub(crate) async fn earlier_release_runs(state: &State) -> Result<bool, ApiError
 /// Renews this replica's key and updates the endpoints with all live replicas.
 pub(super) async fn renew(state: &State) -> Result<(), ApiError> {
     let Some(own) = own_key(state) else { return Ok(()) };
-    let lease = state.store.grant_lease(ALIVE_FOR).await?;
+    let lease = state.store.grant_lease(LEASE_TTL).await?;
     let (found, _) = state.store.get(&own).await?;
     let expected = found.map_or(0, |stored| stored.mod_revision);
     state.store.put(&own, VALUE, expected, lease).await?;

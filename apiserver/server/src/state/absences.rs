@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 /// How long the store's confirmation that a namespace has no such objects is cached, as upstream. Without this, most
 /// writes would need an extra read of the store.
-const VALID_FOR: Duration = Duration::from_secs(30);
+const ABSENCE_TTL: Duration = Duration::from_secs(30);
 /// The cache size: enough for two resources in 10,000 namespaces. A full cache is cleared.
 const MAX_CONFIRMATIONS: usize = 20_000;
 
@@ -36,7 +36,7 @@ impl AbsenceCache {
             .0
             .lock()
             .get(&start)
-            .is_some_and(|at| at.elapsed() < VALID_FOR)
+            .is_some_and(|at| at.elapsed() < ABSENCE_TTL)
         {
             return Ok(false);
         }

@@ -7,7 +7,7 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 /// For how long all attempts must have failed. An agent restarts or gets its certificate in less.
-const GRACE: Duration = Duration::from_secs(20);
+const FAILURE_GRACE_PERIOD: Duration = Duration::from_secs(20);
 /// Each failing node is probed in every round. Further ones are noted when these have recovered.
 const MAX_FAILING: usize = 64;
 /// How many connections that nodes have asked for may be under way. Further requests are refused.
@@ -54,7 +54,7 @@ impl Reachability {
             .remove(node)
             .map_or_else(Instant::now, |earlier| earlier.since);
         if all.len() < MAX_FAILING {
-            let is_lasting = since.elapsed() >= GRACE;
+            let is_lasting = since.elapsed() >= FAILURE_GRACE_PERIOD;
             all.insert(
                 node.to_owned(),
                 Failure {
@@ -73,7 +73,7 @@ impl Reachability {
 
 #[cfg(test)]
 mod tests {
-    use super::{GRACE, Reachability};
+    use super::{FAILURE_GRACE_PERIOD, Reachability};
 
     #[tokio::test(start_paused = true)]
     async fn only_attempts_that_keep_failing_make_a_node_unreachable() {
@@ -82,7 +82,7 @@ mod tests {
             nodes.failed(node, "refused".to_owned());
         }
         nodes.forget("recovered");
-        tokio::time::advance(GRACE).await;
+        tokio::time::advance(FAILURE_GRACE_PERIOD).await;
         for node in ["always", "recovered"] {
             nodes.failed(node, "timed out".to_owned());
         }

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 const KEY: &str = "compact_rev_key";
 const INTERVAL: Duration = Duration::from_secs(300);
 /// How often a replica reads the compaction revision, which another replica may have advanced.
-const CHECK: Duration = Duration::from_secs(5);
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Compacts the store periodically until dropped.
 pub(crate) async fn run_compaction(store: &StoreClient) {
@@ -18,7 +18,7 @@ pub(crate) async fn run_compaction(store: &StoreClient) {
     let mut next_round = Instant::now() + INTERVAL;
     let mut rewinds = store.rewinds();
     loop {
-        tokio::time::sleep(CHECK).await;
+        tokio::time::sleep(CHECK_INTERVAL).await;
         if rewinds.borrow_and_update().has_changed() {
             round = Round::default();
             store.forget_compaction();

@@ -12,16 +12,16 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 /// The length of a window in which the highest latency is recorded. The current and the previous window are used.
 const WINDOW: Duration = Duration::from_secs(15);
 /// At this latency, timeouts are doubled.
-const SLOW: Duration = Duration::from_secs(1);
+const DOUBLING_LATENCY: Duration = Duration::from_secs(1);
 /// Latency samples are capped at this value, so that timeouts stay short enough to detect a failure.
-const SLOWEST: Duration = Duration::from_secs(2);
+const MAX_LATENCY: Duration = Duration::from_secs(2);
 /// How often an idle server checks that the store is reachable.
-const CHECK: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The store counts as lost after this time without a response. That is longer than a failover and an election
 /// together.
-const LOSS: Duration = Duration::from_secs(8);
+const LOSS_TIMEOUT: Duration = Duration::from_secs(8);
 /// The delay after a failed check.
-const RETRY: Duration = Duration::from_millis(200);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 pub(crate) struct Connectivity {
     measured: Mutex<Measured>,
@@ -51,12 +51,12 @@ impl Connectivity {
     /// Scales a timeout by the store's recent latency, to at most three times `base`.
     pub(crate) fn scaled_timeout(&self, base: Duration) -> Duration {
         let [now, before] = self.measured.lock().slowest;
-        base + base.mul_f64(now.max(before).div_duration_f64(SLOW))
+        base + base.mul_f64(now.max(before).div_duration_f64(DOUBLING_LATENCY))
     }
 
     /// How long cached data is still served while the store doesn't respond.
     pub(crate) fn time_to_loss(&self) -> Duration {
-        self.scaled_timeout(LOSS)
+        self.scaled_timeout(LOSS_TIMEOUT)
     }
 
     pub(crate) fn is_lost(&self) -> bool {
@@ -75,7 +75,7 @@ impl Connectivity {
             measured.window_began = Instant::now();
             measured.slowest = [Duration::ZERO, measured.slowest[0]];
         }
-        measured.slowest[0] = measured.slowest[0].max(took.min(SLOWEST));
+        measured.slowest[0] = measured.slowest[0].max(took.min(MAX_LATENCY));
     }
 
     /// Records that the quorum has confirmed a read or a write.
@@ -92,13 +92,13 @@ pub(crate) async fn monitor_connectivity(store: &StoreClient) {
     let connectivity = store.connectivity();
     loop {
         let confirmed_at = connectivity.measured.lock().confirmed_at;
-        if confirmed_at.elapsed() < CHECK {
-            sleep_until(confirmed_at + CHECK).await;
+        if confirmed_at.elapsed() < CHECK_INTERVAL {
+            sleep_until(confirmed_at + CHECK_INTERVAL).await;
             continue;
         }
         let mut probe = std::pin::pin!(async {
             while store.current_revision().await.is_err() {
-                sleep(RETRY).await;
+                sleep(RETRY_DELAY).await;
             }
         });
         let time_limit = connectivity.time_to_loss();

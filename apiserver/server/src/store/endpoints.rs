@@ -37,7 +37,7 @@ use tonic::transport::Channel;
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout for finding a member with a leader: about the duration of an election.
 const CHOICE_TIMEOUT: Duration = Duration::from_secs(1);
-const CHOICE_PAUSE: Duration = Duration::from_millis(50);
+const CHOICE_RETRY_DELAY: Duration = Duration::from_millis(50);
 const MAX_DOUBLINGS: u32 = 3;
 
 #[derive(Debug)]
@@ -379,7 +379,7 @@ impl Endpoints {
                     fallback.get_or_init(|| member);
                 }
             }
-            sleep(CHOICE_PAUSE).await;
+            sleep(CHOICE_RETRY_DELAY).await;
         }
     }
 }

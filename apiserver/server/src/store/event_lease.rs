@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 /// How long Events are kept: upstream's default for `--event-ttl`.
 const EVENT_TTL: Duration = Duration::from_secs(3600);
-const REUSE_FOR: Duration = Duration::from_secs(60);
+const REUSE_PERIOD: Duration = Duration::from_secs(60);
 /// The maximum number of keys on one lease. They all expire in one revision, so more would cause a huge watch batch.
 const REUSE_KEYS: usize = 1000;
 
@@ -46,10 +46,10 @@ impl EventLeases {
 
     async fn replace(&self, store: &StoreClient) -> Result<(), StoreError> {
         if !self.current.lock().as_ref().is_some_and(Granted::is_reusable) {
-            let lease = store.grant_lease(EVENT_TTL + REUSE_FOR).await?;
+            let lease = store.grant_lease(EVENT_TTL + REUSE_PERIOD).await?;
             *self.current.lock() = Some(Granted {
                 lease,
-                reusable_until: Instant::now() + REUSE_FOR,
+                reusable_until: Instant::now() + REUSE_PERIOD,
                 keys: 0,
             });
         }

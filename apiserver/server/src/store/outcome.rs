@@ -18,7 +18,7 @@ use tokio::time::{sleep, timeout};
 /// The timeout for reading the history of a key from a fast store.
 const HISTORY_TIMEOUT: Duration = Duration::from_secs(5);
 /// The interval at which a progress request is repeated, because etcd drops such requests while a watch catches up.
-const PROGRESS_RETRY: Duration = Duration::from_millis(50);
+const PROGRESS_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A creation that may have reached the store.
 pub(super) struct Creation<'a> {
@@ -88,7 +88,7 @@ impl StoreClient {
         let history = async {
             loop {
                 match self.find_in_history(creation, revoked_at).await {
-                    Err(StoreError::Unavailable(_)) => sleep(PROGRESS_RETRY).await,
+                    Err(StoreError::Unavailable(_)) => sleep(PROGRESS_RETRY_INTERVAL).await,
                     found => return found,
                 }
             }
@@ -101,7 +101,7 @@ impl StoreClient {
         let (key, next_key) = (creation.key.as_bytes(), format!("{}\0", creation.key));
         let mut watch = StoreWatch::open(self, key, next_key.as_bytes(), creation.since + 1).await?;
         loop {
-            let seen = match timeout(PROGRESS_RETRY, watch.next(self))
+            let seen = match timeout(PROGRESS_RETRY_INTERVAL, watch.next(self))
                 .await
                 .unwrap_or(Ok(WatchMessage::Created))?
             {

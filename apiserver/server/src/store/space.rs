@@ -10,9 +10,9 @@ use tokio::time::Instant;
 
 /// How much history an early compaction keeps for lists in pages and for watches that lag. The next one follows after
 /// half as long.
-const KEPT: Duration = Duration::from_secs(30);
+const RETENTION: Duration = Duration::from_secs(30);
 /// The same for a store that is almost full.
-const KEPT_WHEN_FULL: Duration = Duration::from_secs(6);
+const RETENTION_WHEN_FULL: Duration = Duration::from_secs(6);
 
 /// The bytes of all versions in the store, and their limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -65,12 +65,12 @@ impl EarlyCompaction {
         live: Option<u64>,
     ) -> Option<i64> {
         self.revisions
-            .retain(|(at, earlier)| now - *at <= 2 * KEPT && *earlier <= revision);
+            .retain(|(at, earlier)| now - *at <= 2 * RETENTION && *earlier <= revision);
         self.revisions.push_back((now, revision));
         let kept = if space.free() < space.quota / 8 {
-            KEPT_WHEN_FULL
+            RETENTION_WHEN_FULL
         } else {
-            KEPT
+            RETENTION
         };
         let has_rested = self.compacted_at.is_none_or(|at| now - at >= kept / 2);
         if space.used.saturating_sub(live?) <= space.free() / 2 || !has_rested {

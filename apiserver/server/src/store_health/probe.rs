@@ -20,7 +20,7 @@ use tonic::{Code, Status};
 const STEP_TIMEOUT: Duration = Duration::from_secs(4);
 /// The timeout for asking a member why it has made no progress.
 const REASON_TIMEOUT: Duration = Duration::from_secs(1);
-const PAUSE: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A key that is never written.
 const ABSENT: &str = "/registry/trireme/absent";
 
@@ -227,7 +227,7 @@ async fn await_progress(channel: &Channel, report: &mut MemberReport, committed:
         if !report.lacks_read() && !report.lacks_write() && report.status.raft_applied_index >= committed {
             return;
         }
-        sleep(PAUSE).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -144,7 +144,7 @@ where
         biased;
         sent = sending => match sent {
             // Closing the socket with unread pings would reset the connection, and the client would lose the last lines.
-            Ok(()) => drop(tokio::time::timeout(kubestream::LINGER, closed).await),
+            Ok(()) => drop(tokio::time::timeout(kubestream::LINGER_TIMEOUT, closed).await),
             Err(error) => tracing::debug!(%error, "failed to send logs over a WebSocket"),
         },
         () = &mut closed => {}

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 /// A refused client waits this long, which slows one down that ignores `Retry-After`. Components don't wait, because
 /// their workers serve all namespaces.
-const PAUSE: Duration = Duration::from_millis(250);
+const REFUSAL_DELAY: Duration = Duration::from_millis(250);
 /// A component's update of an object up to this size always passes, such as a binding or a status.
 const STATUS_BYTES: u64 = 128 << 10;
 const LEASE_BYTES: u64 = 2 << 10;
@@ -69,7 +69,7 @@ pub(super) async fn charge(
         return Ok(());
     }
     if !is_component {
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(REFUSAL_DELAY).await;
     }
     let finalizers = |object| Object::new(object).metadata().finalizers().iter().count();
     let grows = new_cost - write.old.unwrap_or_default() != Cost::default();

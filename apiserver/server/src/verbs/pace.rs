@@ -16,19 +16,19 @@ use tokio::time::Instant;
 const HEADER: &str = "trireme-pace";
 /// The pause for each watcher of an event. So all watchers of a resource cause at most about 400 writes a second, until
 /// the longest pause is reached.
-const FOR_EACH_WATCHER: Duration = Duration::from_millis(3);
+const PAUSE_PER_WATCHER: Duration = Duration::from_millis(3);
 /// Fewer watchers cause no pause.
 const MIN_WATCHERS: u32 = 16;
 /// The default `minSyncPeriod` of kube-proxy, which delays its changes as long.
-const LONGEST: Duration = Duration::from_secs(1);
+const MAX_PAUSE: Duration = Duration::from_secs(1);
 /// A pause ends late if the server is overloaded. The next one grows by its own length for each such delay, so that
 /// requests still get CPU time.
-const OVERLOAD: Duration = Duration::from_millis(20);
+const OVERLOAD_THRESHOLD: Duration = Duration::from_millis(20);
 const MAX_GROWTH: f64 = 3.0;
 
 const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
 /// A watch gets no bookmark sooner than this.
-const FIRST_BOOKMARK: Duration = Duration::from_secs(15);
+const MIN_BOOKMARK_DELAY: Duration = Duration::from_secs(15);
 
 /// Returns the time between a watch's bookmarks. A node has many watches of single objects, which rarely need one to
 /// resume. Our clients take five minutes of silence for a broken watch.
@@ -41,10 +41,10 @@ pub(super) fn bookmark_interval(is_node: bool, is_of_one_object: bool) -> Durati
 pub(super) fn until_first_bookmark(user: &str, now: Timestamp) -> Duration {
     let mut hasher = DefaultHasher::new();
     user.hash(&mut hasher);
-    let earliest = now.as_nanosecond().unsigned_abs() + FIRST_BOOKMARK.as_nanos();
+    let earliest = now.as_nanosecond().unsigned_abs() + MIN_BOOKMARK_DELAY.as_nanos();
     let interval = BOOKMARK_INTERVAL.as_nanos();
     let wait = interval - (earliest + u128::from(hasher.finish())) % interval;
-    FIRST_BOOKMARK + Duration::from_nanos(wait.try_into().unwrap_or_default())
+    MIN_BOOKMARK_DELAY + Duration::from_nanos(wait.try_into().unwrap_or_default())
 }
 
 #[derive(Default)]
@@ -75,10 +75,14 @@ impl Pace {
     /// Begins a pause if the sent events call for one. It varies, so that the watches don't write together.
     pub(super) fn begin_pause(&mut self, random: &Random) {
         let watchers = u32::try_from(std::mem::take(&mut self.audience)).unwrap_or(u32::MAX);
-        let growth = std::mem::take(&mut self.delay).div_duration_f64(OVERLOAD).floor();
+        let growth = std::mem::take(&mut self.delay)
+            .div_duration_f64(OVERLOAD_THRESHOLD)
+            .floor();
         let growth = if self.is_view { 0.0 } else { growth.min(MAX_GROWTH) };
         if self.is_allowed && watchers >= MIN_WATCHERS {
-            let longest = (FOR_EACH_WATCHER * watchers).min(LONGEST).mul_f64(1.0 + growth);
+            let longest = (PAUSE_PER_WATCHER * watchers)
+                .min(MAX_PAUSE)
+                .mul_f64(1.0 + growth);
             self.paused_until = Some(Instant::now() + random.jitter(longest.mul_f64(0.8), 0.25));
         }
     }
@@ -88,7 +92,7 @@ impl Pace {
         while let Some(until) = self.paused_until.filter(|until| *until > Instant::now())
             && queue.len() <= queue.max_capacity() / 4
         {
-            tokio::time::sleep_until(until.min(Instant::now() + LONGEST / 3)).await;
+            tokio::time::sleep_until(until.min(Instant::now() + MAX_PAUSE / 3)).await;
             self.delay = until.elapsed();
         }
     }

@@ -34,7 +34,7 @@ use tokio_util::sync::CancellationToken;
 /// upstream's `--min-request-timeout`.
 const MIN_TIMEOUT: Duration = Duration::from_secs(1800);
 /// The last bookmark is sent this long before a watch times out, so that the client can resume from a recent revision.
-const BOOKMARK_BEFORE_END: Duration = Duration::from_secs(2);
+const LAST_BOOKMARK_MARGIN: Duration = Duration::from_secs(2);
 /// The cap for `timeoutSeconds`. Clients send the largest integer for "no limit", which would overflow the clock.
 const MAX_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 /// With the value `now`, this header asks for a bookmark as soon as the watch has sent every change that the store had
@@ -163,7 +163,7 @@ fn final_form(call: &Call, resource: &Resource, form: Form) -> Option<Form> {
 }
 
 fn bookmark_at(timeout: Duration) -> Duration {
-    timeout.saturating_sub(BOOKMARK_BEFORE_END)
+    timeout.saturating_sub(LAST_BOOKMARK_MARGIN)
 }
 
 fn response(
@@ -469,7 +469,7 @@ impl WatchStream {
     fn add_bookmark(&mut self) {
         // All events up to the cache's revision are already queued, so the bookmark is sent once the queue is drained.
         self.bookmark_due = Some(self.cache.revision());
-        let last = self.deadline - BOOKMARK_BEFORE_END.min(self.deadline - Instant::now());
+        let last = self.deadline - LAST_BOOKMARK_MARGIN.min(self.deadline - Instant::now());
         // The phase stays, unless the client has blocked the watch for a whole interval.
         let next = self.next_bookmark.map(|due| due + self.bookmark_interval);
         let next = next.filter(|next| *next > Instant::now());

@@ -21,8 +21,8 @@ use support::{Backoff, Env};
 const IDLE: usize = 32;
 /// The retry policy, after upstream's `DefaultRetryBackoff`.
 const ATTEMPTS: usize = 5;
-const FIRST_PAUSE: Duration = Duration::from_millis(500);
-const LONGEST_PAUSE: Duration = Duration::from_secs(5);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(500);
+const MAX_BACKOFF: Duration = Duration::from_secs(5);
 
 /// Returns PEM text. Files are read for each connection, so that a renewed certificate is used.
 fn text(pem: &Pem) -> anyhow::Result<String> {
@@ -198,7 +198,7 @@ impl ReviewServer {
     pub(crate) async fn post(&self, review: &Value, timeout: Duration) -> Result<Value, String> {
         let body = Bytes::from(review.to_string());
         let attempts = async {
-            let mut pauses = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE, self.env.random.fork());
+            let mut pauses = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF, self.env.random.fork());
             let mut left = ATTEMPTS;
             loop {
                 left -= 1;

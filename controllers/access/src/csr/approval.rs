@@ -15,11 +15,12 @@ use k8s_openapi::api::authorization::v1::{ResourceAttributes, SubjectAccessRevie
 use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
 use std::time::Duration;
 
-/// The shortest delay before a pending CSR is rechecked. The delay equals the CSR's age, up to `MAX_RECHECK`.
-const MIN_RECHECK: Duration = Duration::from_secs(1);
-const MAX_RECHECK: Duration = Duration::from_secs(60);
+/// The shortest delay before a pending CSR is rechecked. The delay equals the CSR's age, up to
+/// `MAX_RECHECK_DELAY`.
+const MIN_RECHECK_DELAY: Duration = Duration::from_secs(1);
+const MAX_RECHECK_DELAY: Duration = Duration::from_secs(60);
 /// CSRs younger than this get no warning event, because a new node sends its CSR before it is registered and labelled.
-const JOIN_GRACE: Duration = Duration::from_secs(15);
+const JOIN_GRACE_PERIOD: Duration = Duration::from_secs(15);
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum Verdict {
@@ -120,8 +121,8 @@ pub fn plan(
 fn pending(request: &CertificateSigningRequest, objection: Option<&Objection>, now: Timestamp) -> Plan {
     let age = Duration::try_from(now.duration_since(request.metadata.created_at())).unwrap_or_default();
     let mut plan = Plan::nothing();
-    plan.schedule_requeue(age.clamp(MIN_RECHECK, MAX_RECHECK));
-    if let Some(objection) = objection.filter(|_| age >= JOIN_GRACE) {
+    plan.schedule_requeue(age.clamp(MIN_RECHECK_DELAY, MAX_RECHECK_DELAY));
+    if let Some(objection) = objection.filter(|_| age >= JOIN_GRACE_PERIOD) {
         plan.push(Action::record(
             request,
             true,

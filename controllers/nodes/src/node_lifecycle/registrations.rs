@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{Node, ObjectReference};
 use std::collections::BTreeMap;
 
 /// An older node gets no `RegisteredNode` event. Upstream's new leader records one for every node.
-const RECENT: SignedDuration = SignedDuration::from_mins(10);
+const MAX_NEW_NODE_AGE: SignedDuration = SignedDuration::from_mins(10);
 
 /// The nodes that this process has seen as the leader.
 #[derive(Default)]
@@ -23,7 +23,7 @@ impl Registrations {
         let (regarding, reason, event) = match node {
             Some(node) => {
                 let is_new = self.0.insert(name.to_owned(), reference(node)).is_none();
-                if !is_new || now.duration_since(node.metadata.created_at()) > RECENT {
+                if !is_new || now.duration_since(node.metadata.created_at()) > MAX_NEW_NODE_AGE {
                     return None;
                 }
                 (

@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 /// A pause between two renewals is an outage if it is longer than this, and than the Lease's duration.
-const SHORTEST: Duration = Duration::from_secs(3);
+const MIN_OUTAGE: Duration = Duration::from_secs(3);
 /// Older outages are forgotten, so they count as working time.
 const KEPT: usize = 256;
 
@@ -26,7 +26,7 @@ impl Outages {
             self.past.truncate(KEPT - 1);
             self.past.push_front(outage);
         }
-        self.renewal = Some(at..at + lease_duration.max(SHORTEST));
+        self.renewal = Some(at..at + lease_duration.max(MIN_OUTAGE));
     }
 
     /// For how much of the `period` before `at` the control plane has worked.

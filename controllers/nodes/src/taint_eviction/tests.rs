@@ -1,5 +1,5 @@
 use super::replacement::{Loads, ReplacementContext, is_possible};
-use super::{Observed, RECHECK, defaults, plan, stalled_disk};
+use super::{Observed, RECHECK_INTERVAL, defaults, plan, stalled_disk};
 use controllers_runtime::object::MetaView as _;
 use controllers_runtime::testing::{ago, merged, now, object, owned_by, pod, story};
 use k8s_openapi::api::apps::v1::ReplicaSet;
@@ -57,7 +57,7 @@ fn a_pod_stays_as_long_as_it_tolerates() {
 fn a_pod_of_an_earlier_release_that_nobody_replaces_gets_upstreams_time() {
     let waiting = plan(&observed(&short_pair(), 20));
     assert!(waiting.actions.is_empty());
-    assert_eq!(waiting.requeue_after, Some(RECHECK));
+    assert_eq!(waiting.requeue_after, Some(RECHECK_INTERVAL));
     assert!(plan(&observed(&short_pair(), 299)).actions.is_empty());
     assert_eq!(story(&plan(&observed(&short_pair(), 300))), GONE);
 }
@@ -124,7 +124,7 @@ fn a_pod_that_is_held_up_leaves_as_soon_as_it_can_be_replaced() {
     assert_eq!(story(&plan(&held_up)), GONE, "its toleration still expires");
     held_up.taints.clear();
     assert!(plan(&held_up).actions.is_empty());
-    assert_eq!(plan(&held_up).requeue_after, Some(RECHECK));
+    assert_eq!(plan(&held_up).requeue_after, Some(RECHECK_INTERVAL));
     held_up.extended.clear();
     assert_eq!(story(&plan(&held_up)), GONE);
 }

@@ -17,7 +17,7 @@ use std::sync::Arc;
 /// A node's scrape is cached for this long and shared between HPAs.
 const SCRAPE_TTL: SignedDuration = SignedDuration::from_secs(10);
 /// A node's cached scrapes are dropped if no HPA has used them for this long.
-const IDLE_EXPIRY: SignedDuration = SignedDuration::from_mins(5);
+const IDLE_TTL: SignedDuration = SignedDuration::from_mins(5);
 /// How many nodes are scraped concurrently.
 const CONCURRENT_SCRAPES: usize = 16;
 
@@ -103,7 +103,7 @@ impl NodeUsage {
         let mut nodes = self.nodes.lock();
         let mut used = self.used.lock();
         used.insert(node.to_owned(), now);
-        used.retain(|_, at| now.duration_since(*at) < IDLE_EXPIRY);
+        used.retain(|_, at| now.duration_since(*at) < IDLE_TTL);
         nodes.retain(|node, _| used.contains_key(node));
         Arc::clone(nodes.entry(node.to_owned()).or_default())
     }

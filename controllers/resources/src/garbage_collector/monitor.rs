@@ -20,9 +20,9 @@ use support::{Env, panics};
 use tokio_util::task::AbortOnDropHandle;
 
 /// How often discovery is repeated to find new resources. Upstream uses 30 s.
-const DISCOVERY: Duration = Duration::from_secs(10);
+const DISCOVERY_INTERVAL: Duration = Duration::from_secs(10);
 /// The delay before a failed discovery is retried.
-const DISCOVERY_RETRY: Duration = Duration::from_secs(1);
+const DISCOVERY_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 pub struct Monitor {
     client: Client,
@@ -177,7 +177,7 @@ impl Monitor {
             while let Some(monitor) = weak.upgrade() {
                 let pause = panics::contained("discovery", monitor.refresh(&queue)).await;
                 drop(monitor);
-                tokio::time::sleep(pause.unwrap_or(DISCOVERY)).await;
+                tokio::time::sleep(pause.unwrap_or(DISCOVERY_INTERVAL)).await;
             }
         });
         self.state.lock().refresher = Some(AbortOnDropHandle::new(task));
@@ -188,14 +188,14 @@ impl Monitor {
         match discover(&self.client).await {
             Ok(resources) => {
                 self.sync_informers(resources, queue);
-                DISCOVERY
+                DISCOVERY_INTERVAL
             }
             Err(error) => {
                 tracing::debug!(
                     error = &error as &dyn std::error::Error,
                     "failed to discover the API resources; retrying"
                 );
-                DISCOVERY_RETRY
+                DISCOVERY_RETRY_DELAY
             }
         }
     }

@@ -17,11 +17,11 @@ use std::time::Duration;
 
 const FINALIZER: &str = "kubernetes";
 /// The requeue delay after deleting objects. Objects without a grace period are usually gone by then.
-const AGAIN_SOON: Duration = Duration::from_millis(100);
+const DELETION_REQUEUE_DELAY: Duration = Duration::from_millis(100);
 /// The requeue delay while waiting for pods to terminate or for other finalizers to be removed.
-const AGAIN_LATER: Duration = Duration::from_secs(1);
+const FINALIZER_REQUEUE_DELAY: Duration = Duration::from_secs(1);
 /// The requeue delay while waiting only for an aggregated API server. Each pass lists every other resource.
-const AGAIN_MUCH_LATER: Duration = Duration::from_secs(5);
+const AGGREGATED_REQUEUE_DELAY: Duration = Duration::from_secs(5);
 
 /// One object left in the namespace.
 #[derive(Clone, Debug)]
@@ -90,11 +90,11 @@ pub fn plan(observed: &Observed) -> Plan {
         plan.push(Action::update_status(&described));
     }
     plan.schedule_requeue(if observed.contents.is_empty() {
-        AGAIN_MUCH_LATER
+        AGGREGATED_REQUEUE_DELAY
     } else if deletions.is_empty() {
-        AGAIN_LATER
+        FINALIZER_REQUEUE_DELAY
     } else {
-        AGAIN_SOON
+        DELETION_REQUEUE_DELAY
     });
     if !deletions.is_empty() {
         plan.push(Action::Batch(deletions));

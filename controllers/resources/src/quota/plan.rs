@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// How often a quota is planned while one of its counts is unknown. No event tells when all counts have become known.
-const UNKNOWN_COUNT_RECHECK: Duration = Duration::from_secs(5);
+const UNKNOWN_COUNT_RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 pub struct Observed<'a> {
     pub quota: Arc<ResourceQuota>,
@@ -83,7 +83,7 @@ pub fn plan(observed: &Observed<'_>) -> Plan {
             _ => Some(Quantity::default()),
         });
         if counted.is_none() {
-            plan.schedule_requeue(UNKNOWN_COUNT_RECHECK);
+            plan.schedule_requeue(UNKNOWN_COUNT_RECHECK_INTERVAL);
         }
         let text = match counted {
             Some(amount) => Text(amount.to_string()),

@@ -26,7 +26,7 @@ use tokio::time::{Instant, sleep};
 /// The most pods that are being created in a namespace at a time. An HTTP/2 connection has room for four times as many.
 const MAX_IN_FLIGHT: usize = 64;
 /// How often the namespaces with waiting owners are checked.
-const TICK: Duration = Duration::from_millis(100);
+const TICK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The name of a controller, and one of its keys.
 type Owner = (&'static str, Key);
@@ -87,7 +87,7 @@ impl Brake {
             while self.lines.lock().is_empty() {
                 self.has_lines.notified().await;
             }
-            sleep(TICK).await;
+            sleep(TICK_INTERVAL).await;
             self.lines.lock().retain(|namespace, line| {
                 for (controller, key) in line.advance(self.unscheduled_in(namespace), Instant::now()) {
                     if let Some(queue) = self.queues.lock().get(controller) {

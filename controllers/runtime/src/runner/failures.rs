@@ -5,7 +5,7 @@ use tokio::time::Instant;
 
 /// A key's failures are logged as warnings once they have lasted this long. Brief failures are normal. For example, a
 /// pod is rejected until its ServiceAccount has been created.
-const WARN_AFTER: Duration = Duration::from_secs(5);
+const WARN_THRESHOLD: Duration = Duration::from_secs(5);
 
 /// The failures of a key since its last success.
 #[derive(Default)]
@@ -24,7 +24,7 @@ impl Failures {
         if of_write.is_some() {
             self.last_write = of_write;
         }
-        self.since.get_or_insert_with(Instant::now).elapsed() >= WARN_AFTER
+        self.since.get_or_insert_with(Instant::now).elapsed() >= WARN_THRESHOLD
     }
 
     /// Returns whether the conflict is worth a warning. Conflicts over a different object each time aren't: a sweep
@@ -34,13 +34,13 @@ impl Failures {
         let (_, since) = self
             .conflict
             .get_or_insert_with(|| (message.to_owned(), Instant::now()));
-        since.elapsed() >= WARN_AFTER
+        since.elapsed() >= WARN_THRESHOLD
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Failures, WARN_AFTER};
+    use super::{Failures, WARN_THRESHOLD};
     use tokio::time::sleep;
 
     #[tokio::test(start_paused = true)]
@@ -54,7 +54,7 @@ mod tests {
             ("d", false),
         ] {
             assert_eq!(failures.record_conflict(node), warns, "{node}");
-            sleep(WARN_AFTER).await;
+            sleep(WARN_THRESHOLD).await;
         }
         assert_eq!(failures.last_write, None);
     }
@@ -63,7 +63,7 @@ mod tests {
     async fn conflicts_do_not_hide_a_lasting_error() {
         let mut failures = Failures::default();
         assert!(!failures.record_error(Some("denied".to_owned())));
-        sleep(WARN_AFTER).await;
+        sleep(WARN_THRESHOLD).await;
         assert!(!failures.record_conflict("a"));
         assert!(failures.record_error(None));
         assert_eq!(failures.last_write.as_deref(), Some("denied"));

@@ -21,9 +21,9 @@ use support::{Env, panics};
 use tokio::time::Instant;
 use tracing::Instrument as _;
 
-/// The delay before a failed key is first retried, as upstream. `RETRY_MAX` is low, for quick recovery.
-const RETRY_INITIAL: Duration = Duration::from_millis(5);
-const RETRY_MAX: Duration = Duration::from_secs(30);
+/// The delay before a failed key is first retried, as upstream. `MAX_BACKOFF` is low, for quick recovery.
+const INITIAL_BACKOFF: Duration = Duration::from_millis(5);
+const MAX_BACKOFF: Duration = Duration::from_secs(30);
 /// The cap on requeue delays. A key that requests a longer delay is reconciled after a day, and then requests the rest.
 const DELAY_MAX: Duration = Duration::from_secs(24 * 3600);
 
@@ -57,8 +57,8 @@ impl Runner {
         let queue = Queue::new(
             controller.workers(),
             |key: &Key| &key.namespace,
-            RETRY_INITIAL,
-            RETRY_MAX,
+            INITIAL_BACKOFF,
+            MAX_BACKOFF,
             env.random.fork(),
         );
         executor.brake.register(controller.name(), queue.clone());

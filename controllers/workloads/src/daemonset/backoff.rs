@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-const INITIAL: SignedDuration = SignedDuration::from_secs(1);
-const MAX: SignedDuration = SignedDuration::from_mins(15);
+const INITIAL_BACKOFF: SignedDuration = SignedDuration::from_secs(1);
+const MAX_BACKOFF: SignedDuration = SignedDuration::from_mins(15);
 
 /// The recent failures of one generation of a DaemonSet, by node.
 #[derive(Clone, Debug, Default)]
@@ -39,7 +39,7 @@ impl Backoff {
             self.nodes.clear();
         }
         self.nodes
-            .retain(|_, failure| now.duration_since(failure.due) < MAX * 2);
+            .retain(|_, failure| now.duration_since(failure.due) < MAX_BACKOFF * 2);
         let failed = pods.iter().filter(|pod| {
             pod.metadata.is_controlled_by(set.metadata.uid())
                 && pod_state::phase(pod) == "Failed"
@@ -53,9 +53,9 @@ impl Backoff {
                 Some(last) if last.pod_uid == uid => continue,
                 Some(last) => (
                     last.due.checked_add(last.delay).unwrap_or(now).max(now),
-                    (last.delay * 2).min(MAX),
+                    (last.delay * 2).min(MAX_BACKOFF),
                 ),
-                None => (now, INITIAL),
+                None => (now, INITIAL_BACKOFF),
             };
             let pod_uid = uid.to_owned();
             self.nodes

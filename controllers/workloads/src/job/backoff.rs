@@ -13,9 +13,9 @@ use std::cell::LazyCell;
 use std::sync::Arc;
 use std::time::Duration;
 
-const INITIAL: SignedDuration = SignedDuration::from_secs(10);
-const MAX: SignedDuration = SignedDuration::from_mins(10);
-/// The delay has reached `MAX` after this many failures.
+const INITIAL_BACKOFF: SignedDuration = SignedDuration::from_secs(10);
+const MAX_BACKOFF: SignedDuration = SignedDuration::from_mins(10);
+/// The delay has reached `MAX_BACKOFF` after this many failures.
 const FAILURES_TO_MAX: usize = 7;
 
 /// The failures of a Job since its last success. The controller keeps them in memory, because a deleted pod counts too.
@@ -74,7 +74,7 @@ impl Backoff {
 /// The remaining delay after `failures` consecutive failures, the latest of them at `last`.
 pub fn remaining(failures: usize, last: Timestamp, now: Timestamp) -> Option<Duration> {
     let doublings = failures.clamp(1, FAILURES_TO_MAX) - 1;
-    let delay = (INITIAL * (1_i32 << doublings)).min(MAX);
+    let delay = (INITIAL_BACKOFF * (1_i32 << doublings)).min(MAX_BACKOFF);
     time_left(delay - now.duration_since(last))
 }
 

@@ -11,7 +11,7 @@ const LETTERS: &[u8] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
 const LENGTH: usize = 16;
 /// The minimum time between two sweeps for expired tokens. Few tokens accumulate in that time, because creating one
 /// requires a slow password check.
-const SWEEP: Duration = Duration::from_secs(1);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 struct Token {
     user: String,
@@ -53,7 +53,7 @@ impl SimpleTokens {
     pub fn assign(&self, token: &str, user: &str) {
         let now = Instant::now();
         let mut tokens = self.tokens.lock();
-        if tokens.swept.is_none_or(|swept| now >= swept + SWEEP) {
+        if tokens.swept.is_none_or(|swept| now >= swept + SWEEP_INTERVAL) {
             tokens.by_text.retain(|_, token| token.deadline > now);
             tokens.swept = Some(now);
         }

@@ -1,6 +1,6 @@
 //! Reads and changes the membership through Raft.
 
-use super::{Consensus, LEADER_RETRY};
+use super::{Consensus, LEADER_POLL_INTERVAL};
 use crate::member_list::MemberList;
 use crate::raft::PeerNode;
 use crate::status;
@@ -58,7 +58,7 @@ impl Consensus {
             if latest.is_none_or(|id| id.index <= applied) {
                 return Ok(applied);
             }
-            tokio::time::sleep(LEADER_RETRY).await;
+            tokio::time::sleep(LEADER_POLL_INTERVAL).await;
         }
     }
 
@@ -137,7 +137,7 @@ impl Consensus {
                 Err(RaftError::APIError(error)) => return Err(Status::internal(error.to_string())),
                 Err(RaftError::Fatal(_)) => return Err(status::stopped()),
             }
-            tokio::time::sleep(LEADER_RETRY).await;
+            tokio::time::sleep(LEADER_POLL_INTERVAL).await;
         }
     }
 }

@@ -4,7 +4,7 @@
 //! A later leader needs the votes of a quorum. So there was none when a read began if a quorum's stored votes still
 //! named this leader afterwards. No clock takes part in that, and no disk is waited for.
 
-use super::{Consensus, Inspection, LEADER_RETRY, voters_of};
+use super::{Consensus, Inspection, LEADER_POLL_INTERVAL, voters_of};
 use crate::election::{Read, Round};
 use crate::local_proposals::{LocalError, leader_of};
 use crate::status;
@@ -51,7 +51,7 @@ impl Consensus {
                         Err(_) => {}
                     }
                 }
-                tokio::time::sleep(LEADER_RETRY).await;
+                tokio::time::sleep(LEADER_POLL_INTERVAL).await;
             }
         })
         .await

@@ -4,7 +4,7 @@ use super::followers::{Followers, Read};
 use super::pace::Pace;
 use super::quorum::Voters;
 use super::rounds::{Round, Rounds};
-use super::voter::{Candidate, LONGEST_PROMISE, LogEnd, Voter};
+use super::voter::{Candidate, LogEnd, MAX_PROMISE_DURATION, Voter};
 use crate::config::MemberConfig;
 use kvstore_core::MemberId;
 use kvstore_storage::RaftLog;
@@ -85,7 +85,9 @@ impl Contact {
         let vote = log.vote().filter(|_| !injected_bug.is(Bug::VoteRightAfterAStart));
         // Before a restart, this member may have promised a leader not to vote, so it abstains until that promise must
         // have ended. A leader of an earlier release assumes that the promise lasts a whole election timeout.
-        let abstention = vote.map_or(Duration::ZERO, |_| LONGEST_PROMISE.max(config.election_timeout));
+        let abstention = vote.map_or(Duration::ZERO, |_| {
+            MAX_PROMISE_DURATION.max(config.election_timeout)
+        });
         let term = vote.and_then(|vote| vote.leader).map_or(0, |leader| leader.term);
         Self {
             id,
@@ -214,7 +216,7 @@ impl Contact {
         if let Some((_, before)) = state.heard.replace((term, now)).filter(|(of, _)| *of == term) {
             state.pace.record_gap(now - before, now);
         }
-        Ok(timeout.min(LONGEST_PROMISE))
+        Ok(timeout.min(MAX_PROMISE_DURATION))
     }
 
     /// The index of the last entry that a leader has reported as committed.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// Longer response times are treated as an outage, and aren't recorded.
-const SLOWEST: Duration = Duration::from_secs(3);
+const MAX_RESPONSE_TIME: Duration = Duration::from_secs(3);
 
 /// The followers in one term.
 #[derive(Debug)]
@@ -56,7 +56,7 @@ impl Followers {
             promised: sent,
         });
         follower.responded = now;
-        if now - sent <= SLOWEST {
+        if now - sent <= MAX_RESPONSE_TIME {
             follower.response_times.record(now - sent, now);
         }
         // The follower's promise not to vote began after `sent`. Rely on only 3/4 of its length, because clocks drift.

@@ -7,11 +7,11 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The allowance for scheduling delays, which occur even on a LAN.
-const SLACK: Duration = Duration::from_millis(250);
+const SCHEDULING_MARGIN: Duration = Duration::from_millis(250);
 /// Late heartbeats raise the election timeout to at most this value, which is etcd's default election timeout.
-const WHEN_BUSY: Duration = Duration::from_secs(1);
+const MAX_BUSY_TIMEOUT: Duration = Duration::from_secs(1);
 /// Measured round trips and syncs are capped at this, because longer times indicate an outage.
-const LONGEST_SAMPLE: Duration = Duration::from_secs(3);
+const MAX_SAMPLE: Duration = Duration::from_secs(3);
 
 #[derive(Debug)]
 pub struct Pace {
@@ -36,11 +36,11 @@ impl Pace {
         self.round_trips
             .entry(member)
             .or_default()
-            .record(took.min(LONGEST_SAMPLE));
+            .record(took.min(MAX_SAMPLE));
     }
 
     pub fn record_sync(&mut self, took: Duration) {
-        self.syncs.record(took.min(LONGEST_SAMPLE));
+        self.syncs.record(took.min(MAX_SAMPLE));
     }
 
     /// Records the time between two messages of a leader. Gaps beyond the election timeout are outages, and are
@@ -69,7 +69,7 @@ impl Pace {
     /// round-trip time only matters when TCP has to retransmit a heartbeat.
     pub fn timeout(&self, now: Instant) -> Duration {
         let distant = self.slack() + self.round_trip();
-        let busy = (self.gaps.get(now) * 2).min(WHEN_BUSY);
+        let busy = (self.gaps.get(now) * 2).min(MAX_BUSY_TIMEOUT);
         self.floor.max(distant).max(busy)
     }
 
@@ -85,7 +85,7 @@ impl Pace {
     }
 
     fn slack(&self) -> Duration {
-        self.floor.min(SLACK)
+        self.floor.min(SCHEDULING_MARGIN)
     }
 }
 

@@ -34,7 +34,7 @@ impl Recent {
 pub struct Peak(Option<(Duration, Instant)>);
 
 impl Peak {
-    const KEPT: Duration = Duration::from_secs(10);
+    const TTL: Duration = Duration::from_secs(10);
 
     pub fn record(&mut self, sample: Duration, now: Instant) {
         let peak = self.get(now);
@@ -46,7 +46,7 @@ impl Peak {
 
     pub fn get(&self, now: Instant) -> Duration {
         match self.0 {
-            Some((peak, at)) if now < at + Self::KEPT => peak,
+            Some((peak, at)) if now < at + Self::TTL => peak,
             _ => Duration::ZERO,
         }
     }

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 /// The longest time for which a member promises not to vote. After a restart, a member doesn't vote for this long,
 /// because it has forgotten its promises. This value must never become shorter in a later release.
-pub const LONGEST_PROMISE: Duration = Duration::from_millis(750);
+pub const MAX_PROMISE_DURATION: Duration = Duration::from_millis(750);
 
 /// The wait before the next election doubles after each election without a winner, at most this many times.
 const DOUBLINGS: u32 = 4;

@@ -21,13 +21,13 @@ use tonic::{Code, Status};
 use tracing::instrument;
 
 /// A member that has responded within this time is active.
-const ACTIVE: Duration = Duration::from_secs(1);
+const ACTIVITY_WINDOW: Duration = Duration::from_secs(1);
 /// A member may become a voter when it lags by at most this many entries. Until the new voter has those entries,
 /// commits may have to wait for it.
 const MAX_LAG: u64 = 500;
 /// How long a promotion waits for the learner to catch up. After that, the reconciler completes the promotion.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
-const RETRY: Duration = Duration::from_millis(10);
+const RETRY_DELAY: Duration = Duration::from_millis(10);
 
 /// The checks that a membership change must pass.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -74,7 +74,8 @@ impl Changes {
     /// Records which members are silent, if this one is the leader.
     pub fn observe(&self) {
         if self.observes() {
-            self.peer_health.observe(&self.consensus.cluster_status(), ACTIVE);
+            self.peer_health
+                .observe(&self.consensus.cluster_status(), ACTIVITY_WINDOW);
         }
     }
 
@@ -99,7 +100,7 @@ impl Changes {
                         other => return other,
                     }
                     repeated = true;
-                    tokio::time::sleep(RETRY).await;
+                    tokio::time::sleep(RETRY_DELAY).await;
                 }
             })
             .await?;
@@ -393,7 +394,7 @@ impl Changes {
     async fn give_vote_soon(&self, id: MemberId, promoted: u64) -> Result<u64, Status> {
         let level = async {
             while !has_caught_up(&self.consensus.cluster_status(), id) {
-                tokio::time::sleep(RETRY).await;
+                tokio::time::sleep(RETRY_DELAY).await;
             }
         };
         match tokio::time::timeout(CATCH_UP_TIMEOUT, level).await {
@@ -427,7 +428,7 @@ impl Changes {
                 id: *id,
                 started: member.is_started() || member.node.incarnation != 0,
                 active,
-                steady: myself || active && self.peer_health.is_steady(*id, ACTIVE),
+                steady: myself || active && self.peer_health.is_steady(*id, ACTIVITY_WINDOW),
             }
         };
         let members = member_list.members.iter();
@@ -448,7 +449,7 @@ fn is_retryable(status: &Status) -> bool {
 }
 
 fn is_active(progress: Progress) -> bool {
-    progress.silence.is_some_and(|silence| silence <= ACTIVE)
+    progress.silence.is_some_and(|silence| silence <= ACTIVITY_WINDOW)
 }
 
 fn has_caught_up(cluster: &ClusterStatus, id: MemberId) -> bool {

@@ -26,9 +26,9 @@ const ADMIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a machine may take to accept or refuse a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a bootstrap waits for members that aren't running. This is longer than a restart takes.
-const BOOTSTRAP_WAIT: Duration = Duration::from_secs(5);
+const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(5);
 /// The interval at which a joining member repeats its requests to the other members.
-const RETRY: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// How often a waiting member logs what it is waiting for.
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -191,7 +191,7 @@ pub async fn check_replaceable(config: &MemberConfig, peers: &Peers) -> Result<(
                     peer_urls: local.peer_urls,
                 });
             }
-            None => tokio::time::sleep(RETRY).await,
+            None => tokio::time::sleep(RETRY_DELAY).await,
         }
     }
     Err(MemberError::Irreplaceable)
@@ -275,12 +275,12 @@ async fn bootstrap_or_rejoin(
             }
             Step::WaitForAll => {
                 let since = *enough_since.get_or_insert_with(Instant::now);
-                candidate.wait_over = since.elapsed() >= BOOTSTRAP_WAIT;
+                candidate.wait_over = since.elapsed() >= BOOTSTRAP_TIMEOUT;
                 "some members of the initial cluster aren't running"
             }
         };
         reporter.waits(local, peers, &others, waiting_for).await;
-        tokio::time::sleep(RETRY).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
 }
 
@@ -302,7 +302,7 @@ async fn rejoin(local: &LocalMember, incarnation: u64, peers: &Peers) -> Result<
         reporter
             .waits(local, peers, &others, "no leader has admitted this member yet")
             .await;
-        tokio::time::sleep(RETRY).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
 }
 
@@ -334,7 +334,7 @@ async fn join(
         if Instant::now() >= deadline {
             return Err(MemberError::Config(problem));
         }
-        tokio::time::sleep(RETRY).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
 }
 

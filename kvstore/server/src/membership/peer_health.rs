@@ -78,7 +78,7 @@ mod tests {
     use crate::consensus::Progress;
 
     const INTERVAL: Duration = Duration::from_secs(5);
-    const PATIENCE: Duration = Duration::from_secs(1);
+    const ACTIVITY_WINDOW: Duration = Duration::from_secs(1);
 
     fn cluster(leads: bool, silence: Option<Duration>) -> ClusterStatus {
         let progress = Progress {
@@ -99,26 +99,26 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn no_peer_is_steady_right_after_the_start() {
         let peer_health = PeerHealth::new(INTERVAL);
-        assert!(!peer_health.is_steady(MemberId(2), PATIENCE));
+        assert!(!peer_health.is_steady(MemberId(2), ACTIVITY_WINDOW));
         tokio::time::advance(INTERVAL).await;
-        assert!(peer_health.is_steady(MemberId(2), PATIENCE));
-        assert!(PeerHealth::new(Duration::ZERO).is_steady(MemberId(2), PATIENCE));
+        assert!(peer_health.is_steady(MemberId(2), ACTIVITY_WINDOW));
+        assert!(PeerHealth::new(Duration::ZERO).is_steady(MemberId(2), ACTIVITY_WINDOW));
     }
 
     #[tokio::test(start_paused = true)]
     async fn who_was_silent_is_not_steady_for_a_while() {
         let peer_health = PeerHealth::new(INTERVAL);
         tokio::time::advance(INTERVAL).await;
-        peer_health.observe(&cluster(true, None), PATIENCE);
+        peer_health.observe(&cluster(true, None), ACTIVITY_WINDOW);
         assert!(
-            peer_health.is_steady(MemberId(2), PATIENCE),
+            peer_health.is_steady(MemberId(2), ACTIVITY_WINDOW),
             "a new leader was not answered yet"
         );
-        tokio::time::advance(PATIENCE * 2).await;
-        peer_health.observe(&cluster(true, Some(PATIENCE * 2)), PATIENCE);
-        assert!(!peer_health.is_steady(MemberId(2), PATIENCE));
-        tokio::time::advance(INTERVAL - PATIENCE).await;
-        peer_health.observe(&cluster(true, Some(Duration::ZERO)), PATIENCE);
-        assert!(peer_health.is_steady(MemberId(2), PATIENCE));
+        tokio::time::advance(ACTIVITY_WINDOW * 2).await;
+        peer_health.observe(&cluster(true, Some(ACTIVITY_WINDOW * 2)), ACTIVITY_WINDOW);
+        assert!(!peer_health.is_steady(MemberId(2), ACTIVITY_WINDOW));
+        tokio::time::advance(INTERVAL - ACTIVITY_WINDOW).await;
+        peer_health.observe(&cluster(true, Some(Duration::ZERO)), ACTIVITY_WINDOW);
+        assert!(peer_health.is_steady(MemberId(2), ACTIVITY_WINDOW));
     }
 }

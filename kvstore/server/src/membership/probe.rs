@@ -27,11 +27,11 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 /// How often a member checks its own state for new members to probe, and for its own removal.
-const TICK: Duration = Duration::from_millis(250);
+const TICK_INTERVAL: Duration = Duration::from_millis(250);
 /// The connections for log data and for client requests are checked only once in this many probes.
 const PROBES_PER_CHECK: u32 = 10;
 /// A probe gets this much more time than other requests, because it has to measure unexpectedly slow links.
-const UNEXPECTED: Duration = Duration::from_secs(2);
+const PROBE_TIMEOUT_MARGIN: Duration = Duration::from_secs(2);
 
 /// How the probing of a member has ended.
 enum End {
@@ -66,7 +66,7 @@ pub async fn probe_peers(
                     consensus.contact().retain(|id| probed.contains(&id));
                 }
             },
-            () = tokio::time::sleep(TICK) => {}
+            () = tokio::time::sleep(TICK_INTERVAL) => {}
         }
     }
     tracing::error!("this member has been permanently removed from the cluster");
@@ -82,7 +82,7 @@ async fn probe(consensus: &Consensus, id: MemberId) -> End {
         let Ok(description) = describe(consensus, id, Lane::Control).await else {
             successes = 0;
             consensus.store().budget.set_peer_limit(id, None);
-            tokio::time::sleep(TICK).await;
+            tokio::time::sleep(TICK_INTERVAL).await;
             continue;
         };
         let took = asked.elapsed();
@@ -140,6 +140,6 @@ async fn describe(consensus: &Consensus, id: MemberId, lane: Lane) -> Result<Des
         store.budget.set_peer_limit(id, Some(limit));
         Ok(response)
     };
-    link.call(consensus.contact().rpc_timeout() + UNEXPECTED, call)
+    link.call(consensus.contact().rpc_timeout() + PROBE_TIMEOUT_MARGIN, call)
         .await
 }

@@ -14,9 +14,9 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 /// After an outage, a member's probes may wait for two timeouts of a call and this much more.
-const PATIENCE: Duration = Duration::from_secs(8);
+const PROBE_GRACE_PERIOD: Duration = Duration::from_secs(8);
 /// The pause after an attempt to hand over. The others may not reach each other either.
-const PAUSE: Duration = Duration::from_secs(60);
+const HANDOVER_COOLDOWN: Duration = Duration::from_secs(60);
 
 /// For how long each voter has responded to this leader without probing it.
 #[derive(Default)]
@@ -56,7 +56,7 @@ pub async fn avoid_leading_if_unreachable(
             if let Err(status) = consensus.transfer_leader(next, consensus.failover_time()).await {
                 tracing::warn!(%status, "failed to transfer leadership away from an unreachable member");
             }
-            sleep(PAUSE).await;
+            sleep(HANDOVER_COOLDOWN).await;
         }
     };
     cancel.run_until_cancelled(watch).await;
@@ -68,7 +68,7 @@ async fn successor(consensus: &Consensus, missed: &MissedProbes) -> Option<Membe
     let mut responding = consensus.other_voters();
     responding.retain(|member| leads && contact.reaches(*member));
     let mut fit = Vec::new();
-    for member in missed.count(responding, PATIENCE + contact.rpc_timeout() * 2) {
+    for member in missed.count(responding, PROBE_GRACE_PERIOD + contact.rpc_timeout() * 2) {
         // A member of an earlier release sends no report, and may not probe at all.
         if matches!(consensus.inspect(member, None).await, Inspection::Report(report) if !report.unfit) {
             fit.push(member);

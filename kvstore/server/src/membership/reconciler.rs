@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 /// How often the leader checks members that are catching up.
-const TICK: Duration = Duration::from_millis(50);
+const TICK_INTERVAL: Duration = Duration::from_millis(50);
 /// How often the leader records which members don't respond, if the health interval is enabled.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -29,7 +29,7 @@ pub async fn reconcile(changes: Changes, cancel: CancellationToken) {
             biased;
             () = cancel.cancelled() => return,
             changed = role.changed() => if changed.is_err() { return },
-            () = tokio::time::sleep(TICK), if more => {}
+            () = tokio::time::sleep(TICK_INTERVAL), if more => {}
             () = tokio::time::sleep(CHECK_INTERVAL), if changes.observes() => {}
         }
     }

@@ -11,8 +11,8 @@ use std::time::Duration;
 
 /// Applying a command or getting a read index counts as slow if it takes longer than this (etcd
 /// `--warning-apply-duration`, and the retry interval of read indexes).
-const SLOW_APPLY: Duration = Duration::from_millis(100);
-const SLOW_READ_INDEX: Duration = Duration::from_millis(500);
+const SLOW_APPLY_THRESHOLD: Duration = Duration::from_millis(100);
+const SLOW_READ_INDEX_THRESHOLD: Duration = Duration::from_millis(500);
 
 /// Labels of `etcd_server_apply_duration_seconds`. Other commands get the last label.
 const OPERATIONS: [&str; 9] = [
@@ -273,7 +273,7 @@ impl StateMetrics {
     /// engine.
     pub fn committed(&self, took: Duration, write: Duration) {
         self.backend_commit.observe(write.as_secs_f64());
-        if took > SLOW_APPLY {
+        if took > SLOW_APPLY_THRESHOLD {
             self.slow_applies.inc();
         }
     }
@@ -291,7 +291,7 @@ impl StateMetrics {
         if !confirmed {
             self.read_indexes_failed.inc();
         }
-        if took > SLOW_READ_INDEX {
+        if took > SLOW_READ_INDEX_THRESHOLD {
             self.slow_read_indexes.inc();
         }
     }

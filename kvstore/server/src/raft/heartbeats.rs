@@ -14,9 +14,9 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 /// Heartbeats are no longer repeated for a member that has been silent for this long, unless it responds to probes.
-const GONE: Duration = Duration::from_secs(3);
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(3);
 /// A response is still accepted if it arrives up to this long after the usual timeout.
-const LATE: Duration = Duration::from_secs(4);
+const RESPONSE_GRACE_PERIOD: Duration = Duration::from_secs(4);
 
 pub struct Heartbeats {
     /// The time of the last response, or of this value's creation.
@@ -62,10 +62,13 @@ impl Heartbeats {
         let end = Instant::now() + timeout;
         loop {
             // Each attempt runs in its own task, because a late response still counts.
-            let (beat, sender) = (beat(route, link.clone(), request, timeout + LATE), sender.clone());
+            let (beat, sender) = (
+                beat(route, link.clone(), request, timeout + RESPONSE_GRACE_PERIOD),
+                sender.clone(),
+            );
             tokio::spawn(async move { drop(sender.try_send(beat.await)) });
             let silence = contact.silence_of(request.vote.leader_id.term, route.target);
-            let next = if silence.unwrap_or_else(|| self.responded.elapsed()) < GONE
+            let next = if silence.unwrap_or_else(|| self.responded.elapsed()) < SILENCE_TIMEOUT
                 || contact.reaches(route.target)
             {
                 end.min(Instant::now() + contact.heartbeat)

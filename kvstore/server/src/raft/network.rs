@@ -34,10 +34,10 @@ use tonic::Status;
 use tracing::{Span, instrument};
 
 /// How often an unreachable member is tried again, so that a restarted one is back within a heartbeat or two.
-const RETRY: Duration = Duration::from_millis(100);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// The timeout of a vote request or a leadership transfer. It can be long, because the next election doesn't wait for
 /// it.
-const ELECTION_CALL_LIMIT: Duration = Duration::from_secs(30);
+const ELECTION_CALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Creates connections for openraft.
 #[derive(Clone)]
@@ -226,7 +226,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
             to: self.route.receiver(),
         };
         let link = self.route.link(Lane::Control);
-        let response = link.call(ELECTION_CALL_LIMIT, link.raft().vote(message)).await;
+        let response = link.call(ELECTION_CALL_TIMEOUT, link.raft().vote(message)).await;
         let response = response.map_err(|error| self.route.error(RPCTypes::Vote, error))?;
         Ok(VoteResponse {
             vote: vote_in(response.vote),
@@ -286,7 +286,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         };
         let link = self.route.link(Lane::Control);
         let response = link
-            .call(ELECTION_CALL_LIMIT, link.raft().transfer_leader(message))
+            .call(ELECTION_CALL_TIMEOUT, link.raft().transfer_leader(message))
             .await;
         let response = response.map_err(|error| self.route.error(RPCTypes::TransferLeader, error))?;
         if !response.accepted {
@@ -296,6 +296,6 @@ impl RaftNetworkV2<TypeConfig> for Connection {
     }
 
     fn backoff(&self) -> Option<Backoff> {
-        Some(Backoff::new(std::iter::repeat(RETRY)))
+        Some(Backoff::new(std::iter::repeat(RETRY_INTERVAL)))
     }
 }

@@ -22,7 +22,7 @@ const QUEUE: usize = 2;
 /// The maximum number of bytes in flight: HTTP/2's window and one chunk.
 const IN_TRANSIT: usize = 5 << 20;
 /// The minimum time that the receiver gets to make the snapshot durable.
-const INSTALLATION: Duration = Duration::from_secs(5);
+const MIN_INSTALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Sends a snapshot of the current state. There is no overall timeout, as long as the connection keeps accepting
 /// chunks.
@@ -76,7 +76,7 @@ async fn transfer(
     let mut client = link.raft();
     let mut call = std::pin::pin!(client.snapshot(chunks));
     loop {
-        let allowed = INSTALLATION + timeouts.for_data(IN_TRANSIT.min(*progress.borrow_and_update()));
+        let allowed = MIN_INSTALL_TIMEOUT + timeouts.for_data(IN_TRANSIT.min(*progress.borrow_and_update()));
         tokio::select! {
             biased;
             response = &mut call => return Ok(link.ended(response)?.into_inner()),

@@ -1,7 +1,7 @@
 //! openraft's state machine, on top of the store.
 
 use super::convert::{entry_out, log_id_in, log_id_out, stored_membership_in, stored_membership_out};
-use super::sync_queue::HANG_POLL;
+use super::sync_queue::HANG_POLL_INTERVAL;
 use super::types::TypeConfig;
 use crate::applied_state;
 use crate::received_state::ReceivedState;
@@ -54,7 +54,7 @@ impl StateMachine {
         let engine = self.store.engine();
         // A simulated engine can't block the thread that it shares with all hosts.
         while engine.sync_style() != SyncStyle::Thread && engine.is_stalled() {
-            tokio::time::sleep(HANG_POLL).await;
+            tokio::time::sleep(HANG_POLL_INTERVAL).await;
         }
         let is_short = !batch.may_take_long && batch.bytes < SHORT && !engine.is_stalled();
         if is_short || engine.sync_style() != SyncStyle::Thread {

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 const QUEUE: usize = 4096;
 
 /// How often a simulated disk is asked whether it still hangs.
-pub(super) const HANG_POLL: Duration = Duration::from_millis(20);
+pub(super) const HANG_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A waiter that is notified when its change to the log is durable.
 enum Waiting {
@@ -89,7 +89,7 @@ impl SyncQueue {
                         let written = write(&log);
                         let begun = Instant::now();
                         while style() == SyncStyle::HANGING {
-                            tokio::time::sleep(HANG_POLL).await;
+                            tokio::time::sleep(HANG_POLL_INTERVAL).await;
                         }
                         // Read the latency every time, because a simulated disk may become slower.
                         if let SyncStyle::Simulated(latency) = style() {

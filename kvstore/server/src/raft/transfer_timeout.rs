@@ -10,7 +10,7 @@ use std::time::Duration;
 use support::Bug;
 
 /// The time allowed for each mebibyte, which is what a link of 1 Mbit/s needs.
-const PER_MEBIBYTE: Duration = Duration::from_secs(8);
+const TIMEOUT_PER_MEBIBYTE: Duration = Duration::from_secs(8);
 const MOST_DOUBLINGS: u32 = 6;
 
 pub struct TransferTimeout {
@@ -36,7 +36,7 @@ impl TransferTimeout {
         if self.contact.injected_bug.is(Bug::FixedTransferDeadline) {
             return Duration::from_secs(1);
         }
-        let sending = PER_MEBIBYTE.mul_f64(bytes as f64 / f64::from(1 << 20));
+        let sending = TIMEOUT_PER_MEBIBYTE.mul_f64(bytes as f64 / f64::from(1 << 20));
         (self.for_request() + sending) * (1 << self.doublings)
     }
 

@@ -23,7 +23,7 @@ use tonic::{Request, Response, Status, Streaming};
 /// The maximum number of keep-alive responses queued for the client.
 const QUEUE: usize = 16;
 /// How often a renewal checks again while its expired lease is being revoked.
-const EXPIRING_RETRY: Duration = Duration::from_millis(20);
+const EXPIRING_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// etcd's Lease service.
 #[derive(Clone)]
@@ -59,7 +59,7 @@ pub(super) async fn renew_here(shared: &Shared, id: LeaseId) -> Result<i64, Stat
             }
             Renewal::Missing => return Ok(0),
             Renewal::NotLeader => return Err(status::not_leader()),
-            Renewal::Expiring => tokio::time::sleep(EXPIRING_RETRY).await,
+            Renewal::Expiring => tokio::time::sleep(EXPIRING_POLL_INTERVAL).await,
         }
     }
 }

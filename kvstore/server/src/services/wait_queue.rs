@@ -22,7 +22,7 @@ use tonic::Status;
 /// The time to live of the lease that is created for a candidate without a lease, in seconds (etcd
 /// `defaultSessionTTL`).
 const SESSION_TTL: i64 = 60;
-const SESSION_RENEWAL: Duration = Duration::from_secs(20);
+const SESSION_RENEWAL_INTERVAL: Duration = Duration::from_secs(20);
 
 /// The request of a candidate.
 pub struct Entry {
@@ -169,7 +169,7 @@ impl QueuePosition {
     /// Renews the lease, if it was granted for this candidate, until the future is dropped.
     async fn keep_alive(&self, caller: &Caller) {
         loop {
-            tokio::time::sleep(SESSION_RENEWAL).await;
+            tokio::time::sleep(SESSION_RENEWAL_INTERVAL).await;
             if self.own_lease
                 && let Err(status) = caller.renew(self.lease).await
             {

@@ -17,7 +17,7 @@ const PAGE: PageLimits = PageLimits {
 };
 /// A watcher that wants progress notifications gets one at this interval while it catches up without finding events.
 /// Its client then knows that the member works, and can resume elsewhere without starting over.
-const CATCH_UP_PROGRESS: Duration = Duration::from_secs(1);
+const CATCH_UP_PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Since when a watcher has been catching up without a message.
 #[derive(Default)]
@@ -28,7 +28,7 @@ impl Silence {
     pub(super) fn progress(&mut self, page: &HistoryPage, to: Revision, now: Instant) -> Option<Revision> {
         let is_silent = page.events.is_empty() && page.next_revision <= to;
         let since = self.0.unwrap_or(now);
-        let is_due = is_silent && now - since >= CATCH_UP_PROGRESS;
+        let is_due = is_silent && now - since >= CATCH_UP_PROGRESS_INTERVAL;
         self.0 = (is_silent && !is_due).then_some(since);
         is_due.then(|| page.next_revision - 1)
     }

@@ -30,7 +30,7 @@ const ALL: i64 = -1;
 /// The maximum number of queued messages that are delivered before the stream handles anything else.
 const AT_ONCE: usize = 64;
 /// How often a stream that requires a leader looks for one.
-const LEADER_CHECK: Duration = Duration::from_millis(500);
+const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The options of a stream.
 pub struct StreamOptions {
@@ -110,7 +110,7 @@ impl WatchStream {
     ) -> Result<(), Gone> {
         let mut progress_at = self.next_progress();
         let mut leader_seen = Instant::now();
-        let mut leader_check = Instant::now() + LEADER_CHECK;
+        let mut leader_check = Instant::now() + LEADER_CHECK_INTERVAL;
         let mut asking = true;
         loop {
             tokio::select! {
@@ -159,7 +159,7 @@ impl WatchStream {
                 }
                 () = tokio::time::sleep_until(leader_check), if self.options.leaderless_timeout.is_some() => {
                     let now = Instant::now();
-                    leader_check = now + LEADER_CHECK;
+                    leader_check = now + LEADER_CHECK_INTERVAL;
                     if self.options.store.stalls.is_starved() {
                         return self.fail(status::no_leader()).await;
                     }

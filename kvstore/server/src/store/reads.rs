@@ -13,7 +13,7 @@ use tokio::time::Instant;
 /// The budget of an inline read: 30,000 small records or 16 MiB, which take a few milliseconds.
 const SHORT: usize = 16 << 20;
 /// The limit for its time. Records that come from a slow disk, or from many blocks, would otherwise hold up heartbeats.
-const SHORT_TIME: Duration = Duration::from_millis(25);
+const SHORT_TIME_LIMIT: Duration = Duration::from_millis(25);
 
 /// Limits how many long reads run at the same time.
 pub struct LongReads(Semaphore);
@@ -36,7 +36,7 @@ pub async fn read<Q: Clone + Send + 'static, A: Send + 'static>(
         return handler(&*view, request);
     }
     let began = Instant::now();
-    let is_overdue = || began.elapsed() > SHORT_TIME;
+    let is_overdue = || began.elapsed() > SHORT_TIME_LIMIT;
     match handler(&BoundedRead::new(&*view, SHORT).until(&is_overdue), request) {
         Err(Error::Read(ReadError::Interrupted)) => {}
         result => return result,

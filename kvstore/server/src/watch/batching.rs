@@ -10,8 +10,8 @@ use std::time::Duration;
 const MERGED_BYTES: usize = 64 << 10;
 /// Fewer equal watchers get each message as it comes.
 const MANY_WATCHERS: usize = 32;
-const PAUSE_FOR_EACH_WATCHER: Duration = Duration::from_micros(40);
-const LONGEST_PAUSE: Duration = Duration::from_millis(5);
+const PAUSE_PER_WATCHER: Duration = Duration::from_micros(40);
+const MAX_PAUSE: Duration = Duration::from_millis(5);
 /// A stream that finds this many messages doesn't pause, because its queue could overflow.
 const BACKLOG: usize = 32;
 
@@ -45,8 +45,8 @@ pub fn pause_after(messages: &[Message]) -> Option<Duration> {
         Message::Progress { .. } => 0,
     });
     let watchers = watchers.max().filter(|watchers| *watchers >= MANY_WATCHERS)?;
-    let pause = PAUSE_FOR_EACH_WATCHER * u32::try_from(watchers).unwrap_or(u32::MAX);
-    (messages.len() < BACKLOG).then_some(pause.min(LONGEST_PAUSE))
+    let pause = PAUSE_PER_WATCHER * u32::try_from(watchers).unwrap_or(u32::MAX);
+    (messages.len() < BACKLOG).then_some(pause.min(MAX_PAUSE))
 }
 
 #[cfg(test)]

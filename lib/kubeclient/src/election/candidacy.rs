@@ -3,15 +3,15 @@
 //! A leader doesn't know its standbys. So a stalled one offers the Lease in an annotation and goes on leading, and a
 //! standby that works takes it.
 
-use crate::degraded::{Check, Degraded, STUCK_AFTER};
+use crate::degraded::{Check, Degraded, STUCK_THRESHOLD};
 use std::time::Duration;
 use support::{Fitness, HandOver, Standstill};
 use tokio::time::Instant;
 
 /// How long a leader is degraded before it offers the Lease. Informers need less to recover from an outage of the API.
-const PATIENCE: Duration = Duration::from_secs(15);
+const DEGRADED_GRACE_PERIOD: Duration = Duration::from_secs(15);
 /// The time that standbys need to take a free Lease.
-const ELECTION: Duration = Duration::from_secs(1);
+const ELECTION_DURATION: Duration = Duration::from_secs(1);
 
 pub(super) struct Candidacy {
     check: Check,
@@ -34,7 +34,7 @@ impl Candidacy {
     pub(super) fn new(check: Check) -> Self {
         Self {
             check,
-            rule: HandOver::new(PATIENCE),
+            rule: HandOver::new(DEGRADED_GRACE_PERIOD),
             standstill: Standstill::default(),
             offered_for: None,
             stuck_until: None,
@@ -62,7 +62,7 @@ impl Candidacy {
         self.standstill = Standstill::default();
         let reason = self.offered_for.take()?;
         self.rule.handed_over(now);
-        self.stuck_until = matches!(reason, Degraded::Stuck(_)).then(|| now + STUCK_AFTER * 2);
+        self.stuck_until = matches!(reason, Degraded::Stuck(_)).then(|| now + STUCK_THRESHOLD * 2);
         Some(reason)
     }
 
@@ -70,7 +70,7 @@ impl Candidacy {
     pub(super) fn fitness(&mut self, is_leader_degraded: bool, now: Instant) -> Fitness {
         self.stuck_until.take_if(|until| *until <= now);
         if is_leader_degraded && let Some(until) = &mut self.stuck_until {
-            *until = now + STUCK_AFTER * 2;
+            *until = now + STUCK_THRESHOLD * 2;
         }
         if self.stuck_until.is_some() || self.degraded(Duration::ZERO).is_some() {
             return Fitness::Stalled;
@@ -81,6 +81,6 @@ impl Candidacy {
 
     /// Whether this candidate may take a Lease that has been free for `vacancy`.
     pub(super) fn may_campaign(&self, vacancy: Duration) -> bool {
-        self.rule.may_campaign(vacancy, ELECTION)
+        self.rule.may_campaign(vacancy, ELECTION_DURATION)
     }
 }

@@ -15,8 +15,8 @@ use support::Env;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 /// A leader steps down when its renewals have failed for this long or for its lease duration, whichever is longer.
-const GIVE_UP: Duration = Duration::from_secs(5);
-const RETRY: Duration = Duration::from_millis(125);
+const MIN_RENEW_DEADLINE: Duration = Duration::from_secs(5);
+const RETRY_DELAY: Duration = Duration::from_millis(125);
 /// The timeout for releasing the lease at shutdown. If the lease duration is shorter, that is the timeout.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -75,7 +75,9 @@ impl Renewal {
                 }
                 Ok(None) => return LeadershipLost,
                 Err(error) => {
-                    let time_limit = lease::LeaseRecord::from_lease(&self.lease).duration.max(GIVE_UP);
+                    let time_limit = lease::LeaseRecord::from_lease(&self.lease)
+                        .duration
+                        .max(MIN_RENEW_DEADLINE);
                     // A single failure never ends the term, so that a leader whose process was paused tries again.
                     if failing_since.is_some_and(|since: Instant| since.elapsed() >= time_limit) {
                         tracing::warn!(
@@ -91,7 +93,7 @@ impl Renewal {
                         "failed to renew the lease; retrying"
                     );
                     failing_since.get_or_insert(sent_at);
-                    sleep(RETRY).await;
+                    sleep(RETRY_DELAY).await;
                 }
             }
         }

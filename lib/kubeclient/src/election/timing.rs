@@ -16,9 +16,9 @@ const UNFENCED_DURATION: Duration = Duration::from_secs(15);
 /// The number of latency samples that are kept.
 const WRITES: usize = 16;
 /// The cap for a latency sample. It is a little more than the longest timeout of a webhook.
-const SLOWEST_WRITE: Duration = Duration::from_secs(35);
+const MAX_WRITE_LATENCY: Duration = Duration::from_secs(35);
 /// The minimum time to wait for a response before a copy of the request is sent to another server.
-const LATE: Duration = Duration::from_millis(400);
+const MIN_HEDGE_DELAY: Duration = Duration::from_millis(400);
 
 impl Protection {
     pub(super) fn renew_interval(self) -> Duration {
@@ -37,7 +37,7 @@ pub(super) struct WriteTimes(VecDeque<Duration>);
 impl WriteTimes {
     pub(super) fn note(&mut self, took: Duration) {
         self.0.truncate(WRITES - 1);
-        self.0.push_front(took.min(SLOWEST_WRITE));
+        self.0.push_front(took.min(MAX_WRITE_LATENCY));
     }
 
     /// Returns the lease duration to announce, based on recent latencies.
@@ -53,7 +53,7 @@ impl WriteTimes {
 
     /// Returns the time without a response after which a request is also sent to another server.
     pub(super) fn late_after(&self) -> Duration {
-        (self.slow() * 2).max(LATE)
+        (self.slow() * 2).max(MIN_HEDGE_DELAY)
     }
 
     /// Returns the second-highest recent latency. The highest is ignored, because a single outlier, such as a process

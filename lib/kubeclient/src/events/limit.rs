@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 const BURST: u32 = 25;
-const REFILL: Duration = Duration::from_secs(300);
+const REFILL_INTERVAL: Duration = Duration::from_secs(300);
 /// The number of objects in a generation. An object is forgotten after a whole generation without an event.
 const GENERATION: usize = 4096;
 
@@ -26,7 +26,7 @@ impl Limit {
     /// Whether another event about `object` may be written.
     pub(super) fn allows(&mut self, object: &ObjectReference, now: Instant) -> bool {
         if self.sweep_at.is_none_or(|at| at <= now) {
-            self.sweep_at = Some(now + REFILL);
+            self.sweep_at = Some(now + REFILL_INTERVAL);
             self.recent.retain(|_, full_at| *full_at > now);
             self.older.retain(|_, full_at| *full_at > now);
         }
@@ -36,8 +36,8 @@ impl Limit {
         let key = [&object.kind, &object.namespace, &object.name, &object.uid].map(Clone::clone);
         let known = self.older.remove(&key).unwrap_or(now);
         let full_at = self.recent.entry(key).or_insert(known);
-        let later = (*full_at).max(now) + REFILL;
-        let is_allowed = later <= now + REFILL * BURST;
+        let later = (*full_at).max(now) + REFILL_INTERVAL;
+        let is_allowed = later <= now + REFILL_INTERVAL * BURST;
         if is_allowed {
             *full_at = later;
         }
@@ -47,7 +47,7 @@ impl Limit {
 
 #[cfg(test)]
 mod tests {
-    use super::{Duration, Instant, Limit, ObjectReference, REFILL};
+    use super::{Duration, Instant, Limit, ObjectReference, REFILL_INTERVAL};
 
     #[test]
     fn an_object_is_forgotten_once_its_bucket_is_full() {
@@ -58,7 +58,7 @@ mod tests {
                 ..ObjectReference::default()
             };
             for _ in 0..3 {
-                assert!(limit.allows(&object, start + REFILL * number));
+                assert!(limit.allows(&object, start + REFILL_INTERVAL * number));
             }
         }
         assert_eq!(limit.recent.len(), 3);

@@ -1,6 +1,6 @@
 //! Which namespaces an informer should hold, and which it does hold.
 
-use super::RETRY_MAX;
+use super::MAX_BACKOFF;
 use super::source::{NamespaceList, Source};
 use futures::future::try_join_all;
 use parking_lot::Mutex;
@@ -70,7 +70,7 @@ impl Narrowing {
                 Ok(lists) => return lists,
                 Err(error) => tracing::debug!(%error, "failed to list the objects of a namespace"),
             }
-            tokio::time::sleep(RETRY_MAX).await;
+            tokio::time::sleep(MAX_BACKOFF).await;
         }
     }
 

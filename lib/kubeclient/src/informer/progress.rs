@@ -9,10 +9,10 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 /// An outage counts as persistent after this time, which is longer than a restart of an API server.
-const PERSISTENT: Duration = Duration::from_secs(15);
+const PERSISTENT_THRESHOLD: Duration = Duration::from_secs(15);
 /// A resumed watch produces no event, so a watch is considered recovered after this long without a failure. This is
 /// several times the maximum backoff.
-const RECOVERED: Duration = Duration::from_secs(10);
+const RECOVERY_PERIOD: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 pub(super) struct Progress {
@@ -35,7 +35,7 @@ struct Outage {
 
 impl Outage {
     fn is_persistent(self) -> bool {
-        self.last - self.first >= PERSISTENT
+        self.last - self.first >= PERSISTENT_THRESHOLD
     }
 }
 
@@ -82,6 +82,6 @@ impl Progress {
 
     fn outage(&self) -> Option<Outage> {
         let outage = *self.outage.lock();
-        outage.filter(|outage| outage.last.elapsed() < RECOVERED)
+        outage.filter(|outage| outage.last.elapsed() < RECOVERY_PERIOD)
     }
 }

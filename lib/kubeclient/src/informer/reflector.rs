@@ -11,7 +11,7 @@ use super::kind::Kind;
 use super::namespaces::{Namespaces, Narrowing};
 use super::progress::Progress;
 use super::reader::{Reader, Versioned};
-use super::source::{NamespaceList, SILENCE, Source};
+use super::source::{NamespaceList, Source, WATCH_IDLE_TIMEOUT};
 use super::table::{Table, key_of};
 use super::texts::Texts;
 use bytes::BytesMut;
@@ -28,13 +28,13 @@ use support::Backoff;
 use tokio::time::{Instant, sleep, timeout};
 
 /// A refresh lists again if its watch has made no progress for this long.
-const CATCH_UP_SILENCE: Duration = Duration::from_secs(5);
+const CATCH_UP_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A watch that ends sooner than this, and without an event, is started again only after a backoff.
-const SHORT_WATCH: Duration = Duration::from_millis(100);
+const MIN_WATCH_DURATION: Duration = Duration::from_millis(100);
 /// A standby collects the events of a store that has at least this many objects.
 pub(super) const LARGE_STORE: usize = 256;
 /// A batch of events ends at the first of these limits.
-pub(super) const BATCH_TIME: Duration = Duration::from_secs(1);
+pub(super) const BATCH_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) const BATCH_EVENTS: usize = 128;
 const BATCH_BYTES: usize = 1 << 20;
 
@@ -207,7 +207,7 @@ impl Reflector {
             {
                 tracing::debug!(%error, "failed to watch while namespaces are listed");
             }
-            tokio::time::sleep(super::RETRY_MAX).await;
+            tokio::time::sleep(super::MAX_BACKOFF).await;
         }
     }
 
@@ -273,7 +273,7 @@ impl Reflector {
             .await?;
         let began = Instant::now();
         // Postponing a timer is cheaper than starting one for each line.
-        let mut silence = std::pin::pin!(sleep(SILENCE));
+        let mut silence = std::pin::pin!(sleep(WATCH_IDLE_TIMEOUT));
         loop {
             let line = tokio::select! {
                 biased;
@@ -286,9 +286,9 @@ impl Reflector {
             } else {
                 self.apply(position, &line)?;
             }
-            silence.as_mut().reset(Instant::now() + SILENCE);
+            silence.as_mut().reset(Instant::now() + WATCH_IDLE_TIMEOUT);
         }
-        if began.elapsed() < SHORT_WATCH && position.revision.as_deref() == Some(after) {
+        if began.elapsed() < MIN_WATCH_DURATION && position.revision.as_deref() == Some(after) {
             sleep(position.backoff.delay()).await;
         }
         Ok(())
@@ -312,7 +312,7 @@ impl Reflector {
             }
             Ok::<(), Error>(())
         };
-        let collected = timeout(BATCH_TIME, collect).await;
+        let collected = timeout(BATCH_TIMEOUT, collect).await;
         for line in lines {
             self.apply(position, &line)?;
         }
@@ -329,14 +329,14 @@ impl Reflector {
         }
         let since = *position.catching_up_since.get_or_insert_with(Instant::now);
         if !position.has_reached(&target)
-            && since.elapsed() < CATCH_UP_SILENCE
+            && since.elapsed() < CATCH_UP_IDLE_TIMEOUT
             && target.parse::<u64>().is_ok()
         {
             let watch = self.source.watch_with_bookmark(after, &position.namespaces);
-            let started = timeout(CATCH_UP_SILENCE, watch).await;
+            let started = timeout(CATCH_UP_IDLE_TIMEOUT, watch).await;
             if let Some(mut reader) = started.unwrap_or(Ok(None))? {
                 while !position.has_reached(&target) {
-                    let Some(line) = timeout(CATCH_UP_SILENCE, reader.line())
+                    let Some(line) = timeout(CATCH_UP_IDLE_TIMEOUT, reader.line())
                         .await
                         .unwrap_or(Ok(None))?
                     else {

@@ -28,7 +28,7 @@ const MAX_NAMESPACES_BYTES: usize = 8192;
 const SERVER_CHOOSES: u32 = 0;
 /// A watch without an event or a bookmark for this long is started again. Servers send a bookmark every minute, or
 /// every third one for a node's watch of a single object.
-pub(super) const SILENCE: Duration = Duration::from_secs(300);
+pub(super) const WATCH_IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// How an API server may save work. Other servers than ours ignore these wishes.
 #[derive(Debug, Clone, Copy, Default)]

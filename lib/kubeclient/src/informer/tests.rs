@@ -1,4 +1,4 @@
-use super::reflector::{BATCH_EVENTS, BATCH_TIME, LARGE_STORE};
+use super::reflector::{BATCH_EVENTS, BATCH_TIMEOUT, LARGE_STORE};
 use super::{Degraded, Delivery, Informer, watcher};
 use bytes::Bytes;
 use futures::stream::{self, StreamExt as _};
@@ -251,9 +251,9 @@ async fn a_standby_holds_back_only_an_incomplete_batch_of_a_large_store() {
         (LARGE_STORE, BATCH_EVENTS + 1, BATCH_EVENTS),
     ] {
         let (informer, _script) = standby(listed, added);
-        sleep(BATCH_TIME / 2).await;
+        sleep(BATCH_TIMEOUT / 2).await;
         assert_eq!(informer.store().len(), listed + early);
-        sleep(BATCH_TIME).await;
+        sleep(BATCH_TIMEOUT).await;
         assert_eq!(informer.store().len(), listed + added);
     }
 }
@@ -261,17 +261,17 @@ async fn a_standby_holds_back_only_an_incomplete_batch_of_a_large_store() {
 #[tokio::test(start_paused = true)]
 async fn a_refresh_neither_loses_nor_awaits_a_batch_and_ends_the_standby() {
     let (informer, script) = standby(LARGE_STORE, 1);
-    sleep(BATCH_TIME / 10).await;
+    sleep(BATCH_TIMEOUT / 10).await;
     {
         let mut script = script.lock();
         let held = std::mem::replace(&mut script.deltas, vec![event("ADDED", "later", 4)]);
         (script.revision, script.catch_up) = (3, Some(held));
     }
-    tokio::time::timeout(BATCH_TIME / 10, informer.refreshed())
+    tokio::time::timeout(BATCH_TIMEOUT / 10, informer.refreshed())
         .await
         .unwrap();
     assert!(informer.store().get("new-3").is_some());
-    sleep(BATCH_TIME / 10).await;
+    sleep(BATCH_TIMEOUT / 10).await;
     assert!(informer.store().get("later").is_some());
     assert_eq!(script.lock().lists, 1);
 }

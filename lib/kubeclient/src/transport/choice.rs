@@ -8,10 +8,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// A server counts as near once its round-trip time is at most 1.5 times the lowest one plus `BECOMES_NEAR`. It stays
-/// near up to twice the lowest one plus `STAYS_NEAR`.
-const BECOMES_NEAR: Duration = Duration::from_millis(5);
-const STAYS_NEAR: Duration = Duration::from_millis(15);
+/// A server counts as near once its round-trip time is at most 1.5 times the lowest one plus
+/// `NEAR_ENTRY_MARGIN`. It stays near up to twice the lowest one plus `NEAR_EXIT_MARGIN`.
+const NEAR_ENTRY_MARGIN: Duration = Duration::from_millis(5);
+const NEAR_EXIT_MARGIN: Duration = Duration::from_millis(15);
 
 pub(super) struct Choice {
     seed: u64,
@@ -108,8 +108,8 @@ impl Choice {
         let best = self.round_trips.values().min().copied().unwrap_or_default();
         let near = self.round_trips.iter().filter(|(server, round_trip)| {
             let limit = match self.near.contains(*server) {
-                true => best * 2 + STAYS_NEAR,
-                false => best * 3 / 2 + BECOMES_NEAR,
+                true => best * 2 + NEAR_EXIT_MARGIN,
+                false => best * 3 / 2 + NEAR_ENTRY_MARGIN,
             };
             **round_trip <= limit
         });

@@ -6,9 +6,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// How long an observation counts.
-const MEMORY: Duration = Duration::from_secs(60);
+const OBSERVATION_TTL: Duration = Duration::from_secs(60);
 /// A write or a handshake that takes longer than this is slow.
-const SLOW: Duration = Duration::from_secs(1);
+const SLOW_THRESHOLD: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(super) struct Congestion {
@@ -20,7 +20,7 @@ pub(super) struct Congestion {
 
 impl Congestion {
     pub(super) fn gave_up(&mut self, server: &str) {
-        self.late.retain(|_, at| at.elapsed() < MEMORY);
+        self.late.retain(|_, at| at.elapsed() < OBSERVATION_TTL);
         self.late.insert(server.to_owned(), Instant::now());
     }
 
@@ -32,26 +32,30 @@ impl Congestion {
     /// one, the next timeout may mean that the server has died, so it must not be waited out.
     pub(super) fn wrote(&mut self, server: &str, took: Duration) {
         self.late.remove(server);
-        if took <= SLOW {
+        if took <= SLOW_THRESHOLD {
             *self = Self::default();
         }
     }
 
     pub(super) fn are_all_late(&self, servers: &[String]) -> bool {
-        let is_late = |server: &String| self.late.get(server).is_some_and(|at| at.elapsed() < MEMORY);
+        let is_late = |server: &String| {
+            self.late
+                .get(server)
+                .is_some_and(|at| at.elapsed() < OBSERVATION_TTL)
+        };
         servers.iter().all(is_late)
     }
 
     /// How long connecting took, if it was recently slow even with the server that won.
     pub(super) fn slow_handshake(&self) -> Option<Duration> {
         let (at, took) = self.handshake?;
-        (took > SLOW && at.elapsed() < MEMORY).then_some(took)
+        (took > SLOW_THRESHOLD && at.elapsed() < OBSERVATION_TTL).then_some(took)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Congestion, MEMORY, SLOW};
+    use super::{Congestion, OBSERVATION_TTL, SLOW_THRESHOLD};
 
     #[tokio::test(start_paused = true)]
     async fn congestion_takes_all_servers_and_ends_with_a_prompt_write_or_with_time() {
@@ -61,17 +65,17 @@ mod tests {
             let mut seen = Congestion::default();
             seen.gave_up("a");
             seen.gave_up("a");
-            seen.connected(SLOW / 2);
+            seen.connected(SLOW_THRESHOLD / 2);
             assert_eq!(state(&seen), (false, None));
             seen.gave_up("b");
-            seen.connected(SLOW * 2);
-            seen.wrote("b", SLOW * 2);
+            seen.connected(SLOW_THRESHOLD * 2);
+            seen.wrote("b", SLOW_THRESHOLD * 2);
             assert!(!seen.are_all_late(&servers), "b may die after its write");
             seen.gave_up("b");
-            assert_eq!(state(&seen), (true, Some(SLOW * 2)));
+            assert_eq!(state(&seen), (true, Some(SLOW_THRESHOLD * 2)));
             match writes {
-                true => seen.wrote("b", SLOW / 2),
-                false => tokio::time::sleep(MEMORY).await,
+                true => seen.wrote("b", SLOW_THRESHOLD / 2),
+                false => tokio::time::sleep(OBSERVATION_TTL).await,
             }
             assert_eq!(state(&seen), (false, None));
         }

@@ -26,14 +26,14 @@ use tokio_util::task::AbortOnDropHandle;
 /// How long connecting may take, including the TLS handshake. This is enough for a distant server and one lost packet.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause after a request for a shortcut has got no response.
-const ASK_AGAIN: Duration = Duration::from_secs(5);
+const SHORTCUT_RETRY_DELAY: Duration = Duration::from_secs(5);
 /// The interval between HTTP/2 keep-alive pings. Without them, a lost segment or a host that died without a FIN would
 /// block the connection forever. A ping's timeout is `KEEPALIVE_TIMEOUT` plus twice the time that connecting took.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The interval and the timeout for a client that is one of many. The timeout is client-go's. If it were short, an
 /// overloaded server would lose all connections, and their watches would overload the next one.
-const RARE_KEEPALIVE: (Duration, Duration) = (Duration::from_secs(15), Duration::from_secs(15));
+const LARGE_CLUSTER_KEEPALIVE: (Duration, Duration) = (Duration::from_secs(15), Duration::from_secs(15));
 /// The HTTP/2 flow control windows. They are large, so that lists of several megabytes don't wait for round trips.
 /// Informers read lists only as fast as they decode them, so the connection's window has room for many full streams.
 const STREAM_WINDOW: u32 = 4 << 20;
@@ -104,7 +104,7 @@ impl Connection {
         let (mut connection, shortcuts) = (self.clone(), Arc::clone(shortcuts));
         let search = panics::spawn(UNIT, async move {
             while !connection.sender.is_closed() {
-                tokio::time::sleep(ASK_AGAIN).await;
+                tokio::time::sleep(SHORTCUT_RETRY_DELAY).await;
                 if connection.ask(&shortcuts, ping.clone()).await {
                     break;
                 }
@@ -151,7 +151,7 @@ pub(super) async fn connect_http2(env: &Env, server: &str, settings: &Settings) 
     let began = Instant::now();
     let stream = support::connect(env, server, credentials.http2_tls.as_ref(), CONNECT_TIMEOUT).await?;
     let (interval, timeout) = match settings.is_one_of_many {
-        true => RARE_KEEPALIVE,
+        true => LARGE_CLUSTER_KEEPALIVE,
         false => (KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT),
     };
     let sender = start_http2(stream, server, interval, timeout + began.elapsed() * 2).await?;

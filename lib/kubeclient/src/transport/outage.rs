@@ -6,8 +6,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// Shorter outages aren't logged, because they are usually a restart of a server.
-const LASTING: Duration = Duration::from_secs(5);
-const WARN_AGAIN: Duration = Duration::from_secs(30);
+const WARN_THRESHOLD: Duration = Duration::from_secs(5);
+const WARN_INTERVAL: Duration = Duration::from_secs(30);
 
 #[derive(Default)]
 pub(super) struct Outage(Mutex<Option<Times>>);
@@ -26,7 +26,7 @@ impl Outage {
             warned: None,
         });
         let lasted = times.began.elapsed();
-        if lasted >= LASTING && times.warned.is_none_or(|at| at.elapsed() >= WARN_AGAIN) {
+        if lasted >= WARN_THRESHOLD && times.warned.is_none_or(|at| at.elapsed() >= WARN_INTERVAL) {
             times.warned = Some(Instant::now());
             let causes = std::iter::successors(Some(error), |cause| (*cause).source());
             let error = causes.map(ToString::to_string).collect::<Vec<_>>().join(": ");

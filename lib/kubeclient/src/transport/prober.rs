@@ -14,12 +14,12 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
 /// The delay before the first probe, so that short-lived commands send no probes.
-const FIRST: Duration = Duration::from_secs(5);
+const INITIAL_DELAY: Duration = Duration::from_secs(5);
 /// The interval between rounds of probing, and the shortest interval between probes of a failed server.
-const ROUND: Duration = Duration::from_secs(2);
+const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 /// The interval between rounds for a client that is one of many, until a server fails.
-const REST: Duration = Duration::from_secs(30);
-const LONGEST_PAUSE: Duration = Duration::from_secs(30);
+const LARGE_CLUSTER_PROBE_INTERVAL: Duration = Duration::from_secs(30);
+const MAX_BACKOFF: Duration = Duration::from_secs(30);
 /// How often the round trip to a working server is measured. Each client adds up to as much again, so that clients
 /// that have started together don't probe together.
 const REMEASURE_INTERVAL: Duration = Duration::from_secs(600);
@@ -39,7 +39,7 @@ pub(super) async fn run(transport: Weak<Inner>) {
     let mut probes: BTreeMap<String, (Instant, Duration)> = BTreeMap::new();
     let mut remeasure_interval = None;
     let mut is_first = true;
-    sleep(FIRST).await;
+    sleep(INITIAL_DELAY).await;
     while let Some(transport) = transport.upgrade().map(Transport) {
         let remeasure_interval =
             *remeasure_interval.get_or_insert_with(|| transport.0.env.random.jitter(REMEASURE_INTERVAL, 1.0));
@@ -66,8 +66,8 @@ pub(super) async fn run(transport: Weak<Inner>) {
             for (server, _) in &results {
                 let recent = probes
                     .get(server)
-                    .filter(|(at, _)| at.elapsed() < LONGEST_PAUSE * 2);
-                let pause = recent.map_or(ROUND, |(_, pause)| (*pause * 2).min(LONGEST_PAUSE));
+                    .filter(|(at, _)| at.elapsed() < MAX_BACKOFF * 2);
+                let pause = recent.map_or(PROBE_INTERVAL, |(_, pause)| (*pause * 2).min(MAX_BACKOFF));
                 probes.insert(server.clone(), (Instant::now(), pause));
             }
             if !results.is_empty() {
@@ -81,14 +81,20 @@ pub(super) async fn run(transport: Weak<Inner>) {
         let has_suspect =
             servers.len() > 1 && servers.iter().any(|server| transport.choice().is_suspect(server));
         let rest = match defers {
-            true => Some(transport.0.env.random.jitter(REST / 10, 9.0)),
-            false => (is_one_of_many && !has_suspect).then_some(REST),
+            true => Some(
+                transport
+                    .0
+                    .env
+                    .random
+                    .jitter(LARGE_CLUSTER_PROBE_INTERVAL / 10, 9.0),
+            ),
+            false => (is_one_of_many && !has_suspect).then_some(LARGE_CLUSTER_PROBE_INTERVAL),
         };
         let suspected = Arc::clone(&transport.0.suspected);
         drop(transport);
         match rest {
             Some(rest) => timeout(rest, suspected.notified()).await.unwrap_or(()),
-            None => sleep(ROUND).await,
+            None => sleep(PROBE_INTERVAL).await,
         }
     }
 }

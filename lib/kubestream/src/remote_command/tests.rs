@@ -3,7 +3,7 @@
 use super::{CLOSE, ERROR, STDIN, STDOUT, Streams, V5, translate};
 use crate::spdy::{Role, Session, Stream};
 use crate::testing::{Client, received, send, sockets};
-use crate::{LINGER, Subprotocol};
+use crate::{LINGER_TIMEOUT, Subprotocol};
 use futures::SinkExt as _;
 use tokio::time::Instant;
 use tokio_tungstenite::tungstenite::Message;
@@ -103,7 +103,7 @@ async fn the_result_follows_all_output() {
 
 #[tokio::test(start_paused = true)]
 async fn a_session_outlives_its_client_only_to_deliver_input() {
-    for (stdin, lives) in [(true, LINGER.as_secs()), (false, 0)] {
+    for (stdin, lives) in [(true, LINGER_TIMEOUT.as_secs()), (false, 0)] {
         let (client, mut command) = exec(stdin).await;
         let started = Instant::now();
         drop(client);

@@ -16,7 +16,7 @@ use tower::{BoxError, Service, ServiceExt as _};
 
 /// After a response without a shortcut, calls don't ask for one for this long. It isn't final, because the channel
 /// reconnects unnoticed.
-pub(super) const ASK_AGAIN: Duration = Duration::from_secs(60);
+pub(super) const SHORTCUT_RETRY_DELAY: Duration = Duration::from_secs(60);
 
 /// A channel for generated clients. A broken shortcut gives the status `Unavailable`, whose source is a
 /// [`SendError`](super::SendError).
@@ -58,7 +58,7 @@ impl GrpcChannel {
                     .map_err(|error| unavailable(error.into()))?;
                 return Ok(response.map(|body| Body::new(body.map_err(unavailable))));
             }
-            Some(Err(at)) if at.elapsed() < ASK_AGAIN => None,
+            Some(Err(at)) if at.elapsed() < SHORTCUT_RETRY_DELAY => None,
             _ => self.search,
         };
         if search.is_some() {

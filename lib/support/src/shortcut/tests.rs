@@ -1,5 +1,5 @@
 use super::body::WINDOW;
-use super::grpc::ASK_AGAIN;
+use super::grpc::SHORTCUT_RETRY_DELAY;
 use super::{ASK, Calls, GrpcChannel, HEADER, Offer, SendError, Shortcut, Shortcuts};
 use crate::Random;
 use bytes::Bytes;
@@ -192,7 +192,7 @@ async fn a_grpc_channel_asks_again_at_once_after_a_timeout_or_a_failure_but_not_
     assert_eq!(call(&channel, "/fail").await, None);
     assert_eq!(call(&channel, "/refuse").await.unwrap(), "asked");
     assert_eq!(call(&channel, "/refuse").await.unwrap(), "not asked");
-    tokio::time::advance(ASK_AGAIN).await;
+    tokio::time::advance(SHORTCUT_RETRY_DELAY).await;
     assert_eq!(call(&channel, "/refuse").await.unwrap(), "asked");
 }
 

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// How long a caller waits for its line.
-pub const PATIENCE: Duration = Duration::from_secs(1);
+pub const WRITE_TIMEOUT: Duration = Duration::from_secs(1);
 /// While the output is behind by this many bytes, new lines are dropped and counted.
 const CAPACITY: usize = 1 << 20;
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout_at};
 
-const PATIENCE: Duration = Duration::from_secs(2);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Runs one check at a time. Callers that wait together share the next one.
 #[derive(Default)]
@@ -21,11 +21,14 @@ pub struct FileChecks {
 impl FileChecks {
     /// Runs `check`, and waits for it for at most 2 s. While an earlier check is overdue, it is skipped at once.
     pub async fn run(&self, check: Box<dyn FnOnce() + Send>) {
-        let limit = self.deadline.lock().unwrap_or_else(|| Instant::now() + PATIENCE);
+        let limit = self
+            .deadline
+            .lock()
+            .unwrap_or_else(|| Instant::now() + CHECK_TIMEOUT);
         let checked = async {
             let turn = Arc::clone(&self.turn).lock_owned().await;
             let deadline = Arc::clone(&self.deadline);
-            *deadline.lock() = Some(Instant::now() + PATIENCE);
+            *deadline.lock() = Some(Instant::now() + CHECK_TIMEOUT);
             let _panicked = spawn_blocking(move || {
                 check();
                 *deadline.lock() = None;

@@ -14,7 +14,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 /// How long a process waits at exit for the collector to receive the last spans.
-const LAST_SPANS: Duration = Duration::from_secs(2);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 /// The default port for OTLP over gRPC.
 const PORT: u16 = 4317;
 const MILLION: f64 = 1_000_000.0;
@@ -142,7 +142,7 @@ pub struct TraceExporter(SdkTracerProvider);
 
 impl Drop for TraceExporter {
     fn drop(&mut self) {
-        if let Err(error) = self.0.shutdown_with_timeout(LAST_SPANS) {
+        if let Err(error) = self.0.shutdown_with_timeout(SHUTDOWN_TIMEOUT) {
             tracing::debug!(%error, "failed to export the remaining trace spans at shutdown");
         }
     }

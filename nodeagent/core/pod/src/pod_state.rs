@@ -25,7 +25,7 @@ pub(crate) const STATUS_UNKNOWN: &str = "ContainerStatusUnknown";
 /// The exit code that is reported for such a container, which is that of SIGKILL.
 pub(crate) const KILLED: i32 = 137;
 /// The longest possible retry delay. A retry time further ahead means that the clock has been set back.
-const MAX_WAIT: SignedDuration = SignedDuration::from_mins(6);
+const MAX_RETRY_DELAY: SignedDuration = SignedDuration::from_mins(6);
 
 /// The last failure of an operation, and when to retry it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -330,7 +330,7 @@ impl PodState {
         let of_containers = self.containers.values_mut().filter_map(|c| c.waiting.as_mut());
         let waits = of_containers.chain(&mut self.sandbox_waiting);
         for waiting in waits.chain(&mut self.resize_waiting) {
-            if waiting.retry_at.duration_since(now) > MAX_WAIT {
+            if waiting.retry_at.duration_since(now) > MAX_RETRY_DELAY {
                 waiting.retry_at = now;
             }
         }

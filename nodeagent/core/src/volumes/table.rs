@@ -10,9 +10,9 @@ use nodeagent_pod_core::{PodModel, environment_files, has_files};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The delay before the first retry of a volume's setup. It doubles with each failure, up to `RETRY_MAX`.
-const RETRY_FIRST: SignedDuration = SignedDuration::from_secs(1);
-const RETRY_MAX: SignedDuration = SignedDuration::from_secs(30);
+/// The delay before the first retry of a volume's setup. It doubles with each failure, up to `MAX_BACKOFF`.
+const INITIAL_BACKOFF: SignedDuration = SignedDuration::from_secs(1);
+const MAX_BACKOFF: SignedDuration = SignedDuration::from_secs(30);
 
 /// A volume that is set up. This type is stored on disk, so fields may only be added, each with a default.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -109,7 +109,7 @@ impl VolumeTable {
     /// Returns the volumes to set up now: those that aren't mounted and aren't waiting for a retry.
     pub fn to_set_up<'a>(&self, model: &'a PodModel, now: Timestamp) -> Vec<&'a Volume> {
         // A retry time beyond the maximum delay means that the clock has been set back.
-        let is_soon = |at: Timestamp| at > now && at.duration_since(now) <= RETRY_MAX;
+        let is_soon = |at: Timestamp| at > now && at.duration_since(now) <= MAX_BACKOFF;
         let waits = |volume: &Volume| {
             let state = self.states.get(&volume.name);
             state.is_some_and(|s| s.mounted.is_some() || s.retry_at.is_some_and(is_soon))
@@ -140,7 +140,7 @@ impl VolumeTable {
     /// Records why a volume is missing or outdated. Returns true if this problem wasn't reported yet.
     pub fn failed(&mut self, name: &str, problem: &str, now: Timestamp) -> bool {
         let state = self.states.entry(name.to_owned()).or_default();
-        let delay = (RETRY_FIRST * (1 << state.failures.min(5))).min(RETRY_MAX);
+        let delay = (INITIAL_BACKOFF * (1 << state.failures.min(5))).min(MAX_BACKOFF);
         state.failures = state.failures.saturating_add(1);
         state.retry_at = now.checked_add(delay).ok();
         let is_new = state.problem.as_deref() != Some(problem);

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-const CHECK: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Where the settings for registries come from.
 #[derive(Debug, Clone, Default)]
@@ -74,7 +74,7 @@ impl RegistrySources {
 pub async fn reload(sources: &RegistrySources, is_external: bool, current: &watch::Sender<Registries>) {
     let mut reported = None;
     loop {
-        sleep(CHECK).await;
+        sleep(CHECK_INTERVAL).await;
         match sources.load(is_external) {
             Ok(next) => {
                 reported = None;

@@ -26,7 +26,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The pause after a failure, such as a port that another DNS server still has.
-const RETRY: Duration = Duration::from_secs(2);
+const RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// Serves cluster DNS while that part is on, until dropped. The node isn't ready while it fails.
 pub fn serve(context: Arc<Context>, slices: Store<EndpointSlice>) -> BoxFuture<'static, ()> {
@@ -59,7 +59,7 @@ async fn follow_switch(context: Arc<Context>, slices: Store<EndpointSlice>) {
             () = switched => {}
             failed = serve_at(&context, slices.clone(), &own) => {
                 network_rules::report(&context, Rules::Dns, &failed);
-                tokio::time::sleep(RETRY).await;
+                tokio::time::sleep(RETRY_DELAY).await;
             }
         }
     }

@@ -16,7 +16,7 @@ pub mod scopes;
 mod watches;
 
 use crate::network_rules::{self, RejectionEvents};
-use crate::nftables::{RECHECK, RulesetSink, TableState};
+use crate::nftables::{RECHECK_INTERVAL, RulesetSink, TableState};
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::Pod;
 use kubeclient::Store;
@@ -41,7 +41,7 @@ use watches::Watches;
 
 /// Changes that arrive within this time are applied together. Requests from starting containers skip the delay.
 const DEBOUNCE: Duration = Duration::from_millis(200);
-const RETRY_FIRST: Duration = Duration::from_millis(200);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(200);
 /// If a pod's rules take longer than this, the pod gets an event and its worker retries.
 const GATE_TIMEOUT: Duration = Duration::from_secs(30);
 /// If the policies or the node's pods can't be listed for this long, the node isn't ready.
@@ -52,7 +52,7 @@ const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 /// running pods.
 const FIRST_PEER_TIMEOUT: Duration = Duration::from_secs(20);
 /// While only peers change, the runtime's list of sandboxes is reused for this long.
-const SANDBOX_REUSE: Duration = Duration::from_secs(2);
+const SANDBOX_LIST_TTL: Duration = Duration::from_secs(2);
 
 /// The pods that this node runs.
 #[derive(Clone)]
@@ -139,7 +139,7 @@ enum Round {
 
 impl Writer {
     async fn run(mut self, requests: &mut mpsc::Receiver<Request>) {
-        let mut backoff = Backoff::new(RETRY_FIRST, RECHECK, self.context.env.random.fork());
+        let mut backoff = Backoff::new(INITIAL_BACKOFF, RECHECK_INTERVAL, self.context.env.random.fork());
         let mut waiting: Vec<Request> = Vec::new();
         let mut known_at = Instant::now();
         self.watches.manifests_read().await;
@@ -156,7 +156,7 @@ impl Writer {
                 match self.sync(has_policies, &mut waiting).await {
                     Round::Written => {
                         backoff.reset();
-                        RECHECK * self.context.config.recheck_slowdown
+                        RECHECK_INTERVAL * self.context.config.recheck_slowdown
                     }
                     Round::Failed => backoff.delay(),
                     Round::AwaitsPeers(left) => left,
@@ -191,7 +191,7 @@ impl Writer {
         let mut listed = Ok(());
         let is_current = !std::mem::take(&mut self.watches.has_local_change)
             && has_policies
-            && self.listed_at.is_some_and(|at| at.elapsed() < SANDBOX_REUSE);
+            && self.listed_at.is_some_and(|at| at.elapsed() < SANDBOX_LIST_TTL);
         if !has_policies {
             self.sandboxes = Sandboxes::default();
             self.listed_at = None;

@@ -17,7 +17,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// How often the tasks that write rules check that `nft` works and their tables still exist.
-pub(crate) const RECHECK: Duration = Duration::from_secs(10);
+pub(crate) const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Applies nftables transactions atomically.
 #[async_trait]
@@ -85,7 +85,7 @@ impl TableState {
         let is_due = match self {
             Self::Lost => false,
             Self::Doubtful => true,
-            Self::Present(at) => at.elapsed() >= RECHECK,
+            Self::Present(at) => at.elapsed() >= RECHECK_INTERVAL,
         };
         if is_due {
             let probed = sink.apply(probe).await;

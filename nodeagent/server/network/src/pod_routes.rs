@@ -32,7 +32,7 @@ use tokio_util::sync::CancellationToken;
 /// instead would slow down the large transactions of an agent on this machine.
 const FENCE_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause after a failure, which is usually a missing permission.
-const AFTER_FAILURE: Duration = Duration::from_secs(10);
+const RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// The machine's address and the cluster's networks, for routing to pods.
 #[derive(Debug, Clone)]
@@ -121,7 +121,7 @@ async fn sync_routes(client: &Client, env: &Env, config: &PodRoutesConfig) {
                         .await;
                 }
             }
-            Err(error) if failure == Some(error.to_string()) => sleep(AFTER_FAILURE).await,
+            Err(error) if failure == Some(error.to_string()) => sleep(RETRY_DELAY).await,
             Err(error) => {
                 tracing::warn!(%error, "failed to set the routes to pods: the API server can't reach pods");
                 failure = Some(error.to_string());
@@ -141,7 +141,7 @@ async fn reconcile_fence(nft: &Nft, services: Ipv4Net) {
         sleep(if written.is_ok() {
             FENCE_INTERVAL
         } else {
-            AFTER_FAILURE
+            RETRY_DELAY
         })
         .await;
         if nft.has_table(FENCE_TABLE).await.ok() == Some(false) {

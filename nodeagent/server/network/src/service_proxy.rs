@@ -15,7 +15,7 @@ mod health;
 mod table;
 
 use crate::network_rules::{self, RejectionEvents};
-use crate::nftables::{RECHECK, RulesetSink};
+use crate::nftables::{RECHECK_INTERVAL, RulesetSink};
 use futures::future::BoxFuture;
 use futures::future::join_all;
 use health::HealthServers;
@@ -41,7 +41,7 @@ use tokio::time::Instant;
 
 /// The minimum time between two transactions. Changes in between are applied together.
 const DEBOUNCE: Duration = Duration::from_millis(20);
-const RETRY_FIRST: Duration = Duration::from_millis(200);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(200);
 
 /// Starts the informer of all EndpointSlices.
 pub fn watch_slices(client: &Client, env: &Env) -> Informer<EndpointSlice> {
@@ -152,7 +152,7 @@ impl ServiceProxy {
         let mut slice_changes = self.slices.subscribe();
         let mut zones = context.zone.subscribe();
         tokio::join!(context.services.synced(), self.slices.synced());
-        let mut backoff = Backoff::new(RETRY_FIRST, RECHECK, context.env.random.clone());
+        let mut backoff = Backoff::new(INITIAL_BACKOFF, RECHECK_INTERVAL, context.env.random.clone());
         let mut health = HealthServers::new(&context.env);
         let mut rejections = RejectionEvents::default();
         let mut conflicts = RejectionEvents::default();
@@ -193,7 +193,7 @@ impl ServiceProxy {
             conflicts.report_as("isn't fully served", &context, &context.services, refused);
             let pause = if result.is_ok() {
                 backoff.reset();
-                RECHECK * context.config.recheck_slowdown
+                RECHECK_INTERVAL * context.config.recheck_slowdown
             } else {
                 backoff.delay()
             };

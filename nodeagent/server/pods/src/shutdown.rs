@@ -13,9 +13,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-const POLL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Extra time for the runtime to stop containers, which get at least 2 s whatever their grace period is.
-const MARGIN: Duration = Duration::from_secs(3);
+const STOP_MARGIN: Duration = Duration::from_secs(3);
 
 /// Ends the pods if the machine shuts down and there is a grace period; otherwise leaves them alone.
 pub async fn end_pods(context: &Context, pods: &Arc<PodManager>) {
@@ -49,20 +49,23 @@ pub async fn end_pods(context: &Context, pods: &Arc<PodManager>) {
         for view in group() {
             pods.stop_for_shutdown(&view.model.uid, shutdown, seconds).await;
         }
-        let deadline = Instant::now() + grace + MARGIN;
+        let deadline = Instant::now() + grace + STOP_MARGIN;
         wait_while(deadline, || group().any(|view| is_running(&view))).await;
         // The API servers may be shutting down too.
-        let soon = deadline.min(Instant::now() + MARGIN);
+        let soon = deadline.min(Instant::now() + STOP_MARGIN);
         wait_while(soon, || group().any(|view| is_unreported(&view))).await;
         // CSI drivers are usually critical pods, so they still run.
         wait_while(deadline, || group().any(|view| is_releasing(&view))).await;
     }
-    wait_while(Instant::now() + MARGIN, || pods.views().iter().any(is_unreported)).await;
+    wait_while(Instant::now() + STOP_MARGIN, || {
+        pods.views().iter().any(is_unreported)
+    })
+    .await;
 }
 
 async fn wait_while(deadline: Instant, condition: impl Fn() -> bool) {
     while condition() && Instant::now() < deadline {
-        sleep(POLL).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -36,7 +36,7 @@ use tokio_util::sync::CancellationToken;
 
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
-const POLL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Delay before a restart: long enough to avoid a busy loop, and short compared with the start of a pod.
 const RESTART_DELAY: Duration = Duration::from_millis(200);
 
@@ -184,7 +184,7 @@ impl Containerd {
                     "timed out waiting for containerd to serve the CRI",
                 ));
             }
-            sleep(POLL).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 }

@@ -14,7 +14,7 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 /// How long a volume waits for the first scan of the plugins' sockets.
-const FIRST_SCAN: Duration = Duration::from_secs(30);
+const FIRST_SCAN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The registered CSI drivers.
 #[derive(Default)]
@@ -45,7 +45,7 @@ impl CsiDrivers {
             if let Some(driver) = self.get(name) {
                 return Some(driver);
             }
-            tokio::time::timeout(FIRST_SCAN, self.scanned.cancelled())
+            tokio::time::timeout(FIRST_SCAN_TIMEOUT, self.scanned.cancelled())
                 .await
                 .ok()?;
             self.get(name)

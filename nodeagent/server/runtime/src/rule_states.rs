@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 /// How long the node's first status update waits for the rules to be written.
-const FIRST_WRITE: Duration = Duration::from_secs(30);
+const FIRST_WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Rules {
@@ -55,6 +55,6 @@ impl RuleStates {
     pub async fn attempted(&self) {
         let mut states = self.states.subscribe();
         let attempted = states.wait_for(|states| states.values().all(|state| *state != RuleState::Pending));
-        let _still_pending = tokio::time::timeout(FIRST_WRITE, attempted).await;
+        let _still_pending = tokio::time::timeout(FIRST_WRITE_TIMEOUT, attempted).await;
     }
 }

@@ -18,7 +18,7 @@ use tower::ServiceExt as _;
 
 /// The size limit for one request's headers. gRPC headers normally take a few hundred bytes.
 const MAX_HEADER_BYTES: u32 = 8 << 10;
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 const SOCKET: &str = "kubelet.sock";
 
@@ -51,7 +51,7 @@ where
                 dir.display()
             );
         }
-        sleep(RETRY).await;
+        sleep(RETRY_DELAY).await;
     }
 }
 

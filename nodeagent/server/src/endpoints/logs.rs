@@ -18,7 +18,7 @@ use tokio::sync::mpsc;
 use tokio::time::sleep;
 
 /// How often a followed log is checked.
-const POLL: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The number of chunks that are buffered for a slow client.
 const BACKLOG: usize = 1;
 
@@ -183,7 +183,7 @@ impl Log {
                 tokio::select! {
                     biased;
                     () = self.sender.closed() => return,
-                    () = sleep(POLL) => {}
+                    () = sleep(POLL_INTERVAL) => {}
                 }
             }
         }

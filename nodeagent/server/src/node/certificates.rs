@@ -29,16 +29,16 @@ use tokio::time::{Instant, sleep, timeout};
 use x509_parser::error::X509Error;
 use x509_parser::extensions::GeneralName;
 
-const POLL: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// A CSR that isn't signed within this time is replaced by a new one. Upstream also waits 15 minutes.
 const APPROVAL_TIMEOUT: Duration = Duration::from_secs(900);
-const RETRY_INITIAL: Duration = Duration::from_millis(500);
-const RETRY_MAX: Duration = Duration::from_secs(10);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(500);
+const MAX_BACKOFF: Duration = Duration::from_secs(10);
 /// The initial delay before requesting another certificate if the last one didn't come from the current CA. The delay
 /// doubles before each request.
-const REISSUE: Duration = Duration::from_secs(2);
+const INITIAL_REISSUE_BACKOFF: Duration = Duration::from_secs(2);
 /// How often the wall clock is checked while waiting for the renewal time.
-const CLOCK_CHECK: Duration = Duration::from_secs(60);
+const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The two certificates of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -267,8 +267,8 @@ impl Certificates {
         current: Option<Identity>,
         mut use_it: impl FnMut(&Identity),
     ) {
-        let mut backoff = Backoff::new(RETRY_INITIAL, RETRY_MAX, self.env.random.fork());
-        let mut again = REISSUE;
+        let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF, self.env.random.fork());
+        let mut again = INITIAL_REISSUE_BACKOFF;
         // An outdated certificate is replaced once at each start. Its successor is kept even if it is outdated too,
         // because the signer may not be upgraded yet.
         let is_current =
@@ -289,7 +289,7 @@ impl Certificates {
                         again *= 2;
                         let _elapsed = timeout(again, self.until_due(&identity)).await;
                     }
-                    if started.elapsed() >= REISSUE {
+                    if started.elapsed() >= INITIAL_REISSUE_BACKOFF {
                         backoff.reset();
                         continue;
                     }
@@ -321,7 +321,7 @@ impl Certificates {
         let at = valid.from.checked_add(life.mul_f64(share)).unwrap_or(valid.until);
         let left = || Duration::try_from(at.duration_since(self.env.clock.now())).unwrap_or_default();
         while !left().is_zero() {
-            sleep(left().min(CLOCK_CHECK)).await;
+            sleep(left().min(CLOCK_CHECK_INTERVAL)).await;
         }
     }
 }
@@ -344,7 +344,7 @@ pub(crate) async fn client_identity(config: &NodeAgentConfig, env: &Env) -> anyh
         );
     };
     let client = kubeclient::client(env, &config.api_client(Credentials::Token(token.clone())))?;
-    let mut backoff = Backoff::new(RETRY_INITIAL, RETRY_MAX, env.random.fork());
+    let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF, env.random.fork());
     loop {
         match certificates.request(&client, |_| ()).await {
             Ok(identity) => return Ok(identity),
@@ -384,7 +384,7 @@ async fn wait_for_certificate(
         if Instant::now() > deadline {
             bail!("timed out waiting for certificate request {name} to be signed");
         }
-        sleep(POLL).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -23,7 +23,7 @@ use usage::PodFiles;
 /// round.
 const THOROUGH_CHECKS: u32 = 6;
 /// How long an evicted pod may take beyond its grace period to free its resources, before evictions go on.
-const CLEANUP: Duration = Duration::from_secs(30);
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(30);
 /// The grace period for a hard threshold or an exceeded limit.
 const IMMEDIATE_SECONDS: i64 = 1;
 
@@ -238,7 +238,7 @@ impl Housekeeper {
             grace_seconds: Some(grace),
         };
         self.pods.evict(&view.model.uid, cause).await;
-        let deadline = Instant::now() + Duration::from_secs(grace.unsigned_abs()) + CLEANUP;
+        let deadline = Instant::now() + Duration::from_secs(grace.unsigned_abs()) + CLEANUP_TIMEOUT;
         self.victims.push(Victim {
             uid: view.model.uid.clone(),
             level,

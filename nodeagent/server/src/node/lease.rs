@@ -27,7 +27,7 @@ const CLUSTER_RATE: u32 = 100;
 /// The longest interval that a node chooses by itself. It is the kubelet's.
 const MAX_INTERVAL: Duration = Duration::from_secs(10);
 /// How much one renewal may shorten the interval.
-const MAX_STEP: Duration = Duration::from_secs(1);
+const MAX_INTERVAL_STEP: Duration = Duration::from_secs(1);
 /// The number of intervals between two counts of the nodes: at first and after a change, and once the size is steady.
 const RECOUNT_SOON: u32 = 8;
 const RECOUNT_RARELY: u32 = 64;
@@ -109,7 +109,7 @@ fn interval_for(nodes: u32, shortest: Duration) -> Duration {
 /// The interval that follows a renewal of a lease whose `stored` duration is this many seconds.
 fn next_interval(wanted: Duration, stored: i32) -> Duration {
     let stored = Duration::from_secs(stored.try_into().unwrap_or(0)) / RENEWALS;
-    wanted.max(stored.min(MAX_INTERVAL).saturating_sub(MAX_STEP))
+    wanted.max(stored.min(MAX_INTERVAL).saturating_sub(MAX_INTERVAL_STEP))
 }
 
 /// Returns the timeout for the first renewal. The time that the `registration` took shows how slow the servers are.

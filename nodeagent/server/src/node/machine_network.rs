@@ -20,12 +20,12 @@ use tokio::time::{Instant, sleep};
 /// How often the cheap checks run.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// How often all checks run, even if the kernel has reported no change.
-const THOROUGH: Duration = Duration::from_secs(60);
+const FULL_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// The delay after a firewall change, because firewalls are reloaded in many steps.
 const DEBOUNCE: Duration = Duration::from_millis(200);
 /// How long checks may fail before the node becomes unready. A single failure may just be a race with a firewall
 /// reload.
-const FAILURE_GRACE: Duration = Duration::from_secs(5);
+const FAILURE_GRACE_PERIOD: Duration = Duration::from_secs(5);
 
 /// Reconciles the machine's network settings until dropped. The node isn't ready before the first check.
 pub(crate) fn reconcile_machine_network(context: Arc<Context>, nft: Nft) -> impl Future<Output = ()> {
@@ -53,7 +53,7 @@ async fn reconcile(context: Arc<Context>, nft: Nft) {
         if dns != allowed_traffic.dns {
             (allowed_traffic.dns, thorough_at) = (dns, None);
         }
-        let is_thorough = thorough_at.is_none_or(|at| at.elapsed() >= THOROUGH);
+        let is_thorough = thorough_at.is_none_or(|at| at.elapsed() >= FULL_CHECK_INTERVAL);
         match repair(&context, &allowed_traffic, is_thorough).await {
             Ok(mut repaired) => {
                 // Only log a failure here, because one pod's broken host port shouldn't make the node unready.
@@ -72,7 +72,7 @@ async fn reconcile(context: Arc<Context>, nft: Nft) {
             }
             Err(error) => {
                 thorough_at = None;
-                if good_at.is_none_or(|at| at.elapsed() >= FAILURE_GRACE) {
+                if good_at.is_none_or(|at| at.elapsed() >= FAILURE_GRACE_PERIOD) {
                     network_rules::report(&context, Rules::Forwarding, &Err(error));
                 }
             }

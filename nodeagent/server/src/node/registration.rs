@@ -14,8 +14,8 @@ use std::time::Duration;
 use support::Backoff;
 use tokio::time::sleep;
 
-const RETRY_INITIAL: Duration = Duration::from_millis(100);
-const RETRY_MAX: Duration = Duration::from_secs(7);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
+const MAX_BACKOFF: Duration = Duration::from_secs(7);
 
 /// The annotation that tells a cloud controller manager which of the machine's addresses the node uses.
 const PROVIDED_ADDRESS: &str = "alpha.kubernetes.io/provided-node-ip";
@@ -24,7 +24,7 @@ const UNINITIALIZED: &str = "node.cloudprovider.kubernetes.io/uninitialized";
 
 /// Registers the node, and retries until that succeeds.
 pub(crate) async fn register(context: &Context) {
-    let mut backoff = Backoff::new(RETRY_INITIAL, RETRY_MAX, context.env.random.fork());
+    let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF, context.env.random.fork());
     while let Err(error) = try_register(context).await {
         tracing::warn!(
             error = &error as &dyn Error,

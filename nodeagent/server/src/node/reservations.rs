@@ -16,7 +16,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 /// How often the servers' names and the machine's list of store members are read again.
-const REFRESH: Duration = Duration::from_secs(30);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Returns what is reserved before any API server has responded. On a real machine, which has `nft`, this also clears
 /// the way to the servers of the routes and rules that an earlier process has left.
@@ -63,7 +63,7 @@ async fn bypass_old_rules(config: &NodeAgentConfig, reserved: &Reservations, nft
 /// resolve may still be in use.
 pub(crate) async fn reserve_new_servers(context: Arc<Context>) {
     loop {
-        tokio::time::sleep(REFRESH).await;
+        tokio::time::sleep(REFRESH_INTERVAL).await;
         let servers = configured_servers(&context.config).await;
         context.reserved.send_if_modified(|reserved| {
             let has_new = !servers.is_subset(&reserved.servers);

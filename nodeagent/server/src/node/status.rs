@@ -30,7 +30,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 pub(crate) const KUBELET_VERSION: &str = "v1.36.0";
 /// The longest time between two reports.
-const REPORT_AT_LEAST: Duration = Duration::from_secs(300);
+const MAX_REPORT_INTERVAL: Duration = Duration::from_secs(300);
 /// The interval between checks while the node isn't ready or its status hasn't been written.
 const NOT_READY_INTERVAL: Duration = Duration::from_millis(250);
 /// The node's declared features, which schedulers and API servers check, in alphabetical order. They say that a
@@ -113,8 +113,8 @@ pub(crate) async fn report_status(context: Arc<Context>, nodes: Store<Node>) {
                 let volumes = status.volumes_in_use.clone();
                 context.volumes_reported.send_replace(volumes.unwrap_or_default());
                 // Spread the reports of nodes that have started together.
-                let early = context.env.random.jitter(REPORT_AT_LEAST / 100, 19.0);
-                last = Some((status, Instant::now() + REPORT_AT_LEAST.saturating_sub(early)));
+                let early = context.env.random.jitter(MAX_REPORT_INTERVAL / 100, 19.0);
+                last = Some((status, Instant::now() + MAX_REPORT_INTERVAL.saturating_sub(early)));
             }
             Err(error) => {
                 tracing::warn!(error = &error as &dyn Error, "failed to update the node's status");

@@ -1,6 +1,6 @@
 //! Writes ResourceClaims: allocates and reserves them before a binding, and releases them if it fails.
 
-use super::{BIND_TIMEOUT, BindError, Binder, Binding, READ_RETRY};
+use super::{BIND_TIMEOUT, BindError, Binder, Binding, READ_RETRY_INTERVAL};
 use crate::watches::read_device_claim;
 use k8s_openapi::api::resource::v1::ResourceClaim;
 use kube::api::PostParams;
@@ -71,7 +71,7 @@ impl Binder {
                         return Err(BindError::GetDeviceClaim(action.claim.clone(), error));
                     }
                     Ok(Err(_)) | Err(_) => {
-                        sleep(READ_RETRY).await;
+                        sleep(READ_RETRY_INTERVAL).await;
                         continue;
                     }
                 },
@@ -92,7 +92,7 @@ impl Binder {
                     let error = RequestError(kube::Error::Api(status));
                     return Err(BindError::ReserveDeviceClaim(action.claim.clone(), error));
                 }
-                Ok(Err(_)) | Err(_) => sleep(READ_RETRY).await,
+                Ok(Err(_)) | Err(_) => sleep(READ_RETRY_INTERVAL).await,
             }
         }
     }

@@ -3,7 +3,7 @@
 use super::{Leading, MAX_BINDINGS};
 use crate::binding::BIND_TIMEOUT;
 use crate::progress::Progress;
-use crate::view::{PAUSE, UNIT, View};
+use crate::view::{PANIC_DELAY, UNIT, View};
 use support::panics;
 
 /// Schedules pods until dropped. `start` creates a scheduling loop.
@@ -17,6 +17,6 @@ pub(crate) async fn lead(mut view: View, start: impl Fn(View) -> Leading, progre
         let _all = tokio::time::timeout(BIND_TIMEOUT, permits.acquire_many(MAX_BINDINGS as u32)).await;
         view = leading.into_view();
         view.reset_after_panic();
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(PANIC_DELAY).await;
     }
 }

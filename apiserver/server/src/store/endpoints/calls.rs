@@ -21,13 +21,13 @@ use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use tonic::{Response, Status};
 
 /// After this time without a response, the member gets a liveness check.
-const LIVENESS_CHECK_AFTER: Duration = Duration::from_secs(1);
+const LIVENESS_CHECK_DELAY: Duration = Duration::from_secs(1);
 /// The timeout of a liveness check. A member responds to it locally, however busy it is.
 const LIVENESS_TIMEOUT: Duration = Duration::from_secs(1);
 /// The timeout for all attempts of one call together.
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 /// A call fails after this time if no member has a leader. An election would be over by then.
-const LEADERLESS: Duration = Duration::from_secs(5);
+const NO_LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Whether a call is retried after an attempt that may have been executed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -213,7 +213,7 @@ impl Endpoints {
                             .is_none_or(|before| !Arc::ptr_eq(&before, &chosen.endpoint));
                     match Box::pin(self.choose(&chosen, again)).await {
                         Found::NoLeader
-                            if began.elapsed() >= self.connectivity.scaled_timeout(LEADERLESS) =>
+                            if began.elapsed() >= self.connectivity.scaled_timeout(NO_LEADER_TIMEOUT) =>
                         {
                             return Err(self.unavailable("the store has no leader".to_owned()));
                         }
@@ -259,7 +259,7 @@ async fn await_reply<T>(
         tokio::select! {
             biased;
             reply = &mut call => return Some(reply),
-            () = sleep(LIVENESS_CHECK_AFTER) => {}
+            () = sleep(LIVENESS_CHECK_DELAY) => {}
         }
         tokio::select! {
             biased;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-const ROUND: Duration = Duration::from_secs(1);
+const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 /// The largest ration. Source: the default of kube-controller-manager's `--kube-api-qps` (1.36).
 const MAX_RATION: usize = 20;
 /// This many pods beyond the threshold, the ration begins to shrink in inverse proportion, down to one.
@@ -71,7 +71,7 @@ impl<T: Ord + Clone> Line<T> {
     /// Returns the owners whose turn has come: those that fill the room below the threshold, or that share a ration.
     pub(super) fn advance(&mut self, unscheduled: usize, now: Instant) -> Vec<T> {
         let is_rationed = unscheduled >= self.threshold;
-        if is_rationed && now < self.round_began + ROUND {
+        if is_rationed && now < self.round_began + ROUND_INTERVAL {
             return Vec::new();
         }
         self.round_began = now;
@@ -106,7 +106,7 @@ impl<T: Ord + Clone> Line<T> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Instant, Line, ROUND};
+    use super::{Instant, Line, ROUND_INTERVAL};
 
     const THRESHOLD: usize = 2000;
 
@@ -123,8 +123,8 @@ mod tests {
     fn the_ration_shrinks_but_never_to_nothing() {
         for (unscheduled, ration) in [(2000, 20), (5000, 20), (10_000, 10), (1_000_000, 1)] {
             let (mut line, now) = line(1, 500);
-            assert!(line.advance(unscheduled, now + ROUND / 2).is_empty());
-            assert_eq!(line.advance(unscheduled, now + ROUND), [0]);
+            assert!(line.advance(unscheduled, now + ROUND_INTERVAL / 2).is_empty());
+            assert_eq!(line.advance(unscheduled, now + ROUND_INTERVAL), [0]);
             assert_eq!([line.take_credit(&0), line.take_credit(&0)], [ration, 0]);
         }
     }
@@ -136,7 +136,7 @@ mod tests {
         line.join(0, 500, now);
         assert_eq!(line.advance(49_000, now), [0]);
         line.join(0, 500, now);
-        assert_eq!(line.advance(50_000, now + ROUND), [0]);
+        assert_eq!(line.advance(50_000, now + ROUND_INTERVAL), [0]);
         assert_eq!(line.take_credit(&0), 20);
     }
 
@@ -144,7 +144,7 @@ mod tests {
     fn many_owners_share_one_ration_in_turns_and_are_told_once_a_minute() {
         let (mut line, start) = line(30, 500);
         let mut pods_and_events = [(0, 0); 30];
-        for now in (1..=90).map(|round| start + ROUND * round) {
+        for now in (1..=90).map(|round| start + ROUND_INTERVAL * round) {
             for owner in line.advance(THRESHOLD, now) {
                 let (pods, events) = &mut pods_and_events[owner as usize];
                 *pods += line.take_credit(&owner);

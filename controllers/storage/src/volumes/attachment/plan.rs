@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Volumes are force-detached from a node that hasn't been ready for this long (`maxWaitForUnmountDuration`).
-const FORCE_DETACH_AFTER: SignedDuration = SignedDuration::from_mins(6);
+const FORCE_DETACH_TIMEOUT: SignedDuration = SignedDuration::from_mins(6);
 /// How long an attacher may take before pods get a warning, and how often that is repeated (`csiTimeout`).
 const ATTACH_TIMEOUT: SignedDuration = SignedDuration::from_mins(2);
 /// How long attachments stay once their driver requires none, so that pods that are starting can still mount their volumes
@@ -204,7 +204,7 @@ fn users<'a>(observed: &'a Observed<'_>) -> BTreeMap<&'a str, Vec<&'a Pod>> {
 fn held(observed: &Observed<'_>, attachment: &VolumeAttachment) -> Option<Duration> {
     let node = (observed.nodes)(&attachment.spec.node_name)?;
     let silence = not_ready_since(&node).map(|since| observed.now.duration_since(since));
-    if is_out_of_service(&node) || silence.is_some_and(|silence| silence >= FORCE_DETACH_AFTER) {
+    if is_out_of_service(&node) || silence.is_some_and(|silence| silence >= FORCE_DETACH_TIMEOUT) {
         return None;
     }
     if let Some(since) = observed.unattachable_since {

@@ -6,7 +6,7 @@ use jiff::{SignedDuration, Timestamp};
 const INITIAL_SECONDS: i64 = 10;
 const MAX_SECONDS: i64 = 300;
 /// The back-off is reset after a container has run for this long.
-const RESET_AFTER: SignedDuration = SignedDuration::from_mins(10);
+const BACKOFF_RESET_PERIOD: SignedDuration = SignedDuration::from_mins(10);
 
 /// The restart delay of a container: none after its first exit, then 10 s, doubling up to 300 s.
 ///
@@ -39,7 +39,7 @@ impl CrashBackoff {
             (Some(start), Some(end)) => end.duration_since(start),
             _ => SignedDuration::ZERO,
         };
-        self.level = if std::mem::take(&mut self.is_new) || ran > RESET_AFTER {
+        self.level = if std::mem::take(&mut self.is_new) || ran > BACKOFF_RESET_PERIOD {
             0
         } else if self.counted.is_none() {
             if has_sandbox { container.attempt } else { 0 }

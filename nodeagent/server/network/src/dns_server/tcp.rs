@@ -13,7 +13,7 @@ use tokio::time::timeout;
 /// The maximum number of concurrent connections. Further ones wait in the kernel's backlog.
 const MAX_CONNECTIONS: usize = 128;
 /// A connection that is idle for this long is closed.
-const IDLE: Duration = Duration::from_secs(10);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) async fn serve(listener: Box<dyn Listener>, shared: Arc<Shared>) {
     let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));
@@ -41,7 +41,7 @@ pub(super) async fn serve(listener: Box<dyn Listener>, shared: Arc<Shared>) {
 
 async fn serve_connection(mut stream: BoxedIo, shared: &Shared) -> io::Result<()> {
     loop {
-        let query = match timeout(IDLE, read_message(&mut stream)).await {
+        let query = match timeout(IDLE_TIMEOUT, read_message(&mut stream)).await {
             Ok(Ok(query)) => query,
             Ok(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(()),
             Ok(Err(error)) => return Err(error),
@@ -50,7 +50,7 @@ async fn serve_connection(mut stream: BoxedIo, shared: &Shared) -> io::Result<()
         let Some(response) = shared.handle(&query, Transport::Tcp).await else {
             return Ok(());
         };
-        timeout(IDLE, write_message(&mut stream, &response)).await??;
+        timeout(IDLE_TIMEOUT, write_message(&mut stream, &response)).await??;
     }
 }
 

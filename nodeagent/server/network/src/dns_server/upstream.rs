@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout};
 /// The timeout for one resolver. It leaves time to ask a second resolver before clients give up after 5 s.
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// How long an unresponsive resolver is skipped.
-const PAUSE: Duration = Duration::from_secs(5);
+const RESOLVER_COOLDOWN: Duration = Duration::from_secs(5);
 /// The health check for a resolver: a non-recursive query for the root zone's NS records, which is answered at once.
 const HEALTH_QUERY: [u8; 17] = [0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 2, 0, 1];
 const HEALTH_TIMEOUT: Duration = Duration::from_millis(500);
@@ -115,7 +115,7 @@ impl Upstream {
             if let Ok(Ok(_)) = timeout(HEALTH_TIMEOUT, self.over_udp(server, &HEALTH_QUERY)).await {
                 continue;
             }
-            let until = Instant::now() + PAUSE;
+            let until = Instant::now() + RESOLVER_COOLDOWN;
             self.silent.lock().insert(server, until);
         }
         None

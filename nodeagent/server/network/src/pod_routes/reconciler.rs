@@ -16,14 +16,14 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
 
 /// How often the kernel's state is checked even without a notification.
-const RECHECK: Duration = Duration::from_secs(30);
-const RETRY: Duration = Duration::from_secs(1);
+const RECHECK_INTERVAL: Duration = Duration::from_secs(30);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The minimum delay between a kernel notification and the reconciliation that it triggers. This prevents a busy loop
 /// if another program keeps undoing the changes.
-const REST: Duration = Duration::from_millis(500);
+const MIN_SYNC_INTERVAL: Duration = Duration::from_millis(500);
 /// The minimum delay between two reconciliations that Nodes trigger, for each Node of the cluster. A reconciliation
 /// visits all routes, so this keeps their share of the time the same at any size.
-const REST_PER_NODE: Duration = Duration::from_micros(400);
+const SYNC_INTERVAL_PER_NODE: Duration = Duration::from_micros(400);
 /// Bounds the time for which a write to the API can delay route updates.
 const API_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -127,7 +127,7 @@ impl<'a> RouteReconciler<'a> {
         self.wait().await;
         let pass = self.pass().await;
         self.passed_at = Instant::now();
-        self.due_at = self.passed_at + RECHECK;
+        self.due_at = self.passed_at + RECHECK_INTERVAL;
         if !matches!(pass, Ok((_, false))) {
             self.retry();
         }
@@ -136,7 +136,7 @@ impl<'a> RouteReconciler<'a> {
 
     /// Schedules another reconciliation after a short delay.
     pub fn retry(&mut self) {
-        self.due_at = Instant::now() + RETRY;
+        self.due_at = Instant::now() + RETRY_DELAY;
     }
 
     /// Runs `write`. If it fails or times out, logs the failure and schedules another reconciliation.
@@ -166,14 +166,14 @@ impl<'a> RouteReconciler<'a> {
             tokio::select! {
                 biased;
                 () = sleep_until(self.due_at) => return,
-                () = self.table.changed() => return sleep_until(self.passed_at + REST).await,
+                () = self.table.changed() => return sleep_until(self.passed_at + MIN_SYNC_INTERVAL).await,
                 change = self.changes.recv() => if change.old == change.new {
                     continue;
                 },
                 () = servers => {}
             }
             let nodes = u32::try_from(self.nodes.len()).unwrap_or(u32::MAX);
-            sleep_until(self.due_at.min(self.planned_at + REST_PER_NODE * nodes)).await;
+            sleep_until(self.due_at.min(self.planned_at + SYNC_INTERVAL_PER_NODE * nodes)).await;
             while self.changes.try_recv().is_some() {}
             self.planned_at = Instant::now();
             let is_same = |(origin, plan): &(RouteOrigin, PodRoutes)| self.plan(origin) == *plan;

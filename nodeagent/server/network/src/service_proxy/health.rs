@@ -20,12 +20,12 @@ const NODE_PORT: u16 = 10256;
 /// kube-proxy's port for its mode and its metrics.
 const STATUS_PORT: u16 = 10249;
 /// The proxy is unhealthy once it has failed to write its rules for this long.
-const UNHEALTHY_AFTER: SignedDuration = SignedDuration::from_secs(60);
+const UNHEALTHY_THRESHOLD: SignedDuration = SignedDuration::from_secs(60);
 /// The size limit for a request. Health checks are short, and their senders wait a few seconds at most.
 const MAX_REQUEST: usize = 4096;
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval for retrying a port that is in use.
-const RETRY: Duration = Duration::from_secs(10);
+const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// What is served at one port.
 #[derive(Clone)]
@@ -112,7 +112,7 @@ async fn serve(env: Env, port: u16, pages: watch::Receiver<Page>, syncs: watch::
             Ok(listener) => break listener,
             Err(error) => {
                 tracing::warn!(%error, port, "failed to listen for the health checks of load balancers; retrying");
-                sleep(RETRY).await;
+                sleep(RETRY_INTERVAL).await;
             }
         }
     };
@@ -152,7 +152,7 @@ fn response((page, syncs): &HealthState, path: &str, now: Timestamp) -> String {
     const TEXT: &str = "Content-Type: text/plain; charset=utf-8\r\n";
     let healthy = syncs
         .failing_since
-        .is_none_or(|since| now.duration_since(since) < UNHEALTHY_AFTER);
+        .is_none_or(|since| now.duration_since(since) < UNHEALTHY_THRESHOLD);
     let status = |is_ok: bool| {
         if is_ok {
             "200 OK"

@@ -10,12 +10,12 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{MissedTickBehavior, interval};
 
-const CHECK: Duration = Duration::from_secs(10);
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Rotates logs until dropped.
 pub fn rotate_logs(context: Arc<Context>, pods: Arc<PodManager>) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        let mut ticks = interval(CHECK * context.config.recheck_slowdown);
+        let mut ticks = interval(CHECK_INTERVAL * context.config.recheck_slowdown);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;

@@ -38,9 +38,9 @@ const COMMAND_BACKLOG: usize = 64;
 /// The label under which panics during a pod's admission are counted.
 const ADMISSION: &str = "pod admission";
 /// How often to look for orphaned pod directories and cgroups.
-const SWEEP: Duration = Duration::from_secs(60);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 /// The time without a round after which the health check fails, as in the kubelet's `SyncLoopHealthCheck`.
-const STUCK_AFTER: Duration = Duration::from_secs(300);
+const STUCK_THRESHOLD: Duration = Duration::from_secs(300);
 
 struct Handle {
     /// The pod with the resources that are allocated to it. They differ from its current requests while a resize is
@@ -128,7 +128,9 @@ impl PodManager {
 
     /// Whether the manager's loop has stopped making rounds.
     pub fn is_stuck(&self) -> bool {
-        self.listed_at.lock().is_some_and(|at| at.elapsed() > STUCK_AFTER)
+        self.listed_at
+            .lock()
+            .is_some_and(|at| at.elapsed() > STUCK_THRESHOLD)
     }
 
     /// Finds a pod by name. If an older pod of that name is still terminating, returns the newest one.
@@ -229,7 +231,7 @@ impl PodManager {
                         self.compare(&mut overview, complete, &mut tasks).await;
                         METRICS.relist_duration.observe(began.elapsed().as_secs_f64());
                         if complete && Instant::now() >= sweep_at {
-                            sweep_at = Instant::now() + SWEEP * self.context.config.recheck_slowdown;
+                            sweep_at = Instant::now() + SWEEP_INTERVAL * self.context.config.recheck_slowdown;
                             self.sweep(&mut tasks).await;
                         }
                         if self.allocate(&mut tasks).await {

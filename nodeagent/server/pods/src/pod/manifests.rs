@@ -26,7 +26,7 @@ use std::time::Duration;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
 /// How often the directory is read.
-const CHECK: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const HASH: &str = "kubernetes.io/config.hash";
 /// The priority of static pods. It equals `system-node-critical`, because a static pod can't move to another node.
 const PRIORITY: i32 = 2_000_001_000;
@@ -45,13 +45,13 @@ pub fn watch_manifests(
         let existing = loop {
             match context.list_pods().await {
                 Ok(pods) => break pods.into_keys().collect(),
-                Err(_) => sleep(CHECK).await,
+                Err(_) => sleep(CHECK_INTERVAL).await,
             }
         };
         let pods = statics.store();
         let mut problems = BTreeSet::new();
         let mut texts = BTreeMap::new();
-        let mut ticks = interval(CHECK);
+        let mut ticks = interval(CHECK_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;

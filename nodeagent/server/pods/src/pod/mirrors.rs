@@ -18,7 +18,7 @@ use std::time::Duration;
 use tokio::time::{MissedTickBehavior, interval};
 
 const MIRROR: &str = "kubernetes.io/config.mirror";
-const CHECK: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Whether the API server's pod is only the mirror of a static pod.
 pub(super) fn is_mirror(pod: &Pod) -> bool {
@@ -41,7 +41,7 @@ pub fn sync_mirror_pods(
         pods.synced().await;
         // The status that was last written to each mirror pod, by the mirror's UID.
         let mut reported: BTreeMap<String, Arc<PodStatus>> = BTreeMap::new();
-        let mut ticks = interval(CHECK * context.config.recheck_slowdown);
+        let mut ticks = interval(CHECK_INTERVAL * context.config.recheck_slowdown);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;

@@ -19,7 +19,7 @@ use tracing::Instrument as _;
 /// Our first probe comes before most programs listen. A kubelet probes an unready container whenever it computes the
 /// pod's status, which happens in the first seconds (`manualTriggerCh` in `pkg/kubelet/prober`, 1.36).
 const QUICK_RETRIES: u8 = 2;
-const QUICK_RETRY: std::time::Duration = std::time::Duration::from_secs(1);
+const QUICK_RETRY_DELAY: std::time::Duration = std::time::Duration::from_secs(1);
 
 pub(super) struct Probers {
     context: Arc<Context>,
@@ -154,7 +154,7 @@ impl Probe {
             }
             if retries > 0 && matches!(outcome, ProbeOutcome::Failure(_) | ProbeOutcome::Unknown(_)) {
                 retries -= 1;
-                ticks.reset_after(QUICK_RETRY);
+                ticks.reset_after(QUICK_RETRY_DELAY);
             } else {
                 retries = 0;
             }

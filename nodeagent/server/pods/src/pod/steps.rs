@@ -43,7 +43,7 @@ const LOG_MESSAGE_LINES: usize = 80;
 const LOG_END_BYTES: usize = 64 << 10;
 /// The key under which failures to unmount a terminated pod's volumes are counted.
 const VOLUME_TEARDOWN: &str = "volumes";
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The kernel's limit.
 const MAX_HOSTNAME: usize = 64;
 pub(super) const MAX_RETRY_SECONDS: i64 = 15;
@@ -509,7 +509,7 @@ pub(super) async fn release_volumes(
     shared: &ActionState,
 ) -> Result<(), Duration> {
     if !release_devices(context, model).await {
-        return Err(RETRY);
+        return Err(RETRY_DELAY);
     }
     let Err(error) = shared.volumes.release(context, model).await else {
         shared.succeeded(VOLUME_TEARDOWN);
@@ -545,7 +545,7 @@ pub(super) async fn finalize(
     release_volumes(context, model, shared).await?;
     if let Err(error) = directory::remove(context, &model.uid).await {
         tracing::warn!( %error, "failed to remove a pod's directory; retrying");
-        return Err(RETRY);
+        return Err(RETRY_DELAY);
     }
     if let Err(error) = log_files::remove_all(context, model).await {
         tracing::warn!( %error, "failed to remove a pod's logs");
@@ -567,10 +567,10 @@ pub(super) async fn finalize(
             StatusWrite::Failed
         )
     {
-        return Err(RETRY);
+        return Err(RETRY_DELAY);
     }
     if !delete_now(context, &model.pod.metadata).await {
-        return Err(RETRY);
+        return Err(RETRY_DELAY);
     }
     Ok(())
 }

@@ -31,9 +31,9 @@ use tokio::time::{Instant, Interval, sleep_until};
 use tracing::Instrument as _;
 
 /// The delay before a retry when the runtime or the API server fails.
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// How often to observe and plan without any event. The manager misses a state that comes and goes between two lists.
-const RESYNC: Duration = Duration::from_secs(60);
+const RESYNC_INTERVAL: Duration = Duration::from_secs(60);
 /// How long a status may stay unwritten while it only says that containers are being created, or that the agent has seen
 /// the pod's deletion.
 const STATUS_DELAY: Duration = Duration::from_secs(1);
@@ -266,7 +266,7 @@ impl Worker {
     }
 
     fn resync(&self) -> Duration {
-        RESYNC * self.context.config.recheck_slowdown
+        RESYNC_INTERVAL * self.context.config.recheck_slowdown
     }
 
     fn refresh_delay(&self) -> Duration {
@@ -349,7 +349,7 @@ impl Worker {
             }
             Err(error) => {
                 tracing::debug!( %error, "failed to query the container runtime");
-                self.retry_at = Some(Instant::now() + RETRY);
+                self.retry_at = Some(Instant::now() + RETRY_DELAY);
             }
         }
     }
@@ -367,7 +367,7 @@ impl Worker {
             }
             // containerd may learn of an OOM kill after the exit, and its list of containers doesn't show that change.
             if container.exit_code == KILLED && container.reason == "Error" {
-                self.observe_at = Some(Instant::now() + RETRY);
+                self.observe_at = Some(Instant::now() + RETRY_DELAY);
             }
             let message = steps::termination_message(&self.context, &self.model, container).await;
             self.state
@@ -552,7 +552,7 @@ impl Worker {
             ActionResult::Stopped { id, ok } => {
                 if !ok {
                     self.state.stopping.remove(&id);
-                    self.plan_after = Some(Instant::now() + RETRY);
+                    self.plan_after = Some(Instant::now() + RETRY_DELAY);
                 }
                 self.stale = true;
             }
@@ -582,7 +582,7 @@ impl Worker {
                     StatusWrite::Failed => {
                         // The write may have been stored all the same, in place of what was sent before.
                         self.sent = None;
-                        self.write_after = Some(Instant::now() + RETRY);
+                        self.write_after = Some(Instant::now() + RETRY_DELAY);
                     }
                 }
             }

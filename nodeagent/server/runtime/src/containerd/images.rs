@@ -13,11 +13,11 @@ use tokio::time::{Instant, sleep};
 
 /// The magic number of gzip files.
 const GZIP: [u8; 2] = [0x1f, 0x8b];
-const RETRY: Duration = Duration::from_secs(2);
+const RETRY_DELAY: Duration = Duration::from_secs(2);
 /// How often to check that the built-in images still exist.
-const RECHECK: Duration = Duration::from_secs(5);
+const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// How often to check the built-in images in an external runtime. This is longer, because CRI-O logs every lookup.
-const RECHECK_SHARED: Duration = Duration::from_secs(60);
+const SHARED_RECHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The progress of importing preloaded images.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -50,7 +50,7 @@ pub async fn preload(
             // Don't retry: an external runtime has its own pause image, and the import tool may not be installed.
             break false;
         }
-        sleep(RETRY).await;
+        sleep(RETRY_DELAY).await;
     };
     progress.send_replace(Preload::BuiltIn);
     for archive in archives(&config.images_dir()) {
@@ -71,7 +71,12 @@ pub async fn preload(
         if has_imported && let Err(error) = sync_images(config).await {
             tracing::warn!(%error, "failed to sync the imported images to disk");
         }
-        sleep(if is_private { RECHECK } else { RECHECK_SHARED }).await;
+        sleep(if is_private {
+            RECHECK_INTERVAL
+        } else {
+            SHARED_RECHECK_INTERVAL
+        })
+        .await;
         has_imported = builtin::restore(runtime, importer).await.unwrap_or_else(|error| {
             tracing::debug!(%error, "failed to restore the built-in images");
             false

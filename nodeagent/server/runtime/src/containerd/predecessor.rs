@@ -1,7 +1,7 @@
 //! Stops a containerd that was left running when an earlier agent was killed. The kernel tells which process that is, so
 //! no file has to be intact.
 
-use super::{POLL, STOP_TIMEOUT, signal};
+use super::{POLL_INTERVAL, STOP_TIMEOUT, signal};
 use rustix::io::Errno;
 use rustix::process::Signal;
 use std::ffi::OsStr;
@@ -36,7 +36,7 @@ pub(super) async fn stop(program: &Path, config: &Path, socket: &Path) -> io::Re
             if Instant::now() > deadline {
                 signal(pid, Signal::KILL);
             }
-            sleep(POLL).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
     Ok(())

@@ -21,7 +21,7 @@ use support::Env;
 use tokio::time::{Instant, timeout};
 
 /// How long the response to a request is reused, so that pods that start together share one request.
-const FRESH: Duration = Duration::from_secs(5);
+const RESPONSE_TTL: Duration = Duration::from_secs(5);
 /// The maximum number of pinned objects of one kind.
 const MAX_PINNED: usize = 256;
 /// How long a read waits for a new watch before it makes a request.
@@ -112,14 +112,14 @@ impl<K: Source> ByName<K> {
         let key = (namespace.to_owned(), name.to_owned());
         let pinned = self.pinned.lock().get(&key).and_then(Weak::upgrade);
         let Some(pinned) = pinned else {
-            return self.fetch(&key, FRESH).await;
+            return self.fetch(&key, RESPONSE_TTL).await;
         };
         let (informer, max_age) = match &*pinned.0.lock() {
             State::Immutable(object) => return Ok(Some(Arc::clone(object))),
-            State::Watched { informer, .. } => (Some(informer.clone()), FRESH),
-            State::Fetched => match self.recent(&key, FRESH) {
+            State::Watched { informer, .. } => (Some(informer.clone()), RESPONSE_TTL),
+            State::Fetched => match self.recent(&key, RESPONSE_TTL) {
                 Some(object) => return Ok(Some(object)),
-                None => (None, FRESH),
+                None => (None, RESPONSE_TTL),
             },
             // The response may be kept for good, so it must not be older than the pod.
             State::Unread => (None, Duration::ZERO),
@@ -174,7 +174,7 @@ impl<K: Source> ByName<K> {
         let api: Api<K> = Api::namespaced(self.connections.client(), &key.0);
         let object = api.get_opt(&key.1).await?.map(Arc::new);
         let mut fetched = self.fetched.lock();
-        fetched.retain(|other, (at, _)| other != key && at.elapsed() < FRESH);
+        fetched.retain(|other, (at, _)| other != key && at.elapsed() < RESPONSE_TTL);
         // Only existing objects are kept, because a missing one may be created at any moment.
         fetched.extend(object.clone().map(|object| (key.clone(), (now, object))));
         Ok(object)

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 /// How long a driver may be absent, as during an upgrade, before its slices are deleted (kubelet: `wipingDelay`).
 const WIPING_DELAY: Duration = Duration::from_secs(30);
-const RETRY: Duration = Duration::from_secs(10);
+const RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// Tracks the drivers that have ResourceSlices but aren't registered.
 #[derive(Default)]
@@ -51,7 +51,7 @@ impl SliceCleanup {
                         error = &error as &dyn Error,
                         "failed to list the node's ResourceSlices"
                     );
-                    self.retry_at = Some(Instant::now() + RETRY);
+                    self.retry_at = Some(Instant::now() + RETRY_DELAY);
                     return;
                 }
             }
@@ -75,7 +75,7 @@ impl SliceCleanup {
                         error = &error as &dyn Error,
                         "failed to delete the ResourceSlices of an absent DRA driver"
                     );
-                    self.until.insert(driver, now + RETRY);
+                    self.until.insert(driver, now + RETRY_DELAY);
                 }
             }
         }

@@ -28,17 +28,17 @@ use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
 /// The gRPC service that DRA drivers must list among their supported versions.
 const DRA: &str = "v1.DRAPlugin";
-const CHECK: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The delay before retrying a plugin that was rejected or didn't respond.
-const RETRY: Duration = Duration::from_secs(10);
+const RETRY_DELAY: Duration = Duration::from_secs(10);
 /// The timeout of a registration call. The kubelet allows 10 s to connect, and 1 s for `GetInfo`.
 const TIMEOUT: Duration = Duration::from_secs(11);
 /// Plugins are registered concurrently, so that one that doesn't respond holds up no other.
 const MAX_ATTEMPTS: usize = 64;
 /// How often the CSINode is checked. It is missing after the Node has been deleted and registered again.
-const COMPARE: Duration = Duration::from_secs(60);
+const CSI_NODE_SYNC_INTERVAL: Duration = Duration::from_secs(60);
 /// The same for a node without CSI drivers. Its CSINode can only be wrong after a restore.
-const COMPARE_UNUSED: Duration = Duration::from_secs(1800);
+const UNUSED_CSI_NODE_SYNC_INTERVAL: Duration = Duration::from_secs(1800);
 
 #[derive(Debug, thiserror::Error)]
 enum RegistrationError {
@@ -101,7 +101,7 @@ pub fn watch_plugins(context: Arc<Context>) -> BoxFuture<'static, ()> {
         let mut plugins: BTreeMap<String, Plugin> = BTreeMap::new();
         let mut reported_at: Option<Instant> = None;
         let mut cleanup = SliceCleanup::default();
-        let mut ticks = interval(CHECK * context.config.recheck_slowdown);
+        let mut ticks = interval(CHECK_INTERVAL * context.config.recheck_slowdown);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut attempts: JoinSet<(String, Plugin)> = JoinSet::new();
         let mut pending: BTreeSet<String> = BTreeSet::new();
@@ -158,7 +158,11 @@ pub fn watch_plugins(context: Arc<Context>) -> BoxFuture<'static, ()> {
             let is_registered = |driver: &str| context.device_claims.has(driver);
             cleanup.remove_due(&context, is_registered).await;
             let is_unused = context.csi_drivers.list().is_empty();
-            let period = if is_unused { COMPARE_UNUSED } else { COMPARE };
+            let period = if is_unused {
+                UNUSED_CSI_NODE_SYNC_INTERVAL
+            } else {
+                CSI_NODE_SYNC_INTERVAL
+            };
             reported_at.take_if(|_| context.csi_drivers.take_new_limit());
             if reported_at.is_none_or(|at| at.elapsed() >= period) {
                 match update_csi_node(&context).await {
@@ -217,7 +221,7 @@ async fn attempt(context: &Context, socket: &Path, socket_id: u64) -> Plugin {
         },
         Err(error) => {
             tracing::warn!(socket = %socket.display(), %error, "failed to register a plugin");
-            let until = Instant::now() + RETRY;
+            let until = Instant::now() + RETRY_DELAY;
             Plugin::Rejected { socket_id, until }
         }
     }

@@ -24,10 +24,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-const POLL: Duration = Duration::from_millis(500);
-const WARN_EVERY: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const WARN_INTERVAL: Duration = Duration::from_secs(30);
 /// How long to wait for killed processes to exit when the pods' slice is stopped.
-const SLICE_STOP: Duration = Duration::from_secs(30);
+const SLICE_STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The settings that a runtime reports about itself.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -101,13 +101,13 @@ pub async fn adopt(runtime: &CriRuntime, config: &mut NodeAgentConfig) -> String
                 return name;
             }
             Err(error) if Instant::now() >= warn_at => {
-                warn_at += WARN_EVERY;
+                warn_at += WARN_INTERVAL;
                 let socket = config.runtime_socket();
                 tracing::warn!(socket = %socket.display(), %error, "waiting for the container runtime");
             }
             Err(_) => {}
         }
-        sleep(POLL).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -159,12 +159,12 @@ pub fn remove_pods(config: &NodeAgentConfig) -> BoxFuture<'_, anyhow::Result<()>
         if config.cgroup_driver == CgroupDriver::Cgroupfs {
             return Ok(());
         }
-        let deadline = Instant::now() + SLICE_STOP;
+        let deadline = Instant::now() + SLICE_STOP_TIMEOUT;
         loop {
             match Cgroups(config.cgroup_driver).remove(&config.cgroup_root) {
                 // The slice's processes are still exiting.
                 Err(error) if error.kind() == io::ErrorKind::ResourceBusy && Instant::now() < deadline => {
-                    sleep(POLL).await
+                    sleep(POLL_INTERVAL).await
                 }
                 removed => return removed.context("failed to stop the slice of the node's pods"),
             }

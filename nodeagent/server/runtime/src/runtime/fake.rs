@@ -31,7 +31,7 @@ use tokio::sync::Notify;
 const NOBODY: i64 = 65534;
 
 /// How often, and how many times, a new sandbox looks for the node's pod CIDRs.
-const RANGE_POLL: Duration = Duration::from_millis(250);
+const RANGE_POLL_INTERVAL: Duration = Duration::from_millis(250);
 const RANGE_POLLS: usize = 120;
 
 /// How the fake runtime misbehaves.
@@ -331,7 +331,7 @@ impl Runtime for FakeRuntime {
     async fn run_sandbox(&self, config: &SandboxConfig) -> Result<String> {
         // A node that has just started gets its pods before it knows its pod CIDRs.
         for _ in (0..RANGE_POLLS).take_while(|_| (self.pod_ranges)().is_empty()) {
-            tokio::time::sleep(RANGE_POLL).await;
+            tokio::time::sleep(RANGE_POLL_INTERVAL).await;
         }
         self.delay().await;
         let mut state = self.edit().await?;

@@ -20,7 +20,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 const MAX_AGE: Duration = Duration::from_secs(60);
 /// How long a request waits for a measurement before it uses the previous one.
-const MAX_WAIT: Duration = Duration::from_secs(2);
+const MEASUREMENT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The file system of a directory, and the part of it that counts as used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -146,7 +146,7 @@ impl Disks {
                 }
             }
         };
-        let _still_running = timeout(MAX_WAIT, result.changed()).await;
+        let _still_running = timeout(MEASUREMENT_TIMEOUT, result.changed()).await;
         *result.borrow()
     }
 }

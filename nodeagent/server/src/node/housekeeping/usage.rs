@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 /// How long an eviction waits for details of its message. Under memory pressure, the runtime may not respond.
-const DETAILS: Duration = Duration::from_secs(1);
+const DETAILS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A pod's disk usage by volume and container name. Memory-backed volumes count as memory instead.
 #[derive(Default)]
@@ -72,7 +72,7 @@ pub(super) async fn of_containers(
             .bytes()
             .containers;
     } else if signal == Signal::Memory
-        && let Ok(Ok(all)) = timeout(DETAILS, context.runtime.usage()).await
+        && let Ok(Ok(all)) = timeout(DETAILS_TIMEOUT, context.runtime.usage()).await
     {
         for usage in all {
             if usage.pod_uid == view.model.uid && usage.working_set_bytes > 0 {

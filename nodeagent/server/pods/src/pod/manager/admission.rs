@@ -16,7 +16,7 @@ use support::panics;
 use tokio::time::{Instant, timeout};
 
 /// How long the manager waits for the facts that confirm a verdict. After a failure, it doesn't ask for as long.
-const CONFIRMATION: Duration = Duration::from_secs(5);
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 pub(super) struct Arrivals {
@@ -111,11 +111,11 @@ impl PodManager {
             .arrivals
             .lock()
             .failed_at
-            .is_some_and(|at| at.elapsed() < CONFIRMATION)
+            .is_some_and(|at| at.elapsed() < CONFIRMATION_TIMEOUT)
         {
             return None;
         }
-        let confirmed = timeout(CONFIRMATION, self.confirm(pod, round)).await;
+        let confirmed = timeout(CONFIRMATION_TIMEOUT, self.confirm(pod, round)).await;
         confirmed.unwrap_or_else(|elapsed| Err(elapsed.into())).unwrap_or_else(|error| {
             tracing::warn!(pod = pod.metadata.name, %error, "failed to check a pod's admission; retrying");
             self.arrivals.lock().failed_at = Some(Instant::now());

@@ -26,7 +26,7 @@ use tokio::time::{Instant, sleep, timeout};
 const TOKENS: &str = "csi.storage.k8s.io/serviceAccount.tokens";
 /// How long an attempt to mount waits for the volume to be attached. The next attempt follows without back-off.
 const ATTACH_TIMEOUT: Duration = Duration::from_secs(10);
-const ATTACH_POLL: Duration = Duration::from_millis(250);
+const ATTACH_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Does the work for drivers that belongs to no pod, until dropped.
 pub fn maintain_drivers(context: Arc<Context>) -> BoxFuture<'static, ()> {
@@ -419,7 +419,7 @@ async fn attached(
         if started.elapsed() >= ATTACH_TIMEOUT {
             return Err(error.message.map_or(MountError::NotAttached, MountError::Attach));
         }
-        sleep(ATTACH_POLL + started.elapsed() / 4).await;
+        sleep(ATTACH_POLL_INTERVAL + started.elapsed() / 4).await;
     }
 }
 

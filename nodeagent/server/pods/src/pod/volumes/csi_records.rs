@@ -32,7 +32,7 @@ const BLOCK_DATA: &str = "data";
 const STAGED: &str = "plugins/kubernetes.io/csi";
 const RECORD: &str = "vol_data.json";
 const REMEDY: &str = "if the agent doesn't rebuild it from the PersistentVolume, unmount the volume everywhere on this node and remove the file";
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Returns the parents of the directories of a pod's file systems, block volumes and holds, in the order of their removal.
 pub(super) fn of_pod(context: &Context, uid: &str) -> [PathBuf; 3] {
@@ -244,7 +244,7 @@ async fn reported(context: &Context) -> Vec<String> {
             }
             Err(error) => tracing::warn!(%error, "failed to read the node's volumes in use; retrying"),
         }
-        tokio::time::sleep(RETRY).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
 }
 

@@ -16,8 +16,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// The kubelet's back-off for operations on volumes.
-const RETRY_FIRST: Duration = Duration::from_millis(500);
-const RETRY_MAX: Duration = Duration::from_secs(122);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(500);
+const MAX_BACKOFF: Duration = Duration::from_secs(122);
 
 /// Returns the directory of the volume's record, or `None` if the volume needs no staging.
 pub(super) async fn dir(
@@ -93,14 +93,14 @@ pub(super) async fn release(context: &Context, record: &CsiRecord) -> Result<(),
 pub(super) async fn release_leftovers(context: &Context) {
     loop {
         context.csi_drivers.unstage_due.notified().await;
-        let mut delay = RETRY_FIRST;
+        let mut delay = INITIAL_BACKOFF;
         loop {
             tokio::time::sleep(delay).await;
             let Err(error) = release_all(context).await else {
                 break;
             };
             tracing::warn!(%error, "failed to unstage a volume; retrying");
-            delay = RETRY_MAX.min(delay * 2);
+            delay = MAX_BACKOFF.min(delay * 2);
         }
     }
 }

@@ -12,7 +12,7 @@ use tokio::time::{Duration, Instant};
 
 /// A token is rotated after this fraction of its lifetime, or after a day if that is sooner.
 const ROTATE_AFTER: f64 = 0.8;
-const ROTATE_MAX: Duration = Duration::from_secs(24 * 3600);
+const MAX_ROTATION_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 
 /// The cached tokens by volume name and path.
 #[derive(Default)]
@@ -97,7 +97,7 @@ async fn request(context: &Context, model: &PodModel, wanted: &TokenProjection) 
         .and_then(|life| Duration::try_from(life).ok())
         // Cap the token's lifetime at the requested one, because it would seem longer if the node's clock is behind.
         .map_or(requested, |life| life.min(requested));
-    let rotate_at = Instant::now() + life.mul_f64(ROTATE_AFTER).min(ROTATE_MAX);
+    let rotate_at = Instant::now() + life.mul_f64(ROTATE_AFTER).min(MAX_ROTATION_INTERVAL);
     Ok(Token { text, rotate_at })
 }
 

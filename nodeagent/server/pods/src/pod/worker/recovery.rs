@@ -11,7 +11,7 @@ use tokio::time::{Instant, timeout_at};
 const FIRST_DELAY: Duration = Duration::from_secs(1);
 const MAX_DELAY: Duration = Duration::from_secs(60);
 /// The back-off is reset after this time without a panic.
-const STABLE: Duration = Duration::from_secs(600);
+const BACKOFF_RESET_PERIOD: Duration = Duration::from_secs(600);
 
 impl Worker {
     /// Runs until nothing of the pod is left.
@@ -27,7 +27,7 @@ impl Worker {
             tracing::error!("failed to sync a pod; restarting its worker");
             let text = "The node agent had an internal error with this pod and will try again";
             context.warn(model, None, "FailedSync", text);
-            if started.elapsed() > STABLE {
+            if started.elapsed() > BACKOFF_RESET_PERIOD {
                 backoff = None;
             }
             let new = || Backoff::new(FIRST_DELAY, MAX_DELAY, context.env.random.fork());
