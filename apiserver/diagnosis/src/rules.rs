@@ -99,7 +99,9 @@ pub fn examine(context: &Context<'_>, object: &Value, is_subject: bool) -> Vec<F
 pub fn is_settled(object: &Value) -> bool {
     !is_deleted(object)
         && match Kind::of(object) {
-            kind::POD => pod::is_well(object) && (controller_of(object).is_some() || !holds(object, "Ready")),
+            kind::POD => {
+                pod::is_healthy(object) && (controller_of(object).is_some() || !holds(object, "Ready"))
+            }
             kind::REPLICA_SET => is_revision(object) || ReplicaSet::new(object).spec().replicas() == Some(0),
             kind::JOB => holds(object, "Complete"),
             kind::CONFIG_MAP => !dns::is_for_coredns(object) && !dns::is_for_nodes(object),

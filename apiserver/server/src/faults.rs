@@ -133,7 +133,7 @@ impl Faults {
             number,
             orders,
         };
-        intercepted.tell(Event::Arrived(Box::new(describe(call))));
+        intercepted.notify(Event::Arrived(Box::new(describe(call))));
         Some(intercepted)
     }
 }
@@ -155,7 +155,7 @@ impl Intercepted {
         let handled = handle(call).await;
         let mut response = handled.unwrap_or_else(|error| error_response(&error, &headers));
         let (status, created) = (response.status(), created(&mut response).await?);
-        self.tell(Event::Handled {
+        self.notify(Event::Handled {
             status: status.as_u16(),
             created,
         });
@@ -176,7 +176,7 @@ impl Intercepted {
         order.await.flatten()
     }
 
-    fn tell(&self, event: Event) {
+    fn notify(&self, event: Event) {
         let request = self.number;
         if self.session.notices.try_send(Notice { request, event }).is_err() {
             self.session.ended.cancel();
@@ -187,7 +187,7 @@ impl Intercepted {
 impl Drop for Intercepted {
     fn drop(&mut self) {
         self.session.waiting.lock().remove(&self.number);
-        self.tell(Event::Closed);
+        self.notify(Event::Closed);
     }
 }
 

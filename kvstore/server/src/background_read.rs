@@ -49,7 +49,7 @@ pub fn start<T: Send + 'static>(
                     stopped,
                     since: Instant::now(),
                 };
-                let _ = sender.send(work(&*view, &mut || pace.rest()));
+                let _ = sender.send(work(&*view, &mut || pace.throttle()));
             });
         }
     }
@@ -64,7 +64,7 @@ struct Pace {
 
 impl Pace {
     /// Pauses after a slice. Returns `false` if the result isn't needed any more.
-    fn rest(&mut self) -> bool {
+    fn throttle(&mut self) -> bool {
         let worked = self.since.elapsed();
         let wanted = self.stopped.recv_timeout(worked * PAUSE_FACTOR) == Err(RecvTimeoutError::Timeout);
         self.since = Instant::now();

@@ -236,7 +236,7 @@ impl MemberConfig {
     }
 
     /// How long waiting work may stand still before this member counts as stalled.
-    pub(crate) fn patience(&self) -> Duration {
+    pub(crate) fn stall_timeout(&self) -> Duration {
         Duration::from_secs(3).max(self.election_timeout * 2)
     }
 

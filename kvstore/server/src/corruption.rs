@@ -230,7 +230,7 @@ impl Checker {
 }
 
 /// Waits for a leader and asks it for a consistency check. A member calls this when it has just started.
-pub async fn ask_for_check(
+pub async fn request_check(
     options: CorruptCheck,
     consensus: Consensus,
     soon: Arc<Notify>,

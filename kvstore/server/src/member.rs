@@ -349,7 +349,7 @@ impl OpenMember {
         let compaction =
             auto_compaction::run(mode, consensus.clone(), Arc::clone(&store), stop_tasks.clone());
         tasks.spawn(compaction.map(Ok));
-        let first_check = corruption::ask_for_check(
+        let first_check = corruption::request_check(
             self.config.corrupt_check,
             consensus.clone(),
             Arc::clone(&shared.check_soon),

@@ -33,7 +33,7 @@ impl Work {
     ];
 }
 
-/// Work that has stood still for longer than a member's patience.
+/// Work that has stood still for longer than a member's stall timeout.
 #[derive(Debug, Clone)]
 pub struct Stall {
     pub work: Work,

@@ -24,7 +24,7 @@ const MOST_DOUBLINGS: u32 = 5;
 pub struct StallMonitor {
     consensus: Consensus,
     log: RaftLog,
-    patience: Duration,
+    stall_timeout: Duration,
     state_directory: Arc<str>,
     log_directory: Arc<str>,
     replication: Mutex<Replication>,
@@ -60,7 +60,7 @@ impl StallMonitor {
         Self {
             consensus,
             log,
-            patience: config.patience(),
+            stall_timeout: config.stall_timeout(),
             state_directory,
             log_directory,
             replication: Mutex::default(),
@@ -106,7 +106,7 @@ impl StallMonitor {
             if sync.is_zero() {
                 applied_at_sync = applied;
             }
-            if apply >= self.patience {
+            if apply >= self.stall_timeout {
                 // Renewals of leases wait for the state.
                 contact.note_outage();
             }
@@ -117,7 +117,7 @@ impl StallMonitor {
                 (Work::Replication, blocked, applied, &self.log_directory),
             ]
             .into_iter()
-            .find(|(_, standstill, ..)| *standstill >= self.patience)
+            .find(|(_, standstill, ..)| *standstill >= self.stall_timeout)
             .map(|(work, standstill, applied, directory)| Stall {
                 work,
                 standstill,
@@ -128,9 +128,9 @@ impl StallMonitor {
         }
     }
 
-    /// The limit is above the patience, so that a stall with a known cause is reported first.
+    /// The limit is above the stall timeout, so that a stall with a known cause is reported first.
     fn judge_arrivals(&self, standstill: Duration) {
-        let is_starved = standstill >= self.patience * 3 / 2;
+        let is_starved = standstill >= self.stall_timeout * 3 / 2;
         match (self.consensus.store().stalls.set_starved(is_starved), is_starved) {
             (false, true) => {
                 tracing::warn!("failed to receive committed entries; refusing watches that require a leader");
@@ -165,13 +165,14 @@ impl StallMonitor {
     /// Finds out whether replication stands still because large packets are lost. On a narrow link, or with followers
     /// whose disks are slow or full, the test passes, and another leader would do no better.
     async fn test_links(&self) {
-        // A failing test takes seconds, so it starts before the patience is over.
+        // A failing test takes seconds, so it starts before the stall timeout is over.
         let suspected_since = || {
             let Replication {
                 standstill,
                 blocked_since,
             } = *self.replication.lock();
-            blocked_since.or_else(|| (standstill >= self.patience / 3).then(|| Instant::now() - standstill))
+            blocked_since
+                .or_else(|| (standstill >= self.stall_timeout / 3).then(|| Instant::now() - standstill))
         };
         loop {
             sleep(TICK_INTERVAL).await;
@@ -182,7 +183,7 @@ impl StallMonitor {
             let since = suspected_since().filter(|_| is_blocked);
             self.replication.lock().blocked_since = since;
             if !is_blocked {
-                sleep(self.patience).await;
+                sleep(self.stall_timeout).await;
             }
         }
     }
@@ -223,7 +224,7 @@ impl StallMonitor {
                 // The followers' election timeouts may be longer than this member's, so each offer is longer too.
                 let offer = contact.failover_time() * 2 * (offers + 1);
                 contact.resign(view.term, offer);
-                next_offer = Instant::now() + offer + self.patience * (1 << offers);
+                next_offer = Instant::now() + offer + self.stall_timeout * (1 << offers);
                 offers = (offers + 1).min(MOST_DOUBLINGS);
             }
         }

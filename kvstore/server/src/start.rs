@@ -217,7 +217,7 @@ fn open(
         Standing::Removed => return Err(MemberError::Removed),
         Standing::Fresh => {
             check_no_orphan_log(&log)?;
-            identity_store.intend(initial_ids(&config)?);
+            identity_store.set_bootstrap_ids(initial_ids(&config)?);
         }
         Standing::Founder | Standing::Admitted => {
             check_vote(&**store.engine(), &log, env.injected_bug)?;

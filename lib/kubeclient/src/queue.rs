@@ -340,7 +340,7 @@ impl<T: Ord + Clone> Processing<T> {
     }
 
     /// Finishes the key successfully and requeues it after `delay`.
-    pub fn again_after(mut self, delay: Duration) {
+    pub fn requeue_after(mut self, delay: Duration) {
         self.ended = true;
         self.queue.forget(&self.key);
         self.queue.add_after(self.key.clone(), delay);

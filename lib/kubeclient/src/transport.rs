@@ -127,7 +127,7 @@ struct AbandonGuard<'a> {
 impl Drop for AbandonGuard<'_> {
     fn drop(&mut self) {
         if self.is_armed && self.since.elapsed() >= SUSPECT_THRESHOLD {
-            self.transport.give_up(self.channel, self.connection);
+            self.transport.abandon_connection(self.channel, self.connection);
         }
     }
 }
@@ -364,12 +364,12 @@ impl Transport {
     }
 
     /// Leaves a connection that was too slow for a caller, unless all servers have been tried and were no better.
-    fn give_up(&self, channel: &Channel, connection: &Connection) {
-        let patience = match connection.is_one_of_many {
+    fn abandon_connection(&self, channel: &Channel, connection: &Connection) {
+        let min_age = match connection.is_one_of_many {
             true => LARGE_CLUSTER_MIN_CONNECTION_AGE,
             false => MIN_CONNECTION_AGE,
         };
-        if connection.age() >= patience || !self.are_all_late() {
+        if connection.age() >= min_age || !self.are_all_late() {
             self.leave(channel, connection);
         }
         self.0.congestion.lock().gave_up(connection.server());

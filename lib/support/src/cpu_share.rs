@@ -37,7 +37,7 @@ impl CpuShare {
     /// Waits until earlier work is paid for, and then runs `work` and charges its long polls. Callers start in the order
     /// of their arrival.
     pub async fn run<F: Future + Unpin>(&self, mut work: F) -> F::Output {
-        self.rest().await;
+        self.throttle().await;
         poll_fn(|context| {
             let began = Instant::now();
             let polled = Pin::new(&mut work).poll(context);
@@ -54,7 +54,7 @@ impl CpuShare {
             .is_none_or(|until| until.elapsed() >= BURST_WINDOW)
     }
 
-    async fn rest(&self) {
+    async fn throttle(&self) {
         if self.is_unspent() {
             return;
         }

@@ -1,8 +1,8 @@
 //! The rule by which the leaders of the store, the scheduler and the controllers give up their leadership.
 //!
 //! Heartbeats and renewals only show that a process runs. This rule looks at its work:
-//! - A leader is stalled if work waits and its position hasn't moved for as long as its patience. A position that moves
-//!   slowly never stalls.
+//! - A leader is stalled if work waits and its position hasn't moved for as long as its stall timeout. A
+//!   position that moves slowly never stalls.
 //! - A stalled leader hands over to a candidate that does better. If there is none, it goes on leading.
 //! - Afterwards it counts as stalled until it has done work again, so leadership doesn't return to it. It campaigns
 //!   only if nobody else takes the leadership.
@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 const MOST_DOUBLINGS: u32 = 6;
-/// After this long without a hand-over, the patience is back at its first value.
+/// After this long without a hand-over, the stall timeout is back at its first value.
 const BACKOFF_RESET_PERIOD: Duration = Duration::from_secs(600);
 
 /// Measures how long a position has stood still while work was waiting.
@@ -43,16 +43,16 @@ pub enum Fitness {
 /// The state of the rule in one candidate. It outlasts that candidate's terms.
 #[derive(Debug)]
 pub struct HandOver {
-    patience: Duration,
+    stall_timeout: Duration,
     /// The number of recent hand-overs, and the time of the last.
     recent: Option<(u32, Instant)>,
     stays_out: bool,
 }
 
 impl HandOver {
-    pub fn new(patience: Duration) -> Self {
+    pub fn new(stall_timeout: Duration) -> Self {
         Self {
-            patience,
+            stall_timeout,
             recent: None,
             stays_out: false,
         }
@@ -67,12 +67,12 @@ impl HandOver {
         now: Instant,
     ) -> Option<T> {
         let (best, fitness) = candidates.into_iter().max_by_key(|(_, fitness)| *fitness)?;
-        let patience = match fitness {
+        let stall_timeout = match fitness {
             Fitness::Stalled => return None,
-            Fitness::Untried => self.patience * (1 << self.doublings(now)),
-            Fitness::Working => self.patience,
+            Fitness::Untried => self.stall_timeout * (1 << self.doublings(now)),
+            Fitness::Working => self.stall_timeout,
         };
-        (standstill >= patience).then_some(best)
+        (standstill >= stall_timeout).then_some(best)
     }
 
     /// Records that this candidate has given up its leadership.
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn each_hand_over_doubles_the_patience_before_an_untried_candidate_for_a_while() {
+    fn each_hand_over_doubles_the_stall_timeout_before_an_untried_candidate_for_a_while() {
         let now = Instant::now();
         let mut rule = HandOver::new(s(3));
         rule.handed_over(now);

@@ -28,7 +28,7 @@ const FAILURES: &[Meaning] = &[
 ];
 
 /// Whether the pod has succeeded, or is ready and shows no trace of trouble.
-pub(super) fn is_well(pod: &Value) -> bool {
+pub(super) fn is_healthy(pod: &Value) -> bool {
     let is_calm = || {
         containers(pod).all(|(_, status)| status.restart_count() == 0 && !status.state().waiting().is_set())
     };
@@ -38,7 +38,7 @@ pub(super) fn is_well(pod: &Value) -> bool {
 
 pub(super) fn examine(context: &Context<'_>, pod: &Value, is_subject: bool) -> Vec<Finding> {
     let view = Pod::new(pod);
-    if is_well(pod) {
+    if is_healthy(pod) {
         return Vec::new();
     }
     if view.status().phase() == "Failed" {

@@ -182,7 +182,7 @@ impl<'a> Survey<'a> {
         }
         // The user needn't be allowed to list these: a name gets into the report only with an object that may be read.
         for namespace in namespaces.cache.list(&Filter::default()).0 {
-            self.rest().await?;
+            self.throttle().await?;
             if !self.may_list(&pods, &namespace.name).await {
                 continue;
             }
@@ -232,7 +232,7 @@ impl<'a> Survey<'a> {
 
     async fn scan(&mut self, cached: &Cached, namespace: &str) -> Option<()> {
         for entry in self.list(cached, namespace).await {
-            self.rest().await?;
+            self.throttle().await?;
             if self.is_quiet(cached, &entry) {
                 continue;
             }
@@ -260,7 +260,7 @@ impl<'a> Survey<'a> {
         let mut seen = BTreeSet::from_iter(queue.iter().cloned());
         let mut is_complete = true;
         while let Some(next) = queue.pop() {
-            self.rest().await?;
+            self.throttle().await?;
             self.sight.work.set(0);
             let Lookup::Found(object) = self.sight.get(&next) else {
                 if self.sight.rights.get_mut().complete().await {
@@ -303,7 +303,7 @@ impl<'a> Survey<'a> {
                 found
             };
             if self.sight.rights.get_mut().complete().await {
-                self.rest().await?;
+                self.throttle().await?;
                 continue;
             }
             // The rules have then seen only a part of what they asked for.
@@ -321,7 +321,7 @@ impl<'a> Survey<'a> {
     }
 
     /// Simulated time stands still during a poll, so a simulation never rests.
-    async fn rest(&mut self) -> Option<()> {
+    async fn throttle(&mut self) -> Option<()> {
         let worked = self.rested.elapsed();
         if worked >= TIME_SLICE {
             sleep(worked.min(Duration::from_secs(1))).await;

@@ -66,7 +66,7 @@ impl Paced {
                 chunk = async { self.events.as_mut()?.next().await }, if has_room => match chunk {
                     Some(chunk) => {
                         if self.delay != Some(Duration::ZERO) {
-                            self.request.tell(Event::Withheld);
+                            self.request.notify(Event::Withheld);
                         }
                         self.held.push_back((Instant::now(), chunk));
                     }

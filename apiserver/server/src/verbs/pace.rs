@@ -88,7 +88,7 @@ impl Pace {
     }
 
     /// Waits for the end of the pause, unless events pile up. A watch whose queue is full would be dropped.
-    pub(super) async fn rest<T>(&mut self, queue: &mpsc::Receiver<T>) {
+    pub(super) async fn throttle<T>(&mut self, queue: &mpsc::Receiver<T>) {
         while let Some(until) = self.paused_until.filter(|until| *until > Instant::now())
             && queue.len() <= queue.max_capacity() / 4
         {
@@ -116,10 +116,10 @@ mod tests {
         writer.sent(1);
         writer.begin_pause(&Random::seeded(1));
         let began = Instant::now();
-        writer.rest(&queue).await;
+        writer.throttle(&queue).await;
         // Without further events, there is no further pause.
         writer.begin_pause(&Random::seeded(1));
-        writer.rest(&queue).await;
+        writer.throttle(&queue).await;
         began.elapsed().as_millis()
     }
 

@@ -450,7 +450,7 @@ impl WatchStream {
                 () = self.cancel.cancelled() => return None,
                 () = &mut self.timer => self.time_passed()?,
                 received = self.queue.recv() => {
-                    self.cancel.run_until_cancelled(self.pace.rest(&self.queue)).await?;
+                    self.cancel.run_until_cancelled(self.pace.throttle(&self.queue)).await?;
                     if let Some((change, event)) = received
                         && let Err(error) = self.push(change, &event).await
                     {

@@ -134,7 +134,7 @@ impl Runner {
             Ok(Ok(requeue_after)) => {
                 self.failures.lock().remove(&key);
                 return match requeue_after {
-                    Some(delay) => work.again_after(delay),
+                    Some(delay) => work.requeue_after(delay),
                     None => work.succeeded(),
                 };
             }

@@ -95,7 +95,7 @@ impl Contact {
             heartbeat: config.heartbeat,
             injected_bug,
             rounds: Mutex::default(),
-            hand_over: Mutex::new(HandOver::new(config.patience())),
+            hand_over: Mutex::new(HandOver::new(config.stall_timeout())),
             // An early vote can only harm a leader that relies on promises.
             lease_reads: config.lease_reads
                 || injected_bug.is(Bug::ReadsTrustTheClock)

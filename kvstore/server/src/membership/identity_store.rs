@@ -55,7 +55,7 @@ impl IdentityStore {
     }
 
     /// Sets the ids that this member will have if it bootstraps the cluster. They aren't stored yet.
-    pub fn intend(&self, ids: MemberIds) {
+    pub fn set_bootstrap_ids(&self, ids: MemberIds) {
         let mut identity = self.identity.lock();
         identity.cluster = ids.cluster.0;
         identity.member = ids.member.0;

@@ -166,7 +166,7 @@ pub async fn check_replaceable(config: &MemberConfig, peers: &Peers) -> Result<(
     let local = LocalMember::from_config(config)?;
     let deadline = Instant::now() + config.request_timeout();
     while local.others().next().is_some() && Instant::now() < deadline {
-        let responses = ask_others(&local, peers).await.responses;
+        let responses = query_peers(&local, peers).await.responses;
         let leader = responses.iter().find(|leader| {
             let follows = |voter: &&Member| {
                 responses
@@ -253,7 +253,7 @@ async fn bootstrap_or_rejoin(
     let mut reporter = WaitReporter::new();
     let mut enough_since = None;
     loop {
-        let mut others = ask_others(local, peers).await;
+        let mut others = query_peers(local, peers).await;
         if injected_bug.is(Bug::BootstrapBesideACluster) {
             others
                 .responses
@@ -263,7 +263,8 @@ async fn bootstrap_or_rejoin(
         let waiting_for = match next_step(&candidate, &others) {
             Step::Bootstrap(founders) => return Ok(local.founder(founders, incarnation)),
             Step::AskAdmission => {
-                if let Some(admitted) = ask_admission(local, incarnation, &others.responses, peers).await {
+                if let Some(admitted) = request_admission(local, incarnation, &others.responses, peers).await
+                {
                     return admitted_as(local, incarnation, admitted);
                 }
                 "the cluster is already running, and no leader has admitted this member yet. If most members have lost \
@@ -295,8 +296,8 @@ async fn rejoin(local: &LocalMember, incarnation: u64, peers: &Peers) -> Result<
     }
     let mut reporter = WaitReporter::new();
     loop {
-        let others = ask_others(local, peers).await;
-        if let Some(admitted) = ask_admission(local, incarnation, &others.responses, peers).await {
+        let others = query_peers(local, peers).await;
+        if let Some(admitted) = request_admission(local, incarnation, &others.responses, peers).await {
             return admitted_as(local, incarnation, admitted);
         }
         reporter
@@ -314,7 +315,7 @@ async fn join(
 ) -> Result<Identity, MemberError> {
     let deadline = Instant::now() + timeout;
     loop {
-        let responses = ask_others(local, peers).await.responses;
+        let responses = query_peers(local, peers).await.responses;
         let running = responses.iter().find(|response| !response.members.is_empty());
         let problem = match running.map(|response| matches_cluster(local, &response.members)) {
             None => {
@@ -324,7 +325,7 @@ async fn join(
             }
             Some(Err(problem)) => format!("error validating peerURLs: {problem}"),
             Some(Ok(())) => {
-                if let Some(admitted) = ask_admission(local, incarnation, &responses, peers).await {
+                if let Some(admitted) = request_admission(local, incarnation, &responses, peers).await {
                     return admitted_as(local, incarnation, admitted);
                 }
                 "the leader hasn't admitted this member in time".to_owned()
@@ -401,7 +402,7 @@ fn admitted_as(
 }
 
 /// Asks the other initial members for their identities, and finds out which of those that don't respond may be alive.
-async fn ask_others(local: &LocalMember, peers: &Peers) -> Others {
+async fn query_peers(local: &LocalMember, peers: &Peers) -> Others {
     let asked = local.others().map(|member| async move {
         for url in &member.peer_urls {
             let mut client = peers.membership_at(url);
@@ -431,7 +432,7 @@ async fn ask_others(local: &LocalMember, peers: &Peers) -> Others {
 }
 
 /// Requests admission from the known leader, and then from all other members. `None` if no member gives a decision.
-async fn ask_admission(
+async fn request_admission(
     local: &LocalMember,
     incarnation: u64,
     responses: &[DescribeResponse],

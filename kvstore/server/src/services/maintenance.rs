@@ -131,8 +131,8 @@ impl maintenance_server::Maintenance for MaintenanceService {
         };
         let header = request.metadata().get("grpc-timeout");
         let limit = header.and_then(|value| parse_timeout(value.to_str().ok()?));
-        let patience = limit.map_or(Duration::MAX, |limit| limit / 2);
-        match timeout(patience, self.shared.cancel.run_until_cancelled(work)).await {
+        let time_limit = limit.map_or(Duration::MAX, |limit| limit / 2);
+        match timeout(time_limit, self.shared.cancel.run_until_cancelled(work)).await {
             Ok(Some(true)) => {}
             Ok(_) => return Err(status::stopped()),
             Err(_) => {

@@ -112,7 +112,7 @@ impl Renewal {
             // Either another candidate has the lease, or a hedged copy of this renewal or an earlier renewal was
             // stored.
             Err(LeaseError::Conflict | LeaseError::NotFound) => {
-                if !self.read_again().await? {
+                if !self.refresh_lease().await? {
                     return Ok(None);
                 }
                 if lease::renewed_at(&self.lease) != lease::renewed_at(&renewed) {
@@ -140,7 +140,7 @@ impl Renewal {
     }
 
     /// Reads the lease again, and returns whether it still belongs to this leader's current term.
-    async fn read_again(&mut self) -> Result<bool, LeaseError> {
+    async fn refresh_lease(&mut self) -> Result<bool, LeaseError> {
         let reply = self.requests.read().await?;
         let ours = reply.filter(|reply| lease::is_same_term(&reply.lease, &self.lease));
         Ok(ours.map(|reply| self.adopt(reply)).is_some())
@@ -158,7 +158,7 @@ impl Renewal {
             let released = lease::released(&self.lease, self.env.clock.now());
             match self.requests.write(&released).await {
                 // A renewal that was still in flight changed the lease, so the release is retried.
-                Err(LeaseError::Conflict) if self.read_again().await? => {}
+                Err(LeaseError::Conflict) if self.refresh_lease().await? => {}
                 written => return written.map(drop),
             }
         }

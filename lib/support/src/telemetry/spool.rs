@@ -16,7 +16,7 @@ const CAPACITY: usize = 1 << 20;
 
 #[derive(Default)]
 pub struct Spool {
-    patience: Duration,
+    write_timeout: Duration,
     state: Mutex<State>,
     has_lines: Condvar,
     has_written: Condvar,
@@ -34,9 +34,9 @@ struct State {
 
 impl Spool {
     /// Starts the thread, which lasts as long as the process.
-    pub fn start(patience: Duration, output: impl Fn(&[u8]) + Send + 'static) -> io::Result<Arc<Self>> {
+    pub fn start(write_timeout: Duration, output: impl Fn(&[u8]) + Send + 'static) -> io::Result<Arc<Self>> {
         let spool = Arc::new(Self {
-            patience,
+            write_timeout,
             ..Self::default()
         });
         let drained = Arc::clone(&spool);
@@ -82,7 +82,7 @@ impl Write for &Spool {
         self.has_lines.notify_one();
         let must_wait = |state: &mut State| !state.is_behind && state.written < number;
         self.has_written
-            .wait_while_for(&mut state, must_wait, self.patience);
+            .wait_while_for(&mut state, must_wait, self.write_timeout);
         if must_wait(&mut state) {
             state.is_behind = true;
             self.has_written.notify_all();

@@ -59,7 +59,7 @@ impl Disks {
             }
             let is_own = volume.empty_dir.is_some() || has_files(volume);
             let measured = if volume_plugin(volume, Some(mounted)) == "kubernetes.io/csi" {
-                self.ask_driver(context, &model.uid, mounted).await?
+                self.query_driver(context, &model.uid, mounted).await?
             } else {
                 self.measure(context, PathBuf::from(&mounted.path), is_own)
                     .await?
@@ -108,7 +108,7 @@ impl Disks {
         .await
     }
 
-    async fn ask_driver(&self, context: &Context, uid: &str, mounted: &MountedVolume) -> Option<Measured> {
+    async fn query_driver(&self, context: &Context, uid: &str, mounted: &MountedVolume) -> Option<Measured> {
         let (driver, handle) = volume_driver(context, uid, mounted).await?;
         let path = mounted.mount_point().to_owned();
         self.cached(PathBuf::from(&path), async move {

@@ -25,7 +25,7 @@ impl PodManager {
                 return true;
             }
         }
-        self.tell(pod, None).await
+        self.notify_worker(pod, None).await
     }
 
     /// Holds a pod to what an earlier agent has granted it, until its resize is decided again.
@@ -69,14 +69,14 @@ impl PodManager {
             });
             has_granted |= pending.is_none();
             if pending.is_none() || pending != told {
-                self.tell(&desired, pending).await;
+                self.notify_worker(&desired, pending).await;
             }
         }
         has_granted
     }
 
     /// Records the decision on a version of a pod, and sends both to its worker. Returns false if there is none.
-    async fn tell(&self, pod: &Arc<Pod>, resize_pending: Option<ResizePending>) -> bool {
+    async fn notify_worker(&self, pod: &Arc<Pod>, resize_pending: Option<ResizePending>) -> bool {
         let granted = self.workers.lock().get_mut(uid(pod)).map(|handle| {
             handle.resize = resize_pending.clone().map(|pending| Resize {
                 desired: Arc::clone(pod),
