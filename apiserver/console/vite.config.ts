@@ -16,7 +16,11 @@ const codeAfterFrame: Plugin = {
   apply: "build",
   transformIndexHtml: {
     order: "post",
-    handler: (html) => html.replace(/<script type="module" crossorigin src="(.*?)"><\/script>/, '<link rel="modulepreload" crossorigin href="$1">'),
+    handler: (html) =>
+      html.replace(
+        /<script type="module" crossorigin src="(.*?)"><\/script>/,
+        '<link rel="modulepreload" crossorigin href="$1">',
+      ),
   },
 };
 

@@ -1,4 +1,5 @@
-// Runs before anything is painted: the page's frame has the chosen theme, and who isn't signed in doesn't see it.
+// Runs before anything is painted: the page's frame has the chosen theme, and who isn't signed in doesn't see
+// it.
 const { dataset } = document.documentElement;
 dataset.theme = localStorage.getItem("trireme-theme") ?? "";
 if (!sessionStorage.getItem("trireme-token") && !location.hash.startsWith("#token=")) dataset.signedOut = "";

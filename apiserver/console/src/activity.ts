@@ -87,7 +87,11 @@ export function shortHolder(holder: string): string {
 
 /** What happened in the chosen namespace up to the time that is shown: the newest entries, newest first. */
 export function useActivity(most = Infinity): { entries: Activity[]; error: Feed["error"]; cut: boolean } {
-  const feed = useFeed(namespace.value ? `/api/v1/namespaces/${namespace.value}/events` : EVENTS, "events", true);
+  const feed = useFeed(
+    namespace.value ? `/api/v1/namespaces/${namespace.value}/events` : EVENTS,
+    "events",
+    true,
+  );
   const order = useMemo(() => new Order<Activity>((item) => -item.created), [feed]);
   const events = order.of(feed);
   const leaders = leaderChanges.value;
@@ -97,7 +101,12 @@ export function useActivity(most = Infinity): { entries: Activity[]; error: Feed
 }
 
 /** Both lists have the newest first. */
-export function newest(events: Pick<Item<Activity>, "object">[], leaders: Activity[], until: number, most: number): Activity[] {
+export function newest(
+  events: Pick<Item<Activity>, "object">[],
+  leaders: Activity[],
+  until: number,
+  most: number,
+): Activity[] {
   const entries: Activity[] = [];
   let [event, leader] = [0, 0];
   while (entries.length < most) {

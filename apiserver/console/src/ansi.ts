@@ -12,7 +12,12 @@ export function runsOf(line: string): Run[] {
   const runs: Run[] = [];
   let [from, bold] = [0, false];
   let colour: number | undefined;
-  const add = (text: string) => text && runs.push({ text, style: [colour !== undefined && `ansi-${colour}`, bold && "ansi-bold"].filter(Boolean).join(" ") });
+  const add = (text: string) =>
+    text &&
+    runs.push({
+      text,
+      style: [colour !== undefined && `ansi-${colour}`, bold && "ansi-bold"].filter(Boolean).join(" "),
+    });
   for (const found of line.matchAll(ESCAPE)) {
     add(line.slice(from, found.index));
     from = found.index + found[0].length;

@@ -33,7 +33,11 @@ function Console() {
   const menu = useSignal(false);
   const content = useRef<HTMLElement>(null);
   useEffect(() => {
-    const look = () => discover().then(() => (failure.value = ""), (error) => (failure.value = error.message));
+    const look = () =>
+      discover().then(
+        () => (failure.value = ""),
+        (error) => (failure.value = error.message),
+      );
     look();
     // Custom resources come and go.
     const again = setInterval(look, 60_000);
@@ -41,7 +45,9 @@ function Console() {
   }, []);
   useEffect(() => {
     const onKey = (event: KeyboardEvent) => {
-      const typing = (event.target as Element).closest?.("input:not([type=range]), textarea, select, .xterm, .code, dialog");
+      const typing = (event.target as Element).closest?.(
+        "input:not([type=range]), textarea, select, .xterm, .code, dialog",
+      );
       if (event.key === "k" && (event.ctrlKey || event.metaKey)) finding.value = true;
       else if (typing || event.ctrlKey || event.metaKey || event.altKey) return;
       else if (event.key === "/") {
@@ -145,7 +151,9 @@ function Page({ route }: { route: Route }) {
     case "list":
       return <List key={`${route.group}/${route.name}`} group={route.group} name={route.name} />;
     case "object":
-      return <ObjectPage key={`${route.group}/${route.name}/${route.namespace}/${route.object}`} route={route} />;
+      return (
+        <ObjectPage key={`${route.group}/${route.name}/${route.namespace}/${route.object}`} route={route} />
+      );
   }
 }
 
@@ -201,7 +209,15 @@ function NamespaceChoice() {
   const names = feed.sorted.map((item) => item.name);
   // Who may not list namespaces, or has too many for a menu, can still name one.
   if (feed.error || feed.rest.cut) {
-    return <Entry class="namespace" label="Namespace" placeholder="Namespace" value={namespace.value} set={(name) => (namespace.value = name)} />;
+    return (
+      <Entry
+        class="namespace"
+        label="Namespace"
+        placeholder="Namespace"
+        value={namespace.value}
+        set={(name) => (namespace.value = name)}
+      />
+    );
   }
   if (namespace.value && !names.includes(namespace.value)) names.unshift(namespace.value);
   return (

@@ -39,20 +39,29 @@ export function verdictOf({ value, error }: Outcome, outdated = false): { health
   const found = value ? value.problems.length + value.omitted : 0;
   if (error || (outdated && found === 0)) return { health: "unknown", text: "Unknown" };
   if (!value) return { health: "unknown", text: "Looking…" };
-  if (found > 0) return { health: value.verdict === "failing" ? "failing" : "pending", text: found.toLocaleString() };
-  return value.verdict === "healthy" ? { health: "ok", text: "None" } : { health: "unknown", text: "Not everything was checked" };
+  if (found > 0)
+    return { health: value.verdict === "failing" ? "failing" : "pending", text: found.toLocaleString() };
+  return value.verdict === "healthy"
+    ? { health: "ok", text: "None" }
+    : { health: "unknown", text: "Not everything was checked" };
 }
 
 /** Sentences on what the report doesn't cover. */
 export function caveatsOf({ value, error }: Outcome): string {
-  if (error) return `The diagnosis failed: ${error.message}${value?.problems.length ? ". These are the last known problems" : ""}.`;
+  if (error)
+    return `The diagnosis failed: ${error.message}${value?.problems.length ? ". These are the last known problems" : ""}.`;
   const named = (gaps: Report["gaps"]) =>
-    gaps.slice(0, MOST_NAMED).map(({ what }) => what).join(", ") + (gaps.length > MOST_NAMED ? ` and ${gaps.length - MOST_NAMED} more` : "");
+    gaps
+      .slice(0, MOST_NAMED)
+      .map(({ what }) => what)
+      .join(", ") + (gaps.length > MOST_NAMED ? ` and ${gaps.length - MOST_NAMED} more` : "");
   const forbidden = value?.gaps.filter((gap) => gap.forbidden) ?? [];
   const failed = value?.gaps.filter((gap) => !gap.forbidden) ?? [];
   return [
     forbidden.length > 0 && `You may not read ${named(forbidden)}.`,
     failed[0] && `Not checked: ${named(failed)} (${failed[0].reason}).`,
     value?.omitted && `${value.omitted.toLocaleString()} more aren't listed.`,
-  ].filter(Boolean).join(" ");
+  ]
+    .filter(Boolean)
+    .join(" ");
 }

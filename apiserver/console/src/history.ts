@@ -47,7 +47,9 @@ export async function recordedMoments(time: number): Promise<{ oldest: Moment; m
 
 /** The changes of the object `name` in the list at `path`, before the revision `before`. */
 export async function changesOf(path: string, name: string, before?: number): Promise<Changes> {
-  const response = await request(withQuery(path, { history: "changes", fieldSelector: `metadata.name=${name}`, before }));
+  const response = await request(
+    withQuery(path, { history: "changes", fieldSelector: `metadata.name=${name}`, before }),
+  );
   const { oldest, changes, more = false } = (await response.json()) as Partial<Changes>;
   if (!oldest || !changes) throw new Error("This API server keeps no history.");
   return { oldest, changes, more };

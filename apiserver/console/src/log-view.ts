@@ -1,5 +1,5 @@
-// The lines of several logs in one element, in the order of their times. They go straight into the page, because no
-// other part of it depends on them.
+// The lines of several logs in one element, in the order of their times. They go straight into the page,
+// because no other part of it depends on them.
 
 import { runsOf, withoutEscapes } from "./ansi";
 import { clockTime } from "./time";
@@ -56,7 +56,11 @@ export class LogView {
   /** The lines that pass the filter, with their times and without colours. */
   text(): string {
     const shown = this.lines.filter((line) => this.passes(line));
-    return shown.map(({ stamp, source, text }) => `${[stamp, source, withoutEscapes(text)].filter(Boolean).join(" ")}\n`).join("");
+    return shown
+      .map(
+        ({ stamp, source, text }) => `${[stamp, source, withoutEscapes(text)].filter(Boolean).join(" ")}\n`,
+      )
+      .join("");
   }
 
   private draw() {
@@ -87,10 +91,13 @@ export class LogView {
 }
 
 function elementOf({ time, stamp, source, text }: Line): HTMLElement {
-  const make = (tag: string, className: string, textContent: string) => Object.assign(document.createElement(tag), { className, textContent });
+  const make = (tag: string, className: string, textContent: string) =>
+    Object.assign(document.createElement(tag), { className, textContent });
   const line = document.createElement("div");
   if (stamp) line.append(Object.assign(make("time", "", `${clockTime(time)} `), { title: stamp }));
   if (source) line.append(make("span", "source", `${source} `));
-  line.append(...runsOf(text || " ").map((run) => (run.style ? make("span", run.style, run.text) : run.text)));
+  line.append(
+    ...runsOf(text || " ").map((run) => (run.style ? make("span", run.style, run.text) : run.text)),
+  );
   return line;
 }

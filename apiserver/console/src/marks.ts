@@ -27,7 +27,10 @@ export class Marks {
     this.seconds.set(second, (this.seconds.get(second) ?? 0) | bitOf(tone));
   }
 
-  /** The places of a tone on a line that is `width` long and shows `span` milliseconds. Older marks are forgotten. */
+  /**
+   * The places of a tone on a line that is `width` long and shows `span` milliseconds. Older marks are
+   * forgotten.
+   */
   places(start: number, span: number, width: number): Record<Activity["tone"], Set<number>> {
     const found = { normal: new Set<number>(), failing: new Set<number>(), leader: new Set<number>() };
     for (const [second, bits] of this.seconds) {

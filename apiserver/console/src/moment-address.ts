@@ -1,5 +1,5 @@
-// Keeps the shown moment in the address, so that a reload or a shared link shows it too. It is in the query, because
-// the links between pages replace the fragment.
+// Keeps the shown moment in the address, so that a reload or a shared link shows it too. It is in the query,
+// because the links between pages replace the fragment.
 
 import { effect } from "@preact/signals";
 import { at, type Moment } from "./time";
@@ -18,7 +18,8 @@ export function keepMomentInAddress() {
   at.value = momentOf(location.search);
   const write = () => {
     const search = searchOf(at.value);
-    if (search !== location.search) history.replaceState(null, "", location.pathname + search + location.hash);
+    if (search !== location.search)
+      history.replaceState(null, "", location.pathname + search + location.hash);
   };
   effect(write);
   // Going back leads to an address with the moment of that visit.

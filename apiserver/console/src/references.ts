@@ -8,8 +8,9 @@ const RBAC = "rbac.authorization.k8s.io";
 type Named = [kind: string, name: string | undefined, apiVersion?: string, namespace?: string | undefined];
 
 export function referencesOf(object: KubeObject): Reference[] {
-  const all = named(object).flatMap(([kind, name, apiVersion = "v1", namespace = object.metadata.namespace ?? ""]) =>
-    name ? [{ apiVersion, kind, namespace, name }] : [],
+  const all = named(object).flatMap(
+    ([kind, name, apiVersion = "v1", namespace = object.metadata.namespace ?? ""]) =>
+      name ? [{ apiVersion, kind, namespace, name }] : [],
   );
   return [...new Map(all.map((one) => [JSON.stringify(one), one])).values()];
 }
@@ -18,10 +19,17 @@ function named(object: KubeObject): Named[] {
   const storageClass = (name: string | undefined): Named => ["StorageClass", name, "storage.k8s.io/v1", ""];
   const spec = podTemplateOf(object)?.spec;
   if (spec) return ofPod(spec);
-  if (is(object, "PersistentVolumeClaim")) return [["PersistentVolume", object.spec.volumeName, "v1", ""], storageClass(object.spec.storageClassName)];
+  if (is(object, "PersistentVolumeClaim"))
+    return [
+      ["PersistentVolume", object.spec.volumeName, "v1", ""],
+      storageClass(object.spec.storageClassName),
+    ];
   if (is(object, "PersistentVolume")) {
     const claim = object.spec.claimRef;
-    return [["PersistentVolumeClaim", claim?.name, "v1", claim?.namespace], storageClass(object.spec.storageClassName)];
+    return [
+      ["PersistentVolumeClaim", claim?.name, "v1", claim?.namespace],
+      storageClass(object.spec.storageClassName),
+    ];
   }
   if (is(object, "autoscaling/HorizontalPodAutoscaler")) {
     const { kind, name, apiVersion } = object.spec.scaleTargetRef;
@@ -29,7 +37,10 @@ function named(object: KubeObject): Named[] {
   }
   if (is(object, "networking.k8s.io/Ingress")) {
     const { rules = [], defaultBackend, tls = [], ingressClassName } = object.spec;
-    const backends = [defaultBackend, ...rules.flatMap(({ http }) => http?.paths.map(({ backend }) => backend) ?? [])];
+    const backends = [
+      defaultBackend,
+      ...rules.flatMap(({ http }) => http?.paths.map(({ backend }) => backend) ?? []),
+    ];
     return [
       ...backends.map((backend): Named => ["Service", backend?.service?.name]),
       ...tls.map(({ secretName }): Named => ["Secret", secretName]),
@@ -53,14 +64,25 @@ function ofPod(spec: PodSpec): Named[] {
   const sources = containers.flatMap(({ envFrom = [] }) => envFrom);
   const volumes = spec.volumes ?? [];
   const projected = volumes.flatMap(({ projected }) => projected?.sources ?? []);
-  const configMaps = [...variables.map((one) => one?.configMapKeyRef), ...sources.map((one) => one.configMapRef), ...[...volumes, ...projected].map((one) => one.configMap)];
-  const secrets = [...variables.map((one) => one?.secretKeyRef), ...sources.map((one) => one.secretRef), ...projected.map((one) => one.secret), ...(spec.imagePullSecrets ?? [])];
+  const configMaps = [
+    ...variables.map((one) => one?.configMapKeyRef),
+    ...sources.map((one) => one.configMapRef),
+    ...[...volumes, ...projected].map((one) => one.configMap),
+  ];
+  const secrets = [
+    ...variables.map((one) => one?.secretKeyRef),
+    ...sources.map((one) => one.secretRef),
+    ...projected.map((one) => one.secret),
+    ...(spec.imagePullSecrets ?? []),
+  ];
   return [
     ["ServiceAccount", spec.serviceAccountName],
     ...configMaps.map((one): Named => ["ConfigMap", one?.name]),
     ...secrets.map((one): Named => ["Secret", one?.name]),
     ...volumes.map(({ secret }): Named => ["Secret", secret?.secretName]),
-    ...volumes.map(({ persistentVolumeClaim }): Named => ["PersistentVolumeClaim", persistentVolumeClaim?.claimName]),
+    ...volumes.map(
+      ({ persistentVolumeClaim }): Named => ["PersistentVolumeClaim", persistentVolumeClaim?.claimName],
+    ),
   ];
 }
 
@@ -68,7 +90,9 @@ function ofPod(spec: PodSpec): Named[] {
 export function uses(user: KubeObject, object: KubeObject): boolean {
   if (is(user, "Service")) return selects(user.spec.selector, podTemplateOf(object)?.metadata?.labels);
   const { name, namespace = "" } = object.metadata;
-  return referencesOf(user).some((one) => kindOf(one) === kindOf(object) && one.name === name && one.namespace === namespace);
+  return referencesOf(user).some(
+    (one) => kindOf(one) === kindOf(object) && one.name === name && one.namespace === namespace,
+  );
 }
 
 type Kind = [group: string, resource: string];
@@ -77,8 +101,17 @@ const PODS: Kind = ["", "pods"];
 const SERVICES: Kind = ["", "services"];
 const INGRESSES: Kind = ["networking.k8s.io", "ingresses"];
 const SCALED: Kind[] = [SERVICES, ["autoscaling", "horizontalpodautoscalers"]];
-const BINDINGS: Kind[] = [[RBAC, "rolebindings"], [RBAC, "clusterrolebindings"]];
-const TEMPLATES: Kind[] = [["apps", "deployments"], ["apps", "statefulsets"], ["apps", "daemonsets"], ["batch", "cronjobs"], PODS];
+const BINDINGS: Kind[] = [
+  [RBAC, "rolebindings"],
+  [RBAC, "clusterrolebindings"],
+];
+const TEMPLATES: Kind[] = [
+  ["apps", "deployments"],
+  ["apps", "statefulsets"],
+  ["apps", "daemonsets"],
+  ["batch", "cronjobs"],
+  PODS,
+];
 
 /** By `kindOf`, the lists in which users of an object are looked for. */
 export const USERS: Record<string, Kind[]> = {

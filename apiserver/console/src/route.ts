@@ -64,7 +64,12 @@ export function objectLink(
 }
 
 /** The page of an object that is known by its kind, if that kind is served. */
-export function linkOfKind(apiVersion: string, kind: string, namespace: string, name: string): string | undefined {
+export function linkOfKind(
+  apiVersion: string,
+  kind: string,
+  namespace: string,
+  name: string,
+): string | undefined {
   const resource = findKind(apiVersion, kind);
   return resource && objectLink(resource, resource.namespaced ? namespace : "", name);
 }

@@ -26,7 +26,10 @@ export interface StoreHealth {
 }
 
 /** What the header of the store says. `current` is false if the last request for the verdict failed. */
-export function summary(store: StoreHealth, current: boolean): { health: Health; members: string; quorum: string } {
+export function summary(
+  store: StoreHealth,
+  current: boolean,
+): { health: Health; members: string; quorum: string } {
   if (!current) return { health: "unknown", members: "unknown", quorum: "the API server doesn't answer" };
   const up = store.members.filter((member) => !member.error).length;
   const members = `${up} of ${count(store.members.length, "member")}`;
@@ -44,7 +47,10 @@ export function summary(store: StoreHealth, current: boolean): { health: Health;
 
 /** Whether nothing can be written, so that objects no longer show what happens. */
 export function standsStill(store: StoreHealth): boolean {
-  return store.quorum?.state === "lost" || (store.members.length > 0 && store.members.every((member) => member.error));
+  return (
+    store.quorum?.state === "lost" ||
+    (store.members.length > 0 && store.members.every((member) => member.error))
+  );
 }
 
 export interface Server {

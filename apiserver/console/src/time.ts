@@ -1,5 +1,5 @@
-// The moment that the console shows. The API lists any resource as of any revision that the store still has; Leases,
-// which leaders renew every few seconds at least, tell which revision belongs to which time.
+// The moment that the console shows. The API lists any resource as of any revision that the store still has;
+// Leases, which leaders renew every few seconds at least, tell which revision belongs to which time.
 
 import { computed, signal } from "@preact/signals";
 import { ApiError, getJson, request, withQuery } from "./api/client";
@@ -58,11 +58,17 @@ async function renewalBefore(revision: number): Promise<Moment | null> {
 
 function newestRenewal(leases: Lease[]): Moment | null {
   const moments = leases.map(renewal).filter((moment) => moment !== null);
-  return moments.reduce<Moment | null>((newest, moment) => (newest && newest.time > moment.time ? newest : moment), null);
+  return moments.reduce<Moment | null>(
+    (newest, moment) => (newest && newest.time > moment.time ? newest : moment),
+    null,
+  );
 }
 
 function renewal(lease: Lease): Moment | null {
-  const moment = { revision: Number(lease.metadata.resourceVersion), time: Date.parse(lease.spec?.renewTime ?? "") };
+  const moment = {
+    revision: Number(lease.metadata.resourceVersion),
+    time: Date.parse(lease.spec?.renewTime ?? ""),
+  };
   return moment.revision && moment.time ? moment : null;
 }
 
@@ -112,11 +118,13 @@ export async function findOldest() {
 }
 
 /**
- * The last renewal at `time`. What was written after it may be later than `time`, and leaders renew their Leases often
- * while they write: the cluster is shown as it was, or up to some seconds earlier if it had little to do.
+ * The last renewal at `time`. What was written after it may be later than `time`, and leaders renew their
+ * Leases often while they write: the cluster is shown as it was, or up to some seconds earlier if it had
+ * little to do.
  */
 export async function momentAt(time: number): Promise<Moment | null> {
-  const kept = recorded && (time >= recorded.time || oldest.value === recorded) ? await recordedMoments(time) : null;
+  const kept =
+    recorded && (time >= recorded.time || oldest.value === recorded) ? await recordedMoments(time) : null;
   if (kept) return { revision: kept.moment.revision, time: Math.max(kept.moment.time, time) };
   let before = known.findLast((moment) => moment.time <= time) ?? known[0];
   let after = known.find((moment) => moment.time > time) ?? known.at(-1);
@@ -160,7 +168,12 @@ export function dateTime(time: number): string {
 }
 
 // Making a format takes longer than using it a hundred times.
-const CLOCK = new Intl.DateTimeFormat([], { hour: "2-digit", minute: "2-digit", second: "2-digit", hour12: false });
+const CLOCK = new Intl.DateTimeFormat([], {
+  hour: "2-digit",
+  minute: "2-digit",
+  second: "2-digit",
+  hour12: false,
+});
 
 export function clockTime(time: number): string {
   return CLOCK.format(time);

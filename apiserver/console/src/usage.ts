@@ -51,12 +51,13 @@ const subjects = new Map<string, Subject>();
 let asking = false;
 
 /**
- * What a node uses, or a pod on it, as far as that is known; for the past nothing is. Only what is on the screen is asked
- * about, one by one, because for a list the API server would have to ask all nodes.
+ * What a node uses, or a pod on it, as far as that is known; for the past nothing is. Only what is on the
+ * screen is asked about, one by one, because for a list the API server would have to ask all nodes.
  */
 export function useUsage(node: string | undefined, pod?: PodName): Usage | undefined {
   const key = node && !at.value ? `${node} ${pod?.namespace}/${pod?.name}` : "";
-  if (key && !subjects.has(key)) subjects.set(key, { node: node!, pod, usage: signal(), users: 0, due: Date.now() });
+  if (key && !subjects.has(key))
+    subjects.set(key, { node: node!, pod, usage: signal(), users: 0, due: Date.now() });
   const subject = subjects.get(key);
   useEffect(() => {
     if (!subject) return;
@@ -78,7 +79,10 @@ async function askWhileShown() {
       samples.delete(key);
     }
     if (document.hidden || resources.value.length === 0) continue;
-    await inLanes([...subjects].filter(([, { users, due }]) => users > 0 && due <= now), ([key, subject]) => update(key, subject));
+    await inLanes(
+      [...subjects].filter(([, { users, due }]) => users > 0 && due <= now),
+      ([key, subject]) => update(key, subject),
+    );
   }
   asking = false;
 }
@@ -102,10 +106,17 @@ async function ask(key: string, { node, pod }: Subject): Promise<Usage | undefin
   if (metrics) {
     const root = `/apis/metrics.k8s.io/${metrics.version}`;
     if (!pod) return total([await getJson<Metrics>(`${root}/nodes/${encodeURIComponent(node)}`)]);
-    return total((await getJson<{ containers?: Metrics[] }>(`${root}/namespaces/${pod.namespace}/pods/${pod.name}`)).containers);
+    return total(
+      (await getJson<{ containers?: Metrics[] }>(`${root}/namespaces/${pod.namespace}/pods/${pod.name}`))
+        .containers,
+    );
   }
-  const summary = await getJson<{ node: Stats; pods?: Stats[] }>(`/api/v1/nodes/${encodeURIComponent(node)}/proxy/stats/summary`);
-  const stats = pod ? summary.pods?.find(({ podRef }) => podRef?.namespace === pod.namespace && podRef.name === pod.name) : summary.node;
+  const summary = await getJson<{ node: Stats; pods?: Stats[] }>(
+    `/api/v1/nodes/${encodeURIComponent(node)}/proxy/stats/summary`,
+  );
+  const stats = pod
+    ? summary.pods?.find(({ podRef }) => podRef?.namespace === pod.namespace && podRef.name === pod.name)
+    : summary.node;
   return stats && ofSummary(key, stats);
 }
 
@@ -118,7 +129,8 @@ function ofSummary(key: string, { cpu, memory }: Stats): Usage {
   samples.set(key, sample);
   let cores: number | undefined;
   if (cpu?.usageNanoCores !== undefined) cores = cpu.usageNanoCores / 1e9;
-  else if (before && sample.time > before.time) cores = (sample.used - before.used) / (sample.time - before.time);
+  else if (before && sample.time > before.time)
+    cores = (sample.used - before.used) / (sample.time - before.time);
   return { cpu: cores, memory: memory?.workingSetBytes ?? 0 };
 }
 
@@ -128,8 +140,19 @@ function total(parts: Metrics[] = []): Usage {
 }
 
 const SUFFIXES: Record<string, number> = {
-  n: 1e-9, u: 1e-6, m: 1e-3, k: 1e3, M: 1e6, G: 1e9, T: 1e12, P: 1e15,
-  Ki: 2 ** 10, Mi: 2 ** 20, Gi: 2 ** 30, Ti: 2 ** 40, Pi: 2 ** 50,
+  n: 1e-9,
+  u: 1e-6,
+  m: 1e-3,
+  k: 1e3,
+  M: 1e6,
+  G: 1e9,
+  T: 1e12,
+  P: 1e15,
+  Ki: 2 ** 10,
+  Mi: 2 ** 20,
+  Gi: 2 ** 30,
+  Ti: 2 ** 40,
+  Pi: 2 ** 50,
 };
 
 /** A Kubernetes quantity as a number: `250m` is 0.25. */

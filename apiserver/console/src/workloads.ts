@@ -21,7 +21,15 @@ export function replicasOf(workload: Workload): { present: number; ready: number
   }
   if (is(workload, "batch/Job")) {
     const rests = workload.spec.suspend || workload.status?.completionTime;
-    return { present: workload.status?.active ?? 0, ready: workload.status?.ready ?? 0, wanted: rests ? 0 : 1 };
+    return {
+      present: workload.status?.active ?? 0,
+      ready: workload.status?.ready ?? 0,
+      wanted: rests ? 0 : 1,
+    };
   }
-  return { present: workload.status?.replicas ?? 0, ready: workload.status?.readyReplicas ?? 0, wanted: workload.spec.replicas ?? 1 };
+  return {
+    present: workload.status?.replicas ?? 0,
+    ready: workload.status?.readyReplicas ?? 0,
+    wanted: workload.spec.replicas ?? 1,
+  };
 }

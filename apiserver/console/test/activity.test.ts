@@ -1,7 +1,14 @@
 import { expect, test } from "vitest";
 import { isMadeFor, newest, type Activity } from "../src/activity";
 
-const entry = (time: number): Activity => ({ key: String(time), time, tone: "normal", title: "", text: "", count: 1 });
+const entry = (time: number): Activity => ({
+  key: String(time),
+  time,
+  tone: "normal",
+  title: "",
+  text: "",
+  count: 1,
+});
 
 test("Events and changes of leaders are merged, the newest first", () => {
   const events = [9, 7, 3].map((time) => ({ object: entry(time) }));

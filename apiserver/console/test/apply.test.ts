@@ -7,20 +7,34 @@ import { manifestsOf, mistakes, toYaml, wireText } from "../src/writes/manifest"
 const sent = (text: string) => manifestsOf(text).map((tree) => wireText(tree).slice(4, -1));
 
 test("unquoted words reach the API server as they were written", () => {
-  expect(sent("{a: 0400, b: '0400', c: on, d: 1_000, e: , f: 1e3, g: 100m, h: !!str 5, 80: x, i: 9007199254740993}")).toEqual([
+  expect(
+    sent(
+      "{a: 0400, b: '0400', c: on, d: 1_000, e: , f: 1e3, g: 100m, h: !!str 5, 80: x, i: 9007199254740993}",
+    ),
+  ).toEqual([
     '{"a": 0400, "b": "0400", "c": on, "d": 1_000, "e": null, "f": 1e3, "g": "100m", "h": "5", 80: "x", "i": 9007199254740993}',
   ]);
-  expect(sent("a: |\n  1\nb: !!binary aGk=\nc: x, y]")).toEqual(['{"a": "1\\n", "b": !!binary "aGk=", "c": "x, y]"}']);
+  expect(sent("a: |\n  1\nb: !!binary aGk=\nc: x, y]")).toEqual([
+    '{"a": "1\\n", "b": !!binary "aGk=", "c": "x, y]"}',
+  ]);
 });
 
 test("lists stand for their items, anchors are resolved, and empty documents are skipped", () => {
-  const text = "# nothing\n---\nkind: List\nitems:\n- &one {kind: A, mode: 0644}\n- {<<: *one, kind: B}\n---\n";
+  const text =
+    "# nothing\n---\nkind: List\nitems:\n- &one {kind: A, mode: 0644}\n- {<<: *one, kind: B}\n---\n";
   expect(sent(text)).toEqual(['{"kind": "A", "mode": 0644}', '{"kind": "B", "mode": 0644}']);
 });
 
 test("strings that kubectl would read as something else are shown in quotes", () => {
-  const text = toYaml({ data: { a: "yes", b: "0400", c: "0X1F", d: "", e: 256, f: "10.0.0.1" }, kind: "A", apiVersion: "v1", metadata: {} });
-  expect(text).toBe('apiVersion: v1\nkind: A\nmetadata: {}\ndata:\n  a: "yes"\n  b: "0400"\n  c: "0X1F"\n  d: ""\n  e: 256\n  f: 10.0.0.1\n');
+  const text = toYaml({
+    data: { a: "yes", b: "0400", c: "0X1F", d: "", e: 256, f: "10.0.0.1" },
+    kind: "A",
+    apiVersion: "v1",
+    metadata: {},
+  });
+  expect(text).toBe(
+    'apiVersion: v1\nkind: A\nmetadata: {}\ndata:\n  a: "yes"\n  b: "0400"\n  c: "0X1F"\n  d: ""\n  e: 256\n  f: 10.0.0.1\n',
+  );
 });
 
 test("a mistake in the text has its place and its line", () => {
@@ -38,7 +52,11 @@ describe("an edit", () => {
     apiVersion: "v1",
     kind: "Pod",
     metadata: { name: "a", resourceVersion },
-    spec: { containers: [{ name: "c", image: "one", args: ["x"], env: [{ name: "A", value: "old" }], ...container }] },
+    spec: {
+      containers: [
+        { name: "c", image: "one", args: ["x"], env: [{ name: "A", value: "old" }], ...container },
+      ],
+    },
     status: { phase },
   });
   const opened = pod("1", {});
@@ -71,14 +89,23 @@ describe("an edit", () => {
 describe("applying", () => {
   const writes: string[] = [];
   beforeEach(() => {
-    const served = (name: string, kind: string, namespaced: boolean) => ({ group: "", version: "v1", name, kind, namespaced, verbs: [], shortNames: [] });
+    const served = (name: string, kind: string, namespaced: boolean) => ({
+      group: "",
+      version: "v1",
+      name,
+      kind,
+      namespaced,
+      verbs: [],
+      shortNames: [],
+    });
     resources.value = [served("namespaces", "Namespace", false), served("configmaps", "ConfigMap", true)];
     writes.length = 0;
     vi.spyOn(globalThis, "fetch").mockImplementation(async (url, init) => {
       const path = String(url);
       const dry = path.includes("dryRun");
       if (!init?.method) return Response.json({}, { status: 404 });
-      if (dry && path.includes("/blog/")) return Response.json({ message: 'namespaces "blog" not found' }, { status: 404 });
+      if (dry && path.includes("/blog/"))
+        return Response.json({ message: 'namespaces "blog" not found' }, { status: 404 });
       if (!dry) writes.push(path.split("?")[0]!);
       return Response.json({ metadata: {} });
     });
@@ -92,7 +119,11 @@ describe("applying", () => {
     expect(writes).toEqual([]);
     expect(changes[1]!.note).toContain("after Namespace blog");
     for (const { write } of changes) await write();
-    expect(writes).toEqual(["/api/v1/namespaces/blog", "/api/v1/namespaces/blog/configmaps/a", "/api/v1/namespaces/shop/configmaps/b"]);
+    expect(writes).toEqual([
+      "/api/v1/namespaces/blog",
+      "/api/v1/namespaces/blog/configmaps/a",
+      "/api/v1/namespaces/shop/configmaps/b",
+    ]);
   });
 
   test("is refused if what is missing isn't in the text", async () => {

@@ -18,7 +18,9 @@ test("paths of lists and objects", () => {
   expect(pathOf(pods, "default", "web")).toBe("/api/v1/namespaces/default/pods/web");
   const nodes = resource("", "Node", "nodes", false);
   expect(pathOf(nodes, "ignored", "a")).toBe("/api/v1/nodes/a");
-  expect(pathOf(resource("apps", "Deployment", "deployments"), "a")).toBe("/apis/apps/v1/namespaces/a/deployments");
+  expect(pathOf(resource("apps", "Deployment", "deployments"), "a")).toBe(
+    "/apis/apps/v1/namespaces/a/deployments",
+  );
 });
 
 test.each([

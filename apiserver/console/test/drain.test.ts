@@ -7,7 +7,10 @@ const pods = [
   pod({ metadata: { name: "web", ownerReferences: of("ReplicaSet") } }),
   pod({ metadata: { name: "agent", ownerReferences: of("DaemonSet") } }),
   pod({ metadata: { name: "static", annotations: { "kubernetes.io/config.mirror": "x" } } }),
-  pod({ metadata: { name: "cache", ownerReferences: of("ReplicaSet") }, spec: { volumes: [{ name: "a", emptyDir: {} }] } }),
+  pod({
+    metadata: { name: "cache", ownerReferences: of("ReplicaSet") },
+    spec: { volumes: [{ name: "a", emptyDir: {} }] },
+  }),
   pod({ metadata: { name: "lone" } }),
   pod({ metadata: { name: "done" }, status: { phase: "Succeeded" } }),
 ];

@@ -12,7 +12,10 @@ async function listed(words: string[]) {
     const from = Number(query.get("continue"));
     const to = Math.min(PODS, from + Number(query.get("limit")));
     served += to - from;
-    const rows = Array.from({ length: to - from }, (_, place) => ({ cells: [], object: { metadata: { name: `p${PODS + from + place}` } } }));
+    const rows = Array.from({ length: to - from }, (_, place) => ({
+      cells: [],
+      object: { metadata: { name: `p${PODS + from + place}` } },
+    }));
     const metadata = to < PODS ? { continue: String(to), remainingItemCount: PODS - to } : {};
     return { ok: true, json: async () => ({ kind: "Table", metadata, rows }) } as Response;
   });
@@ -26,9 +29,15 @@ async function listed(words: string[]) {
   vi.stubGlobal("self", worker);
   vi.resetModules();
   await import("../src/api/feed-worker");
-  worker.onmessage({ data: { type: "open", id: 1, path: "/api/v1/pods", view: "table", revision: null, most: 2000, words } });
+  worker.onmessage({
+    data: { type: "open", id: 1, path: "/api/v1/pods", view: "table", revision: null, most: 2000, words },
+  });
   await promise;
-  return { served, names: messages.flatMap(({ changed = [] }) => changed.map(({ name }) => name)), rest: messages.at(-1)!.rest };
+  return {
+    served,
+    names: messages.flatMap(({ changed = [] }) => changed.map(({ name }) => name)),
+    rest: messages.at(-1)!.rest,
+  };
 }
 
 afterEach(() => vi.restoreAllMocks());

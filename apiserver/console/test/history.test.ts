@@ -25,7 +25,15 @@ test("a server may keep no history, or not know of any", async () => {
 });
 
 test("a change names its managers if they are known", () => {
-  const change: Change = { revision: 1, time: 0, type: "Updated", managers: ["helm"], onlyStatus: false, fields: [], omittedFields: 0 };
+  const change: Change = {
+    revision: 1,
+    time: 0,
+    type: "Updated",
+    managers: ["helm"],
+    onlyStatus: false,
+    fields: [],
+    omittedFields: 0,
+  };
   expect(headline(change)).toBe("Changed by helm");
   expect(headline({ ...change, onlyStatus: true })).toBe("Status changed by helm");
   expect(headline({ ...change, type: "Deleted", managers: [] })).toBe("Deleted");

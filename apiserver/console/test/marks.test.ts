@@ -13,7 +13,11 @@ test("what happened within a second has one mark of each tone", () => {
     { time: 10_100, tone: "failing" },
     { time: 15_000, tone: "normal" },
   ] as const;
-  marks.follow({ items: new Map(events.map(({ time, tone }) => [String(time), event(time, tone)])), last: { changed: [], gone: [] }, version: 4 });
+  marks.follow({
+    items: new Map(events.map(({ time, tone }) => [String(time), event(time, tone)])),
+    last: { changed: [], gone: [] },
+    version: 4,
+  });
   marks.add({ time: 20_000, tone: "leader" });
   const { normal, failing, leader } = marks.places(10_000, 10_000, 100);
   expect([[...normal], [...failing], [...leader]]).toEqual([[0, 50], [0], [100]]);
@@ -21,7 +25,11 @@ test("what happened within a second has one mark of each tone", () => {
 
 test("an Event that repeats keeps its marks until the history has moved on", () => {
   const marks = new Marks();
-  const source = { items: new Map([["a", event(1000)]]), last: { changed: [event(1000)], gone: [] }, version: 1 };
+  const source = {
+    items: new Map([["a", event(1000)]]),
+    last: { changed: [event(1000)], gone: [] },
+    version: 1,
+  };
   marks.follow(source);
   source.items.set("a", event(3000));
   source.last = { changed: [event(3000)], gone: [] };

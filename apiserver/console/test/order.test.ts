@@ -3,7 +3,17 @@ import type { Item } from "../src/api/feeds";
 import { Order } from "../src/api/order";
 
 function item(name: string, value: number): Item {
-  return { key: name, namespace: "", name, cells: [value], health: "ok", created: 0, leaving: false, owner: "", object: undefined };
+  return {
+    key: name,
+    namespace: "",
+    name,
+    cells: [value],
+    health: "ok",
+    created: 0,
+    leaving: false,
+    owner: "",
+    object: undefined,
+  };
 }
 
 class List {
@@ -30,7 +40,9 @@ test("merging changes gives the same order as sorting everything", () => {
   for (let step = 0; step < 300; step++) {
     const names = Array.from({ length: random(6) }, () => `n${random(40)}`);
     const gone = names.filter((name) => list.items.has(name) && random(3) === 0);
-    const changed = [...new Set(names)].filter((name) => !gone.includes(name)).map((name) => item(name, random(10)));
+    const changed = [...new Set(names)]
+      .filter((name) => !gone.includes(name))
+      .map((name) => item(name, random(10)));
     list.change(changed, gone);
     // A version may be missed.
     if (random(10) === 0) continue;
@@ -42,5 +54,9 @@ test("merging changes gives the same order as sorting everything", () => {
 test("equal values are in the order of the names", () => {
   const list = new List();
   list.change([item("b", 1), item("c", 0), item("a", 1)]);
-  expect(byValue().of(list).map(({ name }) => name)).toEqual(["c", "a", "b"]);
+  expect(
+    byValue()
+      .of(list)
+      .map(({ name }) => name),
+  ).toEqual(["c", "a", "b"]);
 });

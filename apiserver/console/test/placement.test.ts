@@ -4,7 +4,17 @@ import type { Health } from "../src/health";
 import { Placement } from "../src/placement";
 
 function pod(name: string, node: string, health: Health = "ok"): Item {
-  return { key: `default/${name}`, namespace: "default", name, cells: [name, node], health, created: 0, leaving: false, owner: "", object: undefined };
+  return {
+    key: `default/${name}`,
+    namespace: "default",
+    name,
+    cells: [name, node],
+    health,
+    created: 0,
+    leaving: false,
+    owner: "",
+    object: undefined,
+  };
 }
 
 class List {
@@ -22,7 +32,11 @@ class List {
 }
 
 function shown(placement: Placement) {
-  const nodes = [...placement.nodes].map(([node, { pods, worst }]) => [node, pods.map((pod) => pod.name), worst]);
+  const nodes = [...placement.nodes].map(([node, { pods, worst }]) => [
+    node,
+    pods.map((pod) => pod.name),
+    worst,
+  ]);
   return { nodes: nodes.sort(), counts: { ...placement.counts } };
 }
 
@@ -68,5 +82,8 @@ test("a pod that changes keeps its place", () => {
   placement.follow(list);
   list.change([pod("a", "n1", "failing")]);
   placement.follow(list);
-  expect(placement.nodes.get("n1")).toMatchObject({ pods: [{ name: "a", health: "failing" }, { name: "b" }], worst: 0 });
+  expect(placement.nodes.get("n1")).toMatchObject({
+    pods: [{ name: "a", health: "failing" }, { name: "b" }],
+    worst: 0,
+  });
 });

@@ -21,5 +21,6 @@ test("names with reserved characters and objects without a namespace have links 
 
 test("lists have links, and anything else leads to the overview", () => {
   expect(read(listLink("apps", "deployments"))).toEqual({ page: "list", group: "apps", name: "deployments" });
-  for (const hash of ["", "#", "#/", "#/list", "#/nonsense/a/b"]) expect(read(hash)).toEqual({ page: "overview" });
+  for (const hash of ["", "#", "#/", "#/list", "#/nonsense/a/b"])
+    expect(read(hash)).toEqual({ page: "overview" });
 });

@@ -2,14 +2,27 @@ import { expect, test } from "vitest";
 import { standsStill, summary, withDeadServers, type Member, type StoreHealth } from "../src/store-health";
 
 function member(error: string | null): Member {
-  return { id: "1", name: "m", endpoint: null, learner: false, leader: false, term: null, bytes: null, error };
+  return {
+    id: "1",
+    name: "m",
+    endpoint: null,
+    learner: false,
+    leader: false,
+    term: null,
+    bytes: null,
+    error,
+  };
 }
 
 const well: StoreHealth = { members: [null, null, null].map(member), quorum: { state: "kept", spare: 1 } };
 const lost: StoreHealth = { members: [null, "silent", "silent"].map(member), quorum: { state: "lost" } };
 
 test("the store is green only by a current verdict without trouble", () => {
-  expect(summary(well, true)).toEqual({ health: "ok", members: "3 of 3 members", quorum: "tolerates 1 failure" });
+  expect(summary(well, true)).toEqual({
+    health: "ok",
+    members: "3 of 3 members",
+    quorum: "tolerates 1 failure",
+  });
   expect(summary(well, false).health).toBe("unknown");
   expect(summary({ ...well, alarms: ["NOSPACE"] }, true).health).toBe("failing");
   expect(summary({ members: well.members }, true).health).toBe("unknown");

@@ -31,7 +31,9 @@ test.each([
 const [FIRST, LAST, START] = [2000, 10_000, Date.parse("2026-01-01T00:00:00Z")];
 const timeOf = (revision: number) => START + revision * 100;
 
-/** Its leader renews a Lease with every revision that `every` divides. Returns the number of requests so far. */
+/**
+ * Its leader renews a Lease with every revision that `every` divides. Returns the number of requests so far.
+ */
 function store(every: number): () => number {
   let requests = 0;
   vi.spyOn(globalThis, "fetch").mockImplementation(async (input) => {

@@ -51,7 +51,10 @@ export async function getIfThere<T = KubeObject>(path: string): Promise<T | null
 }
 
 /** The first `limit` objects of a list, and whether there are more. */
-export async function firstOf<T extends KubeObject>(path: string, limit: number): Promise<{ items: T[]; more: boolean }> {
+export async function firstOf<T extends KubeObject>(
+  path: string,
+  limit: number,
+): Promise<{ items: T[]; more: boolean }> {
   const list = await getJson<ObjectList<T>>(withQuery(path, { limit }));
   return { items: itemsOf(list), more: Boolean(list.metadata.continue) };
 }

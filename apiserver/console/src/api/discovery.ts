@@ -19,7 +19,13 @@ interface Discovery {
     metadata?: { name?: string };
     versions: {
       version: string;
-      resources?: { resource: string; scope: string; verbs: string[]; shortNames?: string[]; responseKind: { kind: string } }[];
+      resources?: {
+        resource: string;
+        scope: string;
+        verbs: string[];
+        shortNames?: string[];
+        responseKind: { kind: string };
+      }[];
     }[];
   }[];
 }

@@ -1,11 +1,19 @@
-// Follows lists of objects: pages first, then a watch. It runs beside the page, so that tens of thousands of objects
-// never hold up the screen, and passes on only what the page shows. Of a long list it reads only the start.
+// Follows lists of objects: pages first, then a watch. It runs beside the page, so that tens of thousands of
+// objects never hold up the screen, and passes on only what the page shows. Of a long list it reads only the
+// start.
 
 import type { Activity } from "../activity";
 import { matches } from "../filter";
 import { healthReader, type Health } from "../health";
 import type { Cell, Column, FeedMessage, FeedOrder, Item } from "./feeds";
-import { controllerOf, itemsOf, type KubeEvent, type KubeObject, type Metadata, type ObjectList } from "./objects";
+import {
+  controllerOf,
+  itemsOf,
+  type KubeEvent,
+  type KubeObject,
+  type Metadata,
+  type ObjectList,
+} from "./objects";
 import { Window } from "./window";
 
 const PAGE = 500;
@@ -75,14 +83,18 @@ class Feed {
         if (this.signal.aborted) return;
         const { code = 0, message = "no connection" } = error as Partial<Failure>;
         const live = this.order.revision === null;
-        // The history that a watch or a page needs is gone, or of a store that was replaced: the list is read again.
+        // The history that a watch or a page needs is gone, or of a store that was replaced: the list is read
+        // again.
         if (live && (code === 410 || code === 504)) this.version = "";
         // A broken connection is usually back at once, perhaps with another API server.
         else if (code || this.failures > 0) this.post({ error: { code, message } });
         // The past doesn't change, and nor does a token.
         if (!live || code === 401) return;
         // Rights and custom resources seldom do, but a proxy may answer once for an API server that is away.
-        const wait = (code === 403 || code === 404) && this.failures > 0 ? 15_000 : RETRY_MS[Math.min(this.failures, RETRY_MS.length - 1)];
+        const wait =
+          (code === 403 || code === 404) && this.failures > 0
+            ? 15_000
+            : RETRY_MS[Math.min(this.failures, RETRY_MS.length - 1)];
         this.failures += 1;
         await new Promise((resolve) => setTimeout(resolve, wait));
       }
@@ -100,7 +112,8 @@ class Feed {
     for (;;) {
       const query: Record<string, string> = { limit: String(Math.min(PAGE, this.order.most)) };
       // The API server then serves compacted revisions from its history on disk, where each page costs much.
-      if (this.order.revision !== null) Object.assign(query, { history: "objects", limit: String(Math.min(HISTORY_PAGE, this.order.most)) });
+      if (this.order.revision !== null)
+        Object.assign(query, { history: "objects", limit: String(Math.min(HISTORY_PAGE, this.order.most)) });
       if (next) query.continue = next;
       else if (this.order.revision !== null) {
         query.resourceVersion = String(this.order.revision);
@@ -111,7 +124,10 @@ class Feed {
       const items = this.itemsOf(list);
       this.take(items, "ADDED");
       if (next && this.window.full) {
-        this.window.endAt(items.at(-1)?.key ?? "", this.order.words.length > 0 ? undefined : list.metadata.remainingItemCount);
+        this.window.endAt(
+          items.at(-1)?.key ?? "",
+          this.order.words.length > 0 ? undefined : list.metadata.remainingItemCount,
+        );
         next = "";
       }
       const due = first || !next || performance.now() - this.flushed > this.pause;

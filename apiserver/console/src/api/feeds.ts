@@ -38,7 +38,15 @@ export interface Item<T = unknown> {
 
 export type FeedOrder =
   | { type: "token"; token: string }
-  | { type: "open"; id: number; path: string; view: View; revision: number | null; most: number; words: string[] }
+  | {
+      type: "open";
+      id: number;
+      path: string;
+      view: View;
+      revision: number | null;
+      most: number;
+      words: string[];
+    }
   | { type: "close"; id: number };
 
 export interface Changes<T = unknown> {
@@ -190,7 +198,12 @@ export class Feed<T = unknown> {
   }
 }
 
-export function openFeed(path: string, view: View, revision: number | null, { most = MOST, words = [] }: FeedOptions = {}): Feed {
+export function openFeed(
+  path: string,
+  view: View,
+  revision: number | null,
+  { most = MOST, words = [] }: FeedOptions = {},
+): Feed {
   const source = `${view} ${revision ?? "now"} ${most} ${JSON.stringify(words)} ${path}`;
   let feed = feeds.get(source);
   if (!feed) {
@@ -217,11 +230,18 @@ function release(feed: Feed) {
 /** The list behind a path at the time that the console shows. `true` is short for `{ live: true }`. */
 export function useFeed(path: string, view: "table", options?: FeedOptions | boolean): Feed;
 export function useFeed(path: string, view: "events", options?: FeedOptions | boolean): Feed<Activity>;
-export function useFeed<T extends KubeObject = KubeObject>(path: string, view: "object", options?: FeedOptions | boolean): Feed<T>;
+export function useFeed<T extends KubeObject = KubeObject>(
+  path: string,
+  view: "object",
+  options?: FeedOptions | boolean,
+): Feed<T>;
 export function useFeed(path: string, view: View, given: FeedOptions | boolean = {}): unknown {
   const options = typeof given === "boolean" ? { live: given } : given;
   const revision = options.live ? null : (at.value?.revision ?? null);
-  const feed = useMemo(() => openFeed(path, view, revision, options), [path, view, revision, options.most, options.words?.join(" ")]);
+  const feed = useMemo(
+    () => openFeed(path, view, revision, options),
+    [path, view, revision, options.most, options.words?.join(" ")],
+  );
   useEffect(() => {
     feed.users += 1;
     return () => release(feed);

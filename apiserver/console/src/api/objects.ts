@@ -1,4 +1,5 @@
-// The types of the objects that the console reads, as the API server returns them: with a kind, a name and a spec.
+// The types of the objects that the console reads, as the API server returns them: with a kind, a name and a
+// spec.
 
 import type * as apps from "kubernetes-types/apps/v1";
 import type * as autoscaling from "kubernetes-types/autoscaling/v2";
@@ -10,7 +11,15 @@ import type * as meta from "kubernetes-types/meta/v1";
 import type * as networking from "kubernetes-types/networking/v1";
 import type * as rbac from "kubernetes-types/rbac/v1";
 
-export type { Container, ContainerStatus, EnvVar, PodSpec, PodTemplateSpec, Probe, Volume } from "kubernetes-types/core/v1";
+export type {
+  Container,
+  ContainerStatus,
+  EnvVar,
+  PodSpec,
+  PodTemplateSpec,
+  Probe,
+  Volume,
+} from "kubernetes-types/core/v1";
 export type { LabelSelector } from "kubernetes-types/meta/v1";
 
 export type Json = string | number | boolean | null | Json[] | JsonObject;
@@ -56,7 +65,8 @@ export function referenceTo({ apiVersion, kind, metadata }: KubeObject): Referen
 }
 
 /** The `kind` stays a literal type, by which TypeScript tells the kinds apart. */
-type Stored<T extends { kind?: string }> = Omit<T, keyof KubeObject> & KubeObject & { kind: NonNullable<T["kind"]> };
+type Stored<T extends { kind?: string }> = Omit<T, keyof KubeObject> &
+  KubeObject & { kind: NonNullable<T["kind"]> };
 type WithSpec<T extends { kind?: string; spec?: object }> = Stored<T> & { spec: NonNullable<T["spec"]> };
 
 export type Pod = WithSpec<core.Pod>;

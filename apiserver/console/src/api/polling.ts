@@ -14,10 +14,15 @@ export interface Polled<T> {
 }
 
 /**
- * The result of `read`, which is called while the page is visible. A change of `subject` discards the result. A change
- * of `trigger` reads again at once, unless a read is under way or has just ended.
+ * The result of `read`, which is called while the page is visible. A change of `subject` discards the result.
+ * A change of `trigger` reads again at once, unless a read is under way or has just ended.
  */
-export function usePolled<T>(read: () => Promise<T>, everyMs: number, subject: string, trigger = ""): Polled<T> {
+export function usePolled<T>(
+  read: () => Promise<T>,
+  everyMs: number,
+  subject: string,
+  trigger = "",
+): Polled<T> {
   const [result, setResult] = useState<Polled<T> & { subject: string }>({ subject });
   const [latest] = useState({ read, trigger });
   Object.assign(latest, { read, trigger });
@@ -31,7 +36,12 @@ export function usePolled<T>(read: () => Promise<T>, everyMs: number, subject: s
         const value = await latest.read();
         if (!ended) setResult({ subject, value });
       } catch (error) {
-        if (!ended) setResult((before) => ({ ...(before.subject === subject && before), subject, error: error as Error }));
+        if (!ended)
+          setResult((before) => ({
+            ...(before.subject === subject && before),
+            subject,
+            error: error as Error,
+          }));
       }
       const end = performance.now();
       earliest = end + Math.min(end - start, TRIGGER_PAUSE_MS);

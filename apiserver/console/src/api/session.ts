@@ -10,7 +10,9 @@ const REVOKE_TIMEOUT_MS = 10_000;
 
 export const token = signal<string | null>(sessionStorage.getItem(KEY));
 
-/** Only pages of the same origin can use the channel. Proxied pages are sandboxed, and so have another origin. */
+/**
+ * Only pages of the same origin can use the channel. Proxied pages are sandboxed, and so have another origin.
+ */
 const TABS = "trireme-session";
 
 type TabMessage = { type: "ask" } | { type: "token" | "signed out"; token: string };
@@ -18,7 +20,10 @@ type TabMessage = { type: "ask" } | { type: "token" | "signed out"; token: strin
 let tabs: BroadcastChannel | undefined;
 let isSigningOut = false;
 
-/** Shares the session with other tabs, so that a link can be opened in a new one. Signing out ends it in all of them. */
+/**
+ * Shares the session with other tabs, so that a link can be opened in a new one. Signing out ends it in all
+ * of them.
+ */
 export function joinTabs() {
   tabs = new BroadcastChannel(TABS);
   tabs.onmessage = ({ data }: MessageEvent<TabMessage>) => {
@@ -36,8 +41,8 @@ function tell(message: TabMessage) {
 }
 
 /**
- * `trireme dashboard` hands the token over in the fragment, which browsers never send. It leaves the address at once.
- * Returns whether there was one.
+ * `trireme dashboard` hands the token over in the fragment, which browsers never send. It leaves the address
+ * at once. Returns whether there was one.
  */
 export function takeTokenFromFragment(): boolean {
   const found = /^#token=([^&]+)$/.exec(location.hash);
@@ -58,7 +63,8 @@ export function signIn(given: string) {
 export async function signOut() {
   isSigningOut = true;
   forgetEverywhere();
-  if (token.value && isOfConsole(token.value) && !(await revoke(token.value))) sessionStorage.setItem(UNREVOKED, "true");
+  if (token.value && isOfConsole(token.value) && !(await revoke(token.value)))
+    sessionStorage.setItem(UNREVOKED, "true");
   leave();
 }
 
@@ -74,7 +80,12 @@ function isOfConsole(given: string): boolean {
 /** Returns whether the token is invalid now. The request goes on if the tab is closed. */
 function revoke(given: string): Promise<boolean> {
   const headers = { Authorization: `Bearer ${given}` };
-  return fetch("/console/api/token", { method: "DELETE", headers, keepalive: true, signal: AbortSignal.timeout(REVOKE_TIMEOUT_MS) }).then(
+  return fetch("/console/api/token", {
+    method: "DELETE",
+    headers,
+    keepalive: true,
+    signal: AbortSignal.timeout(REVOKE_TIMEOUT_MS),
+  }).then(
     (response) => response.ok || response.status === 401,
     () => false,
   );

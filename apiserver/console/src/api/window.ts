@@ -1,4 +1,5 @@
-// The part of a long list that a feed holds. The API returns a list in the order of its keys, so the part is its start.
+// The part of a long list that a feed holds. The API returns a list in the order of its keys, so the part is
+// its start.
 
 /** What a feed does with an object that it reads. */
 export type Verdict = "keep" | "drop" | "ignore";
@@ -37,7 +38,8 @@ export class Window {
       return "keep";
     }
     if (type === "ADDED") this.cut = true;
-    if (this.cut && this.beyond !== undefined && type !== "MODIFIED") this.beyond += type === "ADDED" ? 1 : -1;
+    if (this.cut && this.beyond !== undefined && type !== "MODIFIED")
+      this.beyond += type === "ADDED" ? 1 : -1;
     return "ignore";
   }
 

@@ -6,8 +6,13 @@ import { Part } from "./parts";
 
 export function Data({ object, secret }: { object: ConfigMap; secret: boolean }) {
   const [shown, show] = useState(!secret);
-  const texts = Object.entries<string>(object.data ?? {}).map(([key, value]) => [key, secret ? decoded(value) : value] as const);
-  const entries = [...texts, ...Object.entries<string>(object.binaryData ?? {}).map(([key, value]) => [key, decoded(value)] as const)];
+  const texts = Object.entries<string>(object.data ?? {}).map(
+    ([key, value]) => [key, secret ? decoded(value) : value] as const,
+  );
+  const entries = [
+    ...texts,
+    ...Object.entries<string>(object.binaryData ?? {}).map(([key, value]) => [key, decoded(value)] as const),
+  ];
   return (
     <Part title="Data">
       {entries.length === 0 && <p class="quiet">There is no data in it.</p>}

@@ -11,7 +11,11 @@ const LONGEST_TEXT = 500;
 export function Fields({ object }: { object: KubeObject & { spec?: unknown; status?: unknown } }) {
   const { apiVersion, kind, metadata, spec, status, ...rest } = object;
   const { conditions: _, ...reported } = isObject(status) ? status : {};
-  const parts = [["Spec", spec], ["Fields", rest], ["Reported", reported]] as const;
+  const parts = [
+    ["Spec", spec],
+    ["Fields", rest],
+    ["Reported", reported],
+  ] as const;
   return (
     <>
       {parts.map(
@@ -33,15 +37,28 @@ function Value({ value, depth }: { value: unknown; depth: number }) {
   if (simple(value)) return text(value === "" ? '""' : String(value));
   const entries = Object.entries(value as object);
   if (entries.length === 0) return <i class="none">empty</i>;
-  if (Array.isArray(value) && value.every(simple)) return text(value.map((part) => (part === "" ? '""' : part)).join(", "));
+  if (Array.isArray(value) && value.every(simple))
+    return text(value.map((part) => (part === "" ? '""' : part)).join(", "));
   if (depth === MOST_DEPTH) return <i class="none">see the YAML</i>;
-  const shown = entries.slice(0, MOST_ENTRIES).map(([key, part]) => [key, <Value value={part} depth={depth + 1} />] as const);
+  const shown = entries
+    .slice(0, MOST_ENTRIES)
+    .map(([key, part]) => [key, <Value value={part} depth={depth + 1} />] as const);
   return (
     <>
       {Array.isArray(value) ? (
-        <ol class="outline">{shown.map(([key, part]) => <li key={key}>{part}</li>)}</ol>
+        <ol class="outline">
+          {shown.map(([key, part]) => (
+            <li key={key}>{part}</li>
+          ))}
+        </ol>
       ) : (
-        <dl class="facts outline">{shown.map(([key, part]) => <Fact key={key} name={key}>{part}</Fact>)}</dl>
+        <dl class="facts outline">
+          {shown.map(([key, part]) => (
+            <Fact key={key} name={key}>
+              {part}
+            </Fact>
+          ))}
+        </dl>
       )}
       {entries.length > shown.length && <i class="none">and {entries.length - shown.length} more</i>}
     </>

@@ -11,7 +11,9 @@ import { Part } from "./parts";
 const MOST_ENDPOINTS = 100;
 
 function slicesOf({ metadata: { namespace, name } }: Service): string {
-  return withQuery(`/apis/discovery.k8s.io/v1/namespaces/${namespace}/endpointslices`, { labelSelector: `kubernetes.io/service-name=${name}` });
+  return withQuery(`/apis/discovery.k8s.io/v1/namespaces/${namespace}/endpointslices`, {
+    labelSelector: `kubernetes.io/service-name=${name}`,
+  });
 }
 
 export function ServiceSummary({ service }: { service: Service }) {
@@ -44,7 +46,9 @@ export function ServiceSummary({ service }: { service: Service }) {
         </dl>
       </Part>
       <Part title="Endpoints">
-        {endpoints.length === 0 && slices.complete && <p class="quiet">{slices.error?.message ?? "This Service has no endpoints."}</p>}
+        {endpoints.length === 0 && slices.complete && (
+          <p class="quiet">{slices.error?.message ?? "This Service has no endpoints."}</p>
+        )}
         {endpoints.length > MOST_ENDPOINTS && <p class="quiet">The first {MOST_ENDPOINTS} are shown.</p>}
         <table class="endpoints">
           <tbody>
@@ -56,8 +60,22 @@ export function ServiceSummary({ service }: { service: Service }) {
                   <td>
                     <span class={`state ${ready ? "ok" : "pending"}`}>{endpoint.addresses[0]}</span>
                   </td>
-                  <td>{target?.name && <Name name={target.name} link={linkOfKind("v1", target.kind ?? "", target.namespace ?? "", target.name)} />}</td>
-                  <td>{endpoint.nodeName && <Name name={endpoint.nodeName} link={objectLink({ group: "", name: "nodes" }, "", endpoint.nodeName)} />}</td>
+                  <td>
+                    {target?.name && (
+                      <Name
+                        name={target.name}
+                        link={linkOfKind("v1", target.kind ?? "", target.namespace ?? "", target.name)}
+                      />
+                    )}
+                  </td>
+                  <td>
+                    {endpoint.nodeName && (
+                      <Name
+                        name={endpoint.nodeName}
+                        link={objectLink({ group: "", name: "nodes" }, "", endpoint.nodeName)}
+                      />
+                    )}
+                  </td>
                 </tr>
               );
             })}
@@ -73,8 +91,10 @@ export function IngressSummary({ ingress }: { ingress: Ingress }) {
   const backend = ({ service }: IngressBackend) =>
     service && (
       <>
-        <a href={objectLink({ group: "", name: "services" }, metadata.namespace ?? "", service.name)}>{service.name}</a>:
-        {service.port?.name ?? service.port?.number}
+        <a href={objectLink({ group: "", name: "services" }, metadata.namespace ?? "", service.name)}>
+          {service.name}
+        </a>
+        :{service.port?.name ?? service.port?.number}
       </>
     );
   const addresses = (status?.loadBalancer?.ingress ?? []).map(({ ip, hostname }) => ip ?? hostname);
@@ -82,8 +102,11 @@ export function IngressSummary({ ingress }: { ingress: Ingress }) {
   let missing = "It has no address yet.";
   if (classes.complete && !classes.error) {
     const name = spec.ingressClassName;
-    if (classes.items.size === 0) missing = "It has no address, and the cluster has no IngressClass. Install an ingress controller: trireme addons enable ingress";
-    else if (name && !classes.items.has(`/${name}`)) missing = `It has no address, because the IngressClass ${name} doesn't exist.`;
+    if (classes.items.size === 0)
+      missing =
+        "It has no address, and the cluster has no IngressClass. Install an ingress controller: trireme addons enable ingress";
+    else if (name && !classes.items.has(`/${name}`))
+      missing = `It has no address, because the IngressClass ${name} doesn't exist.`;
     else if (!name) missing = "It has no address, and names no IngressClass.";
   }
   return (

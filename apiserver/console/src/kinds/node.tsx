@@ -21,17 +21,17 @@ export function NodeSummary({ node }: { node: Node }) {
         <dt>Addresses</dt>
         <dd>{(node.status?.addresses ?? []).map((address) => address.address).join(", ")}</dd>
         <dt>Version</dt>
-        <dd>
-          {[info?.kubeletVersion, info?.containerRuntimeVersion].filter(Boolean).join(", ")}
-        </dd>
+        <dd>{[info?.kubeletVersion, info?.containerRuntimeVersion].filter(Boolean).join(", ")}</dd>
         <dt>System</dt>
-        <dd>
-          {[info?.osImage, info?.kernelVersion].filter(Boolean).join(", ")}
-        </dd>
+        <dd>{[info?.osImage, info?.kernelVersion].filter(Boolean).join(", ")}</dd>
         {node.spec.taints && (
           <>
             <dt>Taints</dt>
-            <dd>{node.spec.taints.map(({ key, value, effect }) => `${key}${value ? `=${value}` : ""}:${effect}`).join(", ")}</dd>
+            <dd>
+              {node.spec.taints
+                .map(({ key, value, effect }) => `${key}${value ? `=${value}` : ""}:${effect}`)
+                .join(", ")}
+            </dd>
           </>
         )}
       </dl>

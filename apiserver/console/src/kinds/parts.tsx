@@ -18,7 +18,14 @@ export function Part({ title, children }: { title: string; children: ComponentCh
 
 /** A row of a `dl.facts`. It is left out if it has nothing to say. */
 export function Fact({ name, children }: { name: string; children?: ComponentChildren }) {
-  if (children === undefined || children === null || children === false || children === "" || (Array.isArray(children) && children.length === 0)) return null;
+  if (
+    children === undefined ||
+    children === null ||
+    children === false ||
+    children === "" ||
+    (Array.isArray(children) && children.length === 0)
+  )
+    return null;
   return (
     <>
       <dt>{name}</dt>
@@ -32,11 +39,19 @@ export function Table({ head, rows, empty }: { head: string[]; rows: ComponentCh
   return (
     <table class="listing">
       <thead>
-        <tr>{head.map((name) => <th key={name}>{name}</th>)}</tr>
+        <tr>
+          {head.map((name) => (
+            <th key={name}>{name}</th>
+          ))}
+        </tr>
       </thead>
       <tbody>
         {rows.map((cells, row) => (
-          <tr key={row}>{cells.map((cell, column) => <td key={column}>{cell}</td>)}</tr>
+          <tr key={row}>
+            {cells.map((cell, column) => (
+              <td key={column}>{cell}</td>
+            ))}
+          </tr>
         ))}
       </tbody>
     </table>
@@ -51,7 +66,15 @@ export function Link({ to }: { to: Reference }) {
   );
 }
 
-export function Used({ used, of, show }: { used: number | undefined; of: number; show: (value: number) => string }) {
+export function Used({
+  used,
+  of,
+  show,
+}: {
+  used: number | undefined;
+  of: number;
+  show: (value: number) => string;
+}) {
   if (used === undefined) return <span class="quiet">{of > 0 ? show(of) : "…"}</span>;
   return (
     <span class="used">
@@ -63,7 +86,13 @@ export function Used({ used, of, show }: { used: number | undefined; of: number;
 }
 
 /** An object's row of `kubectl get -o wide`. */
-export function usePrinted(resource: Pick<Resource, "group" | "version" | "name" | "namespaced">, { metadata: { namespace, name } }: KubeObject) {
-  const feed = useFeed(withQuery(pathOf(resource, namespace), { fieldSelector: `metadata.name=${name}` }), "table");
+export function usePrinted(
+  resource: Pick<Resource, "group" | "version" | "name" | "namespaced">,
+  { metadata: { namespace, name } }: KubeObject,
+) {
+  const feed = useFeed(
+    withQuery(pathOf(resource, namespace), { fieldSelector: `metadata.name=${name}` }),
+    "table",
+  );
   return { feed, cells: feed.sorted[0]?.cells ?? [] };
 }

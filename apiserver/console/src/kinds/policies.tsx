@@ -8,25 +8,37 @@ import { quantity } from "../usage";
 import { Fact, Part, Table } from "./parts";
 
 export function RoleSummary({ role }: { role: Role }) {
-  const rows = (role.rules ?? []).map(({ verbs, apiGroups = [], resources, resourceNames = [], nonResourceURLs }) => [
-    (resources ?? nonResourceURLs)?.join(", "),
-    apiGroups.map((group) => group || "core").join(", "),
-    verbs.join(", "),
-    resourceNames.join(", "),
-  ]);
+  const rows = (role.rules ?? []).map(
+    ({ verbs, apiGroups = [], resources, resourceNames = [], nonResourceURLs }) => [
+      (resources ?? nonResourceURLs)?.join(", "),
+      apiGroups.map((group) => group || "core").join(", "),
+      verbs.join(", "),
+      resourceNames.join(", "),
+    ],
+  );
   const gathered = role.aggregationRule?.clusterRoleSelectors?.map(selectorText).join(" or ");
   return (
     <Part title="Rules">
       {gathered && <p class="quiet">Gathered from the ClusterRoles with {gathered}</p>}
-      <Table head={["Resources or paths", "API groups", "Verbs", "Only these names"]} rows={rows} empty="It allows nothing." />
+      <Table
+        head={["Resources or paths", "API groups", "Verbs", "Only these names"]}
+        rows={rows}
+        empty="It allows nothing."
+      />
     </Part>
   );
 }
 
 export function BindingSummary({ binding: { roleRef, subjects = [], metadata } }: { binding: RoleBinding }) {
   return (
-    <Part title={`Grants ${roleRef.kind} ${roleRef.name} ${metadata.namespace ? `in ${metadata.namespace}` : "everywhere"} to`}>
-      <Table head={["Kind", "Name", "Namespace"]} rows={subjects.map(({ kind, name, namespace }) => [kind, name, namespace])} empty="Nobody." />
+    <Part
+      title={`Grants ${roleRef.kind} ${roleRef.name} ${metadata.namespace ? `in ${metadata.namespace}` : "everywhere"} to`}
+    >
+      <Table
+        head={["Kind", "Name", "Namespace"]}
+        rows={subjects.map(({ kind, name, namespace }) => [kind, name, namespace])}
+        empty="Nobody."
+      />
     </Part>
   );
 }
@@ -38,8 +50,12 @@ export function NetworkPolicySummary({ policy: { spec, metadata } }: { policy: N
     const namespaces = selectorText(namespaceSelector);
     return `${pods(selectorText(podSelector))} in ${!namespaceSelector ? metadata.namespace : namespaces ? `namespaces with ${namespaces}` : "all namespaces"}`;
   };
-  const port = ({ port, endPort, protocol }: NetworkPolicyPort) => `${port ?? "all"}${endPort ? `–${endPort}` : ""}/${protocol}`;
-  const row = (peers: NetworkPolicyPeer[] = [], ports: NetworkPolicyPort[] = []) => [peers.map(peer).join("; ") || "anywhere", ports.map(port).join(", ") || "all"];
+  const port = ({ port, endPort, protocol }: NetworkPolicyPort) =>
+    `${port ?? "all"}${endPort ? `–${endPort}` : ""}/${protocol}`;
+  const row = (peers: NetworkPolicyPeer[] = [], ports: NetworkPolicyPort[] = []) => [
+    peers.map(peer).join("; ") || "anywhere",
+    ports.map(port).join(", ") || "all",
+  ];
   const direction = (type: string, head: string, rows: string[][] = []) => (
     <Part title={`${type} of ${pods(selectorText(spec.podSelector))}`}>
       {spec.policyTypes?.includes(type) ? (
@@ -51,8 +67,16 @@ export function NetworkPolicySummary({ policy: { spec, metadata } }: { policy: N
   );
   return (
     <>
-      {direction("Ingress", "Allowed from", spec.ingress?.map(({ from, ports }) => row(from, ports)))}
-      {direction("Egress", "Allowed to", spec.egress?.map(({ to, ports }) => row(to, ports)))}
+      {direction(
+        "Ingress",
+        "Allowed from",
+        spec.ingress?.map(({ from, ports }) => row(from, ports)),
+      )}
+      {direction(
+        "Egress",
+        "Allowed to",
+        spec.egress?.map(({ to, ports }) => row(to, ports)),
+      )}
     </>
   );
 }
@@ -60,7 +84,9 @@ export function NetworkPolicySummary({ policy: { spec, metadata } }: { policy: N
 export function QuotaSummary({ quota: { spec, status } }: { quota: ResourceQuota }) {
   const rows = Object.entries(spec?.hard ?? {}).map(([name, hard]) => {
     const used = status?.used?.[name];
-    const meter = <meter min={0} max={quantity(hard)} high={quantity(hard) * 0.9} optimum={0} value={quantity(used)} />;
+    const meter = (
+      <meter min={0} max={quantity(hard)} high={quantity(hard) * 0.9} optimum={0} value={quantity(used)} />
+    );
     return [name, used === undefined ? "not counted yet" : [meter, used], hard];
   });
   return (
@@ -76,15 +102,26 @@ export function AutoscalerSummary({ autoscaler: { spec, status } }: { autoscaler
     metric.resource ?? metric.containerResource ?? metric.pods ?? metric.object ?? metric.external;
   const nameOf = (metric: MetricSpec | MetricStatus) => {
     const source = sourceOf(metric);
-    return source && ("metric" in source ? source.metric.name : "container" in source ? `${source.name} of ${source.container}` : source.name);
+    return (
+      source &&
+      ("metric" in source
+        ? source.metric.name
+        : "container" in source
+          ? `${source.name} of ${source.container}`
+          : source.name)
+    );
   };
   const amount = (metric: MetricSpec | MetricStatus | undefined) => {
     const source = metric && sourceOf(metric);
     const of = source && ("target" in source ? source.target : source.current);
-    return of?.averageUtilization !== undefined ? `${of.averageUtilization}% of the requests` : (of?.averageValue ?? of?.value ?? "unknown");
+    return of?.averageUtilization !== undefined
+      ? `${of.averageUtilization}% of the requests`
+      : (of?.averageValue ?? of?.value ?? "unknown");
   };
   const rows = (spec.metrics ?? []).map((metric) => {
-    const current = status?.currentMetrics?.find((other) => other.type === metric.type && nameOf(other) === nameOf(metric));
+    const current = status?.currentMetrics?.find(
+      (other) => other.type === metric.type && nameOf(other) === nameOf(metric),
+    );
     return [nameOf(metric), amount(current), amount(metric)];
   });
   return (

@@ -18,7 +18,10 @@ async function usersOf(object: KubeObject): Promise<{ users: Reference[]; unchec
   const kinds = (USERS[kindOf(object)] ?? []).flatMap(([group, name]) => find(group, name) ?? []);
   const unchecked: string[] = [];
   const lists = await inLanes(kinds, async (resource) => {
-    const { items, more } = await firstOf(pathOf(resource, object.metadata.namespace), LIMIT).catch(() => ({ items: [], more: true }));
+    const { items, more } = await firstOf(pathOf(resource, object.metadata.namespace), LIMIT).catch(() => ({
+      items: [],
+      more: true,
+    }));
     if (more) unchecked.push(plural(resource));
     return items.filter((user) => uses(user, object)).map(referenceTo);
   });
@@ -27,11 +30,25 @@ async function usersOf(object: KubeObject): Promise<{ users: Reference[]; unchec
 
 export function Related({ object }: { object: KubeObject }) {
   const present = at.value === null;
-  const { value } = usePolled(async () => (present ? usersOf(object) : undefined), EVERY_MS, `${object.metadata.uid} ${present}`);
+  const { value } = usePolled(
+    async () => (present ? usersOf(object) : undefined),
+    EVERY_MS,
+    `${object.metadata.uid} ${present}`,
+  );
   const { users = [], unchecked = [] } = value ?? {};
   const namespace = object.metadata.namespace ?? "";
-  const owners: Reference[] = (object.metadata.ownerReferences ?? []).map(({ apiVersion, kind, name }) => ({ apiVersion, kind, namespace, name }));
-  if (is(object, "Pod") && controllerOf(object)?.kind === "ReplicaSet" && workloadOf(object).kind === "Deployment") owners.unshift(workloadOf(object));
+  const owners: Reference[] = (object.metadata.ownerReferences ?? []).map(({ apiVersion, kind, name }) => ({
+    apiVersion,
+    kind,
+    namespace,
+    name,
+  }));
+  if (
+    is(object, "Pod") &&
+    controllerOf(object)?.kind === "ReplicaSet" &&
+    workloadOf(object).kind === "Deployment"
+  )
+    owners.unshift(workloadOf(object));
   const used = referencesOf(object);
   if (owners.length + used.length + users.length + unchecked.length === 0) return null;
   const links = (all: Reference[]) => [

@@ -3,7 +3,15 @@
 import { useState } from "preact/hooks";
 import { withQuery } from "../api/client";
 import { useFeed } from "../api/feeds";
-import { is, referenceTo, type CronJob, type DaemonSet, type Deployment, type ReplicaSet, type StatefulSet } from "../api/objects";
+import {
+  is,
+  referenceTo,
+  type CronJob,
+  type DaemonSet,
+  type Deployment,
+  type ReplicaSet,
+  type StatefulSet,
+} from "../api/objects";
 import { useMay } from "../api/rights";
 import { selectorText } from "../api/selectors";
 import { replicasOf } from "../workloads";
@@ -26,8 +34,13 @@ const REVISION = "deployment.kubernetes.io/revision";
 export function Rollout({ deployment }: { deployment: Deployment }) {
   const { namespace, uid } = deployment.metadata;
   const selected = { labelSelector: selectorText(deployment.spec.selector) };
-  const feed = useFeed<ReplicaSet>(withQuery(`/apis/apps/v1/namespaces/${namespace}/replicasets`, selected), "object");
-  const pods = useFeed(withQuery(`/api/v1/namespaces/${namespace}/pods`, selected), "table", { most: MOST_PODS });
+  const feed = useFeed<ReplicaSet>(
+    withQuery(`/apis/apps/v1/namespaces/${namespace}/replicasets`, selected),
+    "object",
+  );
+  const pods = useFeed(withQuery(`/api/v1/namespaces/${namespace}/pods`, selected), "table", {
+    most: MOST_PODS,
+  });
   const [failed, fail] = useState("");
   const sets = feed.sorted
     .map((item) => item.object)
@@ -39,7 +52,10 @@ export function Rollout({ deployment }: { deployment: Deployment }) {
   const done = seen && updatedReplicas === wanted && availableReplicas === wanted && replicas === wanted;
   const mayChange = useMay("patch", { group: "apps", name: "deployments" }, deployment);
   const failing = pods.sorted.filter((pod) => pod.health === "failing").length;
-  const stalled = deployment.status?.conditions?.some(({ type, status }) => (type === "Progressing" && status === "False") || (type === "ReplicaFailure" && status === "True"));
+  const stalled = deployment.status?.conditions?.some(
+    ({ type, status }) =>
+      (type === "Progressing" && status === "False") || (type === "ReplicaFailure" && status === "True"),
+  );
   const undo = (set: ReplicaSet) =>
     rollBack(referenceTo(deployment), set).then(
       () => fail(""),
@@ -47,7 +63,10 @@ export function Rollout({ deployment }: { deployment: Deployment }) {
     );
   return (
     <Part title="Rollout">
-      <p class={`rollout-state state ${failing > 0 || stalled ? "failing" : done ? "ok" : "pending"}`} role="status">
+      <p
+        class={`rollout-state state ${failing > 0 || stalled ? "failing" : done ? "ok" : "pending"}`}
+        role="status"
+      >
         {done
           ? `Complete: ${wanted} of ${wanted} updated and available`
           : `${deployment.spec.paused ? "Paused" : stalled ? "Stalled" : "In progress"}: ${updatedReplicas} of ${wanted} updated, ${availableReplicas} available`}
@@ -70,7 +89,9 @@ export function Rollout({ deployment }: { deployment: Deployment }) {
                 <td class="figure">
                   {readyReplicas}/{replicas}
                 </td>
-                <td class="images">{set.spec.template?.spec?.containers.map((container) => container.image).join(", ")}</td>
+                <td class="images">
+                  {set.spec.template?.spec?.containers.map((container) => container.image).join(", ")}
+                </td>
                 <td>
                   <Age since={Date.parse(set.metadata.creationTimestamp ?? "")} />
                 </td>
@@ -93,7 +114,9 @@ export function Rollout({ deployment }: { deployment: Deployment }) {
 export function Replicas({ object }: { object: StatefulSet | DaemonSet | ReplicaSet }) {
   const { namespace, name } = object.metadata;
   const selected = { labelSelector: selectorText(object.spec.selector) };
-  const pods = useFeed(withQuery(`/api/v1/namespaces/${namespace}/pods`, selected), "table", { most: MOST_PODS });
+  const pods = useFeed(withQuery(`/api/v1/namespaces/${namespace}/pods`, selected), "table", {
+    most: MOST_PODS,
+  });
   const { ready, wanted } = replicasOf(object);
   let updated: number | undefined;
   if (is(object, "apps/StatefulSet")) updated = object.status?.updatedReplicas;
@@ -104,20 +127,39 @@ export function Replicas({ object }: { object: StatefulSet | DaemonSet | Replica
         <Share parts={[ready, wanted]} failing={pods.sorted.some((pod) => pod.health === "failing")} /> ready
         {updated !== undefined && <span class="quiet">, {updated} updated</span>}
       </p>
-      <PodMarks pods={pods.sorted.filter((pod) => pod.owner === `${object.kind}/${name}`)} width={NARROW.matches ? 330 : 600} />
+      <PodMarks
+        pods={pods.sorted.filter((pod) => pod.owner === `${object.kind}/${name}`)}
+        width={NARROW.matches ? 330 : 600}
+      />
     </Part>
   );
 }
 
 export function Jobs({ cronJob: { metadata } }: { cronJob: CronJob }) {
   const feed = useFeed(`/apis/batch/v1/namespaces/${metadata.namespace}/jobs`, "table");
-  const jobs = feed.sorted.filter(({ owner }) => owner === `CronJob/${metadata.name}`).sort((a, b) => b.created - a.created);
+  const jobs = feed.sorted
+    .filter(({ owner }) => owner === `CronJob/${metadata.name}`)
+    .sort((a, b) => b.created - a.created);
   const rows = jobs.slice(0, MOST_JOBS).map(({ namespace, name, cells, created }) => {
-    const [status, completions, duration] = ["Status", "Completions", "Duration"].map((column) => String(cells[feed.column(column)]));
+    const [status, completions, duration] = ["Status", "Completions", "Duration"].map((column) =>
+      String(cells[feed.column(column)]),
+    );
     const link = <a href={objectLink({ group: "batch", name: "jobs" }, namespace, name)}>{name}</a>;
-    return [link, <span class={`state ${healthOf(status!)}`}>{status}</span>, completions, duration, <Age since={created} />];
+    return [
+      link,
+      <span class={`state ${healthOf(status!)}`}>{status}</span>,
+      completions,
+      duration,
+      <Age since={created} />,
+    ];
   });
-  const empty = feed.error?.message ?? (!feed.complete ? "Loading…" : feed.rest.cut ? "None among the first Jobs of the namespace." : "It has no Jobs.");
+  const empty =
+    feed.error?.message ??
+    (!feed.complete
+      ? "Loading…"
+      : feed.rest.cut
+        ? "None among the first Jobs of the namespace."
+        : "It has no Jobs.");
   return (
     <Part title="Jobs">
       <Table head={["Name", "Status", "Completions", "Duration", "Age"]} rows={rows} empty={empty} />

@@ -6,7 +6,11 @@ import { NARROW } from "../settings";
 
 const COLUMNS: GridColumn<Activity>[] = [
   { name: "Time", width: "5.5em", render: ({ time }) => <When time={time} /> },
-  { name: "Reason", width: "minmax(7em, 14fr)", render: ({ title, tone }) => <b class={`tone ${tone}`}>{title}</b> },
+  {
+    name: "Reason",
+    width: "minmax(7em, 14fr)",
+    render: ({ title, tone }) => <b class={`tone ${tone}`}>{title}</b>,
+  },
   { name: "Object", width: "minmax(8em, 22fr)", render: (entry) => <About entry={entry} /> },
   {
     name: "Message",
@@ -40,9 +44,14 @@ export function ActivityPage() {
       <header class="page-head">
         <h1>Activity</h1>
         <label class="check">
-          <input type="checkbox" checked={onlyWarnings} onChange={() => setOnlyWarnings(!onlyWarnings)} /> Warnings only
+          <input type="checkbox" checked={onlyWarnings} onChange={() => setOnlyWarnings(!onlyWarnings)} />{" "}
+          Warnings only
         </label>
-        {cut && <span class="quiet">There are more Events than these and the new ones. Choose a namespace to see its own.</span>}
+        {cut && (
+          <span class="quiet">
+            There are more Events than these and the new ones. Choose a namespace to see its own.
+          </span>
+        )}
         <input
           type="search"
           placeholder="Filter"

@@ -14,14 +14,25 @@ export function ChangesPage() {
   const [user, setUser] = useParameter("user");
   const [derived, setDerived] = useParameter("derived");
   const [before, setBefore] = useParameter("before");
-  const query = { namespace: namespace.value, until: at.value ? Math.ceil(at.value.time) : undefined, user, derived, before };
+  const query = {
+    namespace: namespace.value,
+    until: at.value ? Math.ceil(at.value.time) : undefined,
+    user,
+    derived,
+    before,
+  };
   const { value, error } = usePolled(() => listChanges(query), EVERY_MS, JSON.stringify(query));
   return (
     <section class="page">
       <header class="page-head">
         <h1>Changes</h1>
         <label class="check">
-          <input type="checkbox" checked={derived !== ""} onChange={() => setDerived(derived ? "" : "true")} /> Also those of controllers
+          <input
+            type="checkbox"
+            checked={derived !== ""}
+            onChange={() => setDerived(derived ? "" : "true")}
+          />{" "}
+          Also those of controllers
         </label>
         <Entry class="user" label="User" placeholder="User" value={user} set={setUser} />
       </header>
@@ -32,9 +43,20 @@ export function ChangesPage() {
           {value?.changes.map((change) => (
             <ChangeEntry key={change.revision} change={change} withStatus={false}>
               {change.kind || change.resource}{" "}
-              <a href={objectLink({ group: change.group, name: change.resource }, change.namespace, change.name, "changes")}>{change.name}</a>
+              <a
+                href={objectLink(
+                  { group: change.group, name: change.resource },
+                  change.namespace,
+                  change.name,
+                  "changes",
+                )}
+              >
+                {change.name}
+              </a>
               {change.namespace && ` in ${change.namespace}`}{" "}
-              {change.type !== "Created" && <code class="quiet">trireme undo --change {change.revision}</code>}
+              {change.type !== "Created" && (
+                <code class="quiet">trireme undo --change {change.revision}</code>
+              )}
             </ChangeEntry>
           ))}
         </ol>
@@ -50,7 +72,11 @@ export function ChangesPage() {
         ) : (
           value && <p class="quiet">The history begins {dateTime(value.oldest.time)}.</p>
         )}
-        {!!value?.forbidden.length && <p class="quiet" title={value.forbidden.join(", ")}>What you may not list is left out.</p>}
+        {!!value?.forbidden.length && (
+          <p class="quiet" title={value.forbidden.join(", ")}>
+            What you may not list is left out.
+          </p>
+        )}
       </div>
     </section>
   );

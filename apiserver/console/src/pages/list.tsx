@@ -35,7 +35,9 @@ function Known({ resource }: { resource: NonNullable<ReturnType<typeof find>> })
               {feed.rest.beyond === undefined && "+"}
             </b>
           )}
-          {feed.rest.cut && counts.pending + counts.failing > 0 && <span class="quiet">among the first:</span>}
+          {feed.rest.cut && counts.pending + counts.failing > 0 && (
+            <span class="quiet">among the first:</span>
+          )}
           {counts.pending > 0 && <span class="state pending">{counts.pending.toLocaleString()} pending</span>}
           {counts.failing > 0 && <span class="state failing">{counts.failing.toLocaleString()} failing</span>}
           {!feed.complete && <span class="quiet">loading…</span>}
@@ -47,7 +49,13 @@ function Known({ resource }: { resource: NonNullable<ReturnType<typeof find>> })
           value={filter}
           onInput={(event) => setFilter(event.currentTarget.value)}
         />
-        <Entry class="labels" label="Labels" placeholder="Labels: app=web, tier!=db" value={labels} set={setLabels} />
+        <Entry
+          class="labels"
+          label="Labels"
+          placeholder="Labels: app=web, tier!=db"
+          value={labels}
+          set={setLabels}
+        />
       </header>
       <ResourceTable
         key={path}

@@ -26,7 +26,8 @@ type ObjectRoute = Extract<Route, { page: "object" }>;
 
 export function ObjectPage({ route }: { route: ObjectRoute }) {
   const resource = resourceOf(route);
-  if (!resource) return resources.value.length > 0 ? <p class="empty">This cluster doesn't serve {route.name}.</p> : null;
+  if (!resource)
+    return resources.value.length > 0 ? <p class="empty">This cluster doesn't serve {route.name}.</p> : null;
   return <Known route={route} resource={resource} />;
 }
 
@@ -47,7 +48,15 @@ function Known({ route, resource }: { route: ObjectRoute; resource: Resource }) 
 
   let body: ComponentChildren;
   // Deleted objects have changes too.
-  if (route.tab === "changes") body = <ChangeList key={list + route.object} path={list} name={route.object} version={object?.metadata.resourceVersion} />;
+  if (route.tab === "changes")
+    body = (
+      <ChangeList
+        key={list + route.object}
+        path={list}
+        name={route.object}
+        version={object?.metadata.resourceVersion}
+      />
+    );
   else if (!object) {
     const gone = at.value ? "didn't exist at this time." : "doesn't exist.";
     body = feed.complete ? <p class="empty">{feed.error?.message ?? `${route.object} ${gone}`}</p> : null;
@@ -92,7 +101,8 @@ function Known({ route, resource }: { route: ObjectRoute; resource: Resource }) 
 function podsOf(object: KubeObject): string | undefined {
   if (is(object, "Node")) return withQuery(PODS, { fieldSelector: `spec.nodeName=${object.metadata.name}` });
   const pods = coreList("pods", object.metadata.namespace);
-  if (is(object, "networking.k8s.io/NetworkPolicy")) return withQuery(pods, { labelSelector: selectorText(object.spec.podSelector) });
+  if (is(object, "networking.k8s.io/NetworkPolicy"))
+    return withQuery(pods, { labelSelector: selectorText(object.spec.podSelector) });
   let labelSelector = "";
   if (is(object, "Service")) labelSelector = labelsText(object.spec.selector);
   else if (isWorkload(object)) labelSelector = selectorText(object.spec.selector);
@@ -101,6 +111,7 @@ function podsOf(object: KubeObject): string | undefined {
 
 function LogsOfAll({ path, name }: { path: string; name: string }) {
   const feed = useFeed<Pod>(path, "object", { most: MOST_LOGGED });
-  if (feed.items.size === 0) return <p class="empty">{feed.error?.message ?? (feed.complete ? "It has no pods." : "Loading…")}</p>;
+  if (feed.items.size === 0)
+    return <p class="empty">{feed.error?.message ?? (feed.complete ? "It has no pods." : "Loading…")}</p>;
   return <Logs pods={feed.sorted.map((item) => item.object)} name={name} />;
 }

@@ -1,5 +1,5 @@
-// The whole cluster on one page: its problems, the store, the control plane, nodes with their pods, workloads, and recent activity.
-// Parts that the user may not see are left out.
+// The whole cluster on one page: its problems, the store, the control plane, nodes with their pods,
+// workloads, and recent activity. Parts that the user may not see are left out.
 
 import { useMemo, useState, useLayoutEffect, useRef } from "preact/hooks";
 import { lengthOf, withQuery } from "../api/client";
@@ -23,7 +23,10 @@ import { bytes, useUsage } from "../usage";
 import { count } from "../words";
 
 const RECENT = 60;
-/** No selector finds the nodes that aren't ready, so their rows are read, up to the size of the largest supported cluster. */
+/**
+ * No selector finds the nodes that aren't ready, so their rows are read, up to the size of the largest
+ * supported cluster.
+ */
 const MOST_NODES = 5000;
 const MOST_PENDING = 500;
 const COUNT_EVERY_MS = 15_000;
@@ -36,14 +39,18 @@ interface Lists {
   workloads: [kind: string, feed: Feed][];
 }
 
-/** The lists behind the overview, and the number of pods. Beyond `MOST` pods, only the pending ones are read. */
+/**
+ * The lists behind the overview, and the number of pods. Beyond `MOST` pods, only the pending ones are read.
+ */
 function useLists(): Lists & { podCount: number } {
   const all = coreList("pods", namespace.value);
   const counted = usePolled(() => lengthOf(all), COUNT_EVERY_MS, all);
   const known = counted.value !== undefined || counted.error !== undefined;
   const large = (counted.value ?? 0) > MOST;
   const few = known && !large;
-  const pods = useFeed(few ? all : withQuery(all, { fieldSelector: "status.phase=Pending" }), "table", { most: few ? MOST : MOST_PENDING });
+  const pods = useFeed(few ? all : withQuery(all, { fieldSelector: "status.phase=Pending" }), "table", {
+    most: few ? MOST : MOST_PENDING,
+  });
   const nodes = useFeed(NODES, "table", { most: MOST_NODES });
   const apps = `/apis/apps/v1${namespace.value && `/namespaces/${namespace.value}`}`;
   const workloads: Lists["workloads"] = [
@@ -59,11 +66,16 @@ export function Overview() {
   const lists = useLists();
   const store = at.value === null ? view.store : undefined;
   // Without writes or without a connection, the objects still say what was true before.
-  const outdated = at.value === null && (!connected.value || (!!store && (!view.current || standsStill(store))));
+  const outdated =
+    at.value === null && (!connected.value || (!!store && (!view.current || standsStill(store))));
   return (
     <div class="with-activity overview">
       <h1 class="hidden">Overview</h1>
-      {at.value === null ? <Problems outdated={outdated} /> : <p class="panel problems quiet">Problems are known for the present only.</p>}
+      {at.value === null ? (
+        <Problems outdated={outdated} />
+      ) : (
+        <p class="panel problems quiet">Problems are known for the present only.</p>
+      )}
       <div class={`panels ${outdated ? "outdated" : ""}`}>
         <Store view={view} />
         {outdated && (
@@ -100,7 +112,12 @@ function ControlPlane({ store }: { store?: StoreHealth }) {
       <header>
         <h2 id="control-plane">Control plane</h2>
         {slices.error && <p class="quiet">{slices.error.message}</p>}
-        {leases.error && <p class="quiet">The leaders are unknown{leases.error.code === 410 ? " for this time." : `: ${leases.error.message}`}</p>}
+        {leases.error && (
+          <p class="quiet">
+            The leaders are unknown
+            {leases.error.code === 410 ? " for this time." : `: ${leases.error.message}`}
+          </p>
+        )}
       </header>
       <div class="plane">
         <div class="plane-part">
@@ -161,7 +178,12 @@ function Nodes({ lists: { nodes, pods, large }, podCount }: { lists: Lists; podC
     const elsewhere = nodes.complete
       ? [...placement.nodes].filter(([node]) => !nodes.items.has(`/${node}`)).map(([, place]) => place)
       : [placement.nodes.get("<none>") ?? EMPTY];
-    return { ranked: ranks.flat(), most, unplaced: elsewhere.flatMap((place) => place.pods), counts: placement.counts };
+    return {
+      ranked: ranks.flat(),
+      most,
+      unplaced: elsewhere.flatMap((place) => place.pods),
+      counts: placement.counts,
+    };
   }, [nodes, pods, nodeChanges, podChanges]);
 
   const ready = ranked.filter((node) => node.health !== "failing").length;
@@ -181,19 +203,34 @@ function Nodes({ lists: { nodes, pods, large }, podCount }: { lists: Lists; podC
         <h2 id="nodes">{withNodes ? "Nodes" : "Pods"}</h2>
         <p class="counts">
           {withNodes && (
-            <span class={`state ${ready < ranked.length ? "failing" : nodes.complete && !nodes.error && !nodes.rest.cut ? "ok" : "unknown"}`}>
+            <span
+              class={`state ${ready < ranked.length ? "failing" : nodes.complete && !nodes.error && !nodes.rest.cut ? "ok" : "unknown"}`}
+            >
               {ready.toLocaleString()} of {ranked.length.toLocaleString()} ready
             </span>
           )}
           <span>
             <b>{podCount.toLocaleString()}</b> {podCount === 1 ? "pod" : "pods"}
           </span>
-          {counts.pending > 0 && <span class="state pending">{counts.pending.toLocaleString()}{pods.rest.cut && "+"} pending</span>}
-          {counts.failing > 0 && !large && <span class="state failing">{counts.failing.toLocaleString()} failing</span>}
+          {counts.pending > 0 && (
+            <span class="state pending">
+              {counts.pending.toLocaleString()}
+              {pods.rest.cut && "+"} pending
+            </span>
+          )}
+          {counts.failing > 0 && !large && (
+            <span class="state failing">{counts.failing.toLocaleString()} failing</span>
+          )}
         </p>
-        {large ? <p class="quiet">Of so many pods, only pending ones are drawn. A node's page has all of its own.</p> : <Legend />}
+        {large ? (
+          <p class="quiet">Of so many pods, only pending ones are drawn. A node's page has all of its own.</p>
+        ) : (
+          <Legend />
+        )}
       </header>
-      {withNodes && (nodes.error ?? pods.error) && <p class="problem">{(nodes.error ?? pods.error)!.message}</p>}
+      {withNodes && (nodes.error ?? pods.error) && (
+        <p class="problem">{(nodes.error ?? pods.error)!.message}</p>
+      )}
       {unplaced.length > 0 && (
         <div class="card unplaced">
           {withNodes && <h3>Not scheduled</h3>}
@@ -219,7 +256,9 @@ function Cards({ nodes, most, placement }: { nodes: Item[]; most: number; placem
       const top = Math.floor((there.top - here.top) / 200) * 200;
       setView((before) => {
         const next = { width: Math.floor(here.width), top, bottom: top + there.height + 400 };
-        return before.width === next.width && before.top === next.top && before.bottom === next.bottom ? before : next;
+        return before.width === next.width && before.top === next.top && before.bottom === next.bottom
+          ? before
+          : next;
       });
     };
     look();
@@ -275,7 +314,13 @@ function Cards({ nodes, most, placement }: { nodes: Item[]; most: number; placem
 
 function InUse({ node }: { node: string }) {
   const used = useUsage(node);
-  return <>{used ? `uses ${used.cpu === undefined ? "" : `${used.cpu.toFixed(2)} CPU, `}${bytes(used.memory)}` : "Ready"}</>;
+  return (
+    <>
+      {used
+        ? `uses ${used.cpu === undefined ? "" : `${used.cpu.toFixed(2)} CPU, `}${bytes(used.memory)}`
+        : "Ready"}
+    </>
+  );
 }
 
 const MOST_WORKLOADS = 36;
@@ -291,21 +336,32 @@ function Workloads({ lists }: { lists: Lists }) {
   const workloads = lists.workloads.flatMap(([kind, feed]) =>
     feed.sorted.map((item) => {
       const parts = readiness(feed, item);
-      return { item, resource: { group: "apps", name: `${kind.toLowerCase()}s` }, parts, complete: parts[0] >= parts[1] };
+      return {
+        item,
+        resource: { group: "apps", name: `${kind.toLowerCase()}s` },
+        parts,
+        complete: parts[0] >= parts[1],
+      };
     }),
   );
   const whole = lists.workloads.every(([, feed]) => !feed.rest.cut && !feed.error);
   const down = workloads.some(({ parts }) => parts[0] === 0 && parts[1] > 0);
   const incomplete = workloads.filter((workload) => !workload.complete);
-  const shown = [...incomplete, ...workloads.filter((workload) => workload.complete)].slice(0, MOST_WORKLOADS);
+  const shown = [...incomplete, ...workloads.filter((workload) => workload.complete)].slice(
+    0,
+    MOST_WORKLOADS,
+  );
   if (workloads.length === 0) return null;
   return (
     <section class="panel" aria-labelledby="workloads">
       <header>
         <h2 id="workloads">Workloads</h2>
         <p class="counts">
-          <span class={`state ${down ? "failing" : incomplete.length > 0 ? "pending" : whole ? "ok" : "unknown"}`}>
-            {(workloads.length - incomplete.length).toLocaleString()} of {workloads.length.toLocaleString()} ready
+          <span
+            class={`state ${down ? "failing" : incomplete.length > 0 ? "pending" : whole ? "ok" : "unknown"}`}
+          >
+            {(workloads.length - incomplete.length).toLocaleString()} of {workloads.length.toLocaleString()}{" "}
+            ready
           </span>
           {!whole && <span class="quiet">of those that were read</span>}
         </p>
@@ -313,7 +369,10 @@ function Workloads({ lists }: { lists: Lists }) {
       <ul class="workloads">
         {shown.map(({ item, resource, parts }) => (
           <li key={`${resource.name} ${item.key}`}>
-            <a href={objectLink(resource, item.namespace, item.name)} title={`${resource.name}, ${item.namespace}`}>
+            <a
+              href={objectLink(resource, item.namespace, item.name)}
+              title={`${resource.name}, ${item.namespace}`}
+            >
               {item.name}
               {!namespace.value && <span class="quiet"> {item.namespace}</span>}
             </a>

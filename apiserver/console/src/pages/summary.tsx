@@ -1,4 +1,5 @@
-// An object at a glance: what is wrong with it, what only its kind has, what all have, and what happened to it.
+// An object at a glance: what is wrong with it, what only its kind has, what all have, and what happened to
+// it.
 
 import { Fragment } from "preact";
 import { entriesOf, isMadeFor } from "../activity";
@@ -14,7 +15,13 @@ import { IngressSummary, ServiceSummary } from "../kinds/network";
 import { NodeSummary } from "../kinds/node";
 import { Part, usePrinted } from "../kinds/parts";
 import { Containers, PodSummary } from "../kinds/pod";
-import { AutoscalerSummary, BindingSummary, NetworkPolicySummary, QuotaSummary, RoleSummary } from "../kinds/policies";
+import {
+  AutoscalerSummary,
+  BindingSummary,
+  NetworkPolicySummary,
+  QuotaSummary,
+  RoleSummary,
+} from "../kinds/policies";
 import { Related } from "../kinds/related";
 import { Jobs, Replicas, Rollout } from "../kinds/workloads";
 import { ActivityList } from "../parts/activity-list";
@@ -52,11 +59,13 @@ function OfItsKind({ resource, object }: Props) {
   if (is(object, "Node")) return <NodeSummary node={object} />;
   if (is(object, "Service")) return <ServiceSummary service={object} />;
   if (is(object, "apps/Deployment")) return <Rollout deployment={object} />;
-  if (is(object, "apps/StatefulSet", "apps/DaemonSet", "apps/ReplicaSet")) return <Replicas object={object} />;
+  if (is(object, "apps/StatefulSet", "apps/DaemonSet", "apps/ReplicaSet"))
+    return <Replicas object={object} />;
   if (is(object, "networking.k8s.io/Ingress")) return <IngressSummary ingress={object} />;
   if (is(object, "networking.k8s.io/NetworkPolicy")) return <NetworkPolicySummary policy={object} />;
   if (is(object, "autoscaling/HorizontalPodAutoscaler")) return <AutoscalerSummary autoscaler={object} />;
-  if (is(object, `${RBAC}/RoleBinding`, `${RBAC}/ClusterRoleBinding`)) return <BindingSummary binding={object} />;
+  if (is(object, `${RBAC}/RoleBinding`, `${RBAC}/ClusterRoleBinding`))
+    return <BindingSummary binding={object} />;
   if (is(object, `${RBAC}/Role`, `${RBAC}/ClusterRole`)) return <RoleSummary role={object} />;
   if (is(object, "ResourceQuota")) return <QuotaSummary quota={object} />;
   if (is(object, "ConfigMap", "Secret")) return <Data object={object} secret={resource.name === "secrets"} />;
@@ -116,7 +125,9 @@ function Recent({ resource, object }: Props) {
       <header>
         <h2 id="activity">Activity</h2>
       </header>
-      {feed.complete && entries.length === 0 && <p class="quiet">{feed.error?.message ?? "No Events within the last hour."}</p>}
+      {feed.complete && entries.length === 0 && (
+        <p class="quiet">{feed.error?.message ?? "No Events within the last hour."}</p>
+      )}
       <ActivityList entries={entries} of={name} />
     </aside>
   );
@@ -136,7 +147,9 @@ function Conditions({ conditions }: { conditions: Condition[] }) {
             return (
               <tr key={type}>
                 <th>
-                  <span class={`state ${status === "Unknown" ? "failing" : good ? "ok" : "pending"}`}>{type}</span>
+                  <span class={`state ${status === "Unknown" ? "failing" : good ? "ok" : "pending"}`}>
+                    {type}
+                  </span>
                 </th>
                 <td>{status}</td>
                 <td class="quiet">{lastTransitionTime && <Age since={Date.parse(lastTransitionTime)} />}</td>

@@ -41,17 +41,29 @@ export function Actions({ resource, object }: { resource: Resource; object: Kube
         </span>
       )}
       {is(object, "apps/Deployment", "apps/StatefulSet", "apps/ReplicaSet") && (
-        <Stepper key={asking} replicas={object.spec.replicas ?? 0} allowed={mayScale} set={(to) => (to === 0 ? ask("stop") : scaleTo(to))} />
+        <Stepper
+          key={asking}
+          replicas={object.spec.replicas ?? 0}
+          allowed={mayScale}
+          set={(to) => (to === 0 ? ask("stop") : scaleTo(to))}
+        />
       )}
-      {is(object, "apps/Deployment", "apps/StatefulSet", "apps/DaemonSet") && change("Restart", "Restarting", () => restart(target))}
+      {is(object, "apps/Deployment", "apps/StatefulSet", "apps/DaemonSet") &&
+        change("Restart", "Restarting", () => restart(target))}
       {is(object, "apps/Deployment") &&
-        (object.spec.paused ? change("Resume", "Resumed", () => pause(target, false)) : change("Pause", "Paused", () => pause(target, true)))}
+        (object.spec.paused
+          ? change("Resume", "Resumed", () => pause(target, false))
+          : change("Pause", "Paused", () => pause(target, true)))}
       {is(object, "batch/CronJob") && <Action run={act("Started", () => runNow(object))}>Run now</Action>}
       {is(object, "batch/CronJob") &&
-        (object.spec.suspend ? change("Resume", "Resumed", () => suspend(target, false)) : change("Suspend", "Suspended", () => suspend(target, true)))}
+        (object.spec.suspend
+          ? change("Resume", "Resumed", () => suspend(target, false))
+          : change("Suspend", "Suspended", () => suspend(target, true)))}
       {is(object, "Node") && (
         <>
-          {object.spec.unschedulable ? change("Uncordon", "Uncordoned", () => cordon(target, false)) : change("Cordon", "Cordoned", () => cordon(target, true))}
+          {object.spec.unschedulable
+            ? change("Uncordon", "Uncordoned", () => cordon(target, false))
+            : change("Cordon", "Cordoned", () => cordon(target, true))}
           <Action allowed={mayChange} run={() => ask("drain")}>
             Drain
           </Action>
@@ -74,7 +86,9 @@ export function Actions({ resource, object }: { resource: Resource; object: Kube
       {asking === "drain" && <Drain node={target} close={close} />}
       {asking === "forward" && (
         <Dialog close={close}>
-          <p>A web page can't open a port on your machine. Run this there; the first number is the local port.</p>
+          <p>
+            A web page can't open a port on your machine. Run this there; the first number is the local port.
+          </p>
           {forwards.map((command) => (
             <Commands key={command} lines={[command]} />
           ))}
@@ -87,16 +101,40 @@ export function Actions({ resource, object }: { resource: Resource; object: Kube
   );
 }
 
-function Action({ allowed = true, danger, run, children }: { allowed?: boolean; danger?: boolean; run: () => void; children: ComponentChildren }) {
+function Action({
+  allowed = true,
+  danger,
+  run,
+  children,
+}: {
+  allowed?: boolean;
+  danger?: boolean;
+  run: () => void;
+  children: ComponentChildren;
+}) {
   return (
-    <button type="button" class={danger ? "danger" : ""} disabled={!allowed} title={allowed ? "" : REFUSED} onClick={run}>
+    <button
+      type="button"
+      class={danger ? "danger" : ""}
+      disabled={!allowed}
+      title={allowed ? "" : REFUSED}
+      onClick={run}
+    >
       {children}
     </button>
   );
 }
 
 /** A number that is typed counts when Enter is pressed. */
-function Stepper({ replicas, allowed, set }: { replicas: number; allowed: boolean; set: (to: number) => void }) {
+function Stepper({
+  replicas,
+  allowed,
+  set,
+}: {
+  replicas: number;
+  allowed: boolean;
+  set: (to: number) => void;
+}) {
   const [typed, type] = useState<string | null>(null);
   const field = useRef<HTMLInputElement>(null);
   useEffect(() => type(null), [replicas]);
@@ -108,7 +146,12 @@ function Stepper({ replicas, allowed, set }: { replicas: number; allowed: boolea
   };
   return (
     <form class="stepper" title={allowed ? "" : REFUSED} onSubmit={submit}>
-      <button type="button" aria-label="One fewer" disabled={replicas === 0 || !allowed} onClick={() => set(replicas - 1)}>
+      <button
+        type="button"
+        aria-label="One fewer"
+        disabled={replicas === 0 || !allowed}
+        onClick={() => set(replicas - 1)}
+      >
         −
       </button>
       <input

@@ -3,7 +3,10 @@ import { linkOfKind } from "../route";
 import { clockTime, goTo, oldest } from "../time";
 import { Name } from "./name";
 
-/** What happened, newest first. A click on a time shows the cluster at that moment. On the page of an object, `of` is its name. */
+/**
+ * What happened, newest first. A click on a time shows the cluster at that moment. On the page of an object,
+ * `of` is its name.
+ */
 export function ActivityList({ entries, of }: { entries: Activity[]; of?: string }) {
   return (
     <ol class="activity-list">
@@ -41,5 +44,7 @@ export function When({ time }: { time: number }) {
 
 export function About({ entry: { about } }: { entry: Activity }) {
   if (!about) return null;
-  return <Name name={about.name} link={linkOfKind(about.apiVersion, about.kind, about.namespace, about.name)} />;
+  return (
+    <Name name={about.name} link={linkOfKind(about.apiVersion, about.kind, about.namespace, about.name)} />
+  );
 }

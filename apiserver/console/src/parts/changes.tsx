@@ -6,7 +6,9 @@ import { changesOf, headline, type Change, type Changes } from "../history";
 import { at, dateTime } from "../time";
 import "./changes.css";
 
-/** The changes are read again when `version`, the object's resourceVersion, has been the same for this long. */
+/**
+ * The changes are read again when `version`, the object's resourceVersion, has been the same for this long.
+ */
 const SETTLE_MS = 500;
 
 export function ChangeList({ path, name, version }: { path: string; name: string; version?: string }) {
@@ -35,8 +37,12 @@ export function ChangeList({ path, name, version }: { path: string; name: string
   return (
     <div class="changes">
       <label>
-        <input type="checkbox" checked={withStatus} onChange={(event) => showStatus(event.currentTarget.checked)} /> Show
-        changes of the status ({found.changes.filter((change) => change.onlyStatus).length})
+        <input
+          type="checkbox"
+          checked={withStatus}
+          onChange={(event) => showStatus(event.currentTarget.checked)}
+        />{" "}
+        Show changes of the status ({found.changes.filter((change) => change.onlyStatus).length})
       </label>
       <ol>
         {shown.map((change) => (
@@ -60,14 +66,26 @@ export function ChangeList({ path, name, version }: { path: string; name: string
 }
 
 /** `children` follow the headline. */
-export function ChangeEntry({ change, withStatus, children }: { change: Change; withStatus: boolean; children?: ComponentChildren }) {
+export function ChangeEntry({
+  change,
+  withStatus,
+  children,
+}: {
+  change: Change;
+  withStatus: boolean;
+  children?: ComponentChildren;
+}) {
   // A deleted object is shown as it was last.
   const revision = change.type === "Deleted" ? change.revision - 1 : change.revision;
   const fields = change.fields.filter(({ path }) => withStatus || !/^status\b/.test(path));
   return (
     <li>
       <p>
-        <button type="button" title="Show the cluster at this moment" onClick={() => (at.value = { revision, time: change.time })}>
+        <button
+          type="button"
+          title="Show the cluster at this moment"
+          onClick={() => (at.value = { revision, time: change.time })}
+        >
           {dateTime(change.time)}
         </button>{" "}
         <b>{headline(change)}</b> {children}

@@ -13,7 +13,12 @@ export function Dialog({ close, children }: { close: () => void; children: Compo
 }
 
 /** Asks before something that can't be undone. */
-export function Confirm(props: { verb: string; confirm: () => void; close: () => void; children: ComponentChildren }) {
+export function Confirm(props: {
+  verb: string;
+  confirm: () => void;
+  close: () => void;
+  children: ComponentChildren;
+}) {
   return (
     <Dialog close={props.close}>
       {props.children}

@@ -22,7 +22,9 @@ export function Editor(props: {
 }) {
   const typed = useSignal(props.initial);
   const [changes, setChanges] = useState<Change[] | null>(null);
-  const [said, say] = useState<{ text: string; failed: boolean; written?: Reference[] } | null>(props.saved ? { text: "Applied", failed: false } : null);
+  const [said, say] = useState<{ text: string; failed: boolean; written?: Reference[] } | null>(
+    props.saved ? { text: "Applied", failed: false } : null,
+  );
   const busy = useSignal(false);
   const run = async (work: () => Promise<void>) => {
     if (busy.value) return;
@@ -36,7 +38,10 @@ export function Editor(props: {
     busy.value = false;
   };
   const target = namespace.value || "default";
-  const check = () => run(async () => setChanges(await (props.edited ? planEdit(typed.value, props.edited) : planApply(typed.value, target))));
+  const check = () =>
+    run(async () =>
+      setChanges(await (props.edited ? planEdit(typed.value, props.edited) : planApply(typed.value, target))),
+    );
   const apply = () =>
     run(async () => {
       const written: Reference[] = [];
@@ -52,7 +57,8 @@ export function Editor(props: {
         }
       }
       setChanges(null);
-      const text = failures.length === 0 ? "Applied" : `${failures.join("\n")}${written.length > 0 ? "\nApplied:" : ""}`;
+      const text =
+        failures.length === 0 ? "Applied" : `${failures.join("\n")}${written.length > 0 ? "\nApplied:" : ""}`;
       say({ text, failed: failures.length > 0, written });
     });
   return (
@@ -62,7 +68,12 @@ export function Editor(props: {
           <span class="quiet">{props.readOnly}</span>
         ) : changes ? (
           <>
-            <button type="button" class="main" disabled={busy.value || changes.every(({ before, after }) => before === after)} onClick={apply}>
+            <button
+              type="button"
+              class="main"
+              disabled={busy.value || changes.every(({ before, after }) => before === after)}
+              onClick={apply}
+            >
               Apply
             </button>
             <button type="button" onClick={() => setChanges(null)}>
@@ -74,7 +85,10 @@ export function Editor(props: {
             <button type="button" class="main" disabled={busy.value || !typed.value.trim()} onClick={check}>
               Review changes
             </button>
-            <span class="quiet">You see the difference before anything is written.{!props.edited && ` Objects without a namespace go to ${target}.`}</span>
+            <span class="quiet">
+              You see the difference before anything is written.
+              {!props.edited && ` Objects without a namespace go to ${target}.`}
+            </span>
           </>
         )}
         {said && (

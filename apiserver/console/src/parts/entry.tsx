@@ -1,7 +1,16 @@
 import { useSignal } from "@preact/signals";
 
-/** A text field for values of which every prefix would start a request: the text counts at Enter, or when the field is left. */
-export function Entry(props: { class: string; label: string; placeholder: string; value: string; set: (value: string) => void }) {
+/**
+ * A text field for values of which every prefix would start a request: the text counts at Enter, or when the
+ * field is left.
+ */
+export function Entry(props: {
+  class: string;
+  label: string;
+  placeholder: string;
+  value: string;
+  set: (value: string) => void;
+}) {
   const typed = useSignal<string | null>(null);
   const commit = (text: string) => {
     typed.value = null;

@@ -33,7 +33,10 @@ interface Names {
 }
 
 async function namesOf(resource: Resource, name?: string): Promise<Names> {
-  const path = withQuery(pathOf(resource, namespace.value), { limit: NAMES, fieldSelector: name && `metadata.name=${name}` });
+  const path = withQuery(pathOf(resource, namespace.value), {
+    limit: NAMES,
+    fieldSelector: name && `metadata.name=${name}`,
+  });
   const hit = ({ name, namespace = "" }: Metadata) => ({
     title: name,
     hint: namespace ? `${resource.kind} in ${namespace}` : resource.kind,
@@ -41,7 +44,11 @@ async function namesOf(resource: Resource, name?: string): Promise<Names> {
   });
   try {
     const { items, metadata } = await getJson(path, ONLY_METADATA);
-    return { resource, hits: items.map((item) => hit(item.metadata)), state: metadata.continue ? "cut" : "whole" };
+    return {
+      resource,
+      hits: items.map((item) => hit(item.metadata)),
+      state: metadata.continue ? "cut" : "whole",
+    };
   } catch {
     return { resource, hits: [], state: "unreadable" };
   }
@@ -49,23 +56,32 @@ async function namesOf(resource: Resource, name?: string): Promise<Names> {
 
 /** The kinds of the side bar in its order, and custom ones. */
 function searched(): Resource[] {
-  const listed = SECTIONS.flatMap(([, links]) => links).flatMap(([group, name]) => resources.value.filter((one) => one.group === group && one.name === name));
+  const listed = SECTIONS.flatMap(([, links]) => links).flatMap(([group, name]) =>
+    resources.value.filter((one) => one.group === group && one.name === name),
+  );
   return [...listed, ...resources.value.filter(isCustom).slice(0, MOST_CUSTOM_KINDS)];
 }
 
 /** Kinds and objects that have all the words of `text`. Those that are named by its first word come first. */
 function matches(text: string, objects: Hit[]): Hit[] {
   const words = wordsOf(text);
-  const kinds = resources.value.map(({ group, name, kind, shortNames }): Hit => ({
-    title: kind,
-    hint: group || "core",
-    link: listLink(group, name),
-    also: `${name} ${shortNames.join(" ")}`,
-  }));
+  const kinds = resources.value.map(
+    ({ group, name, kind, shortNames }): Hit => ({
+      title: kind,
+      hint: group || "core",
+      link: listLink(group, name),
+      also: `${name} ${shortNames.join(" ")}`,
+    }),
+  );
   const all = words.length > 0 ? [...kinds, ...objects] : kinds;
-  const found = all.filter(({ title, hint, also = "" }) => words.every((word) => `${title} ${hint} ${also}`.toLowerCase().includes(word)));
-  const inexact = ({ title, also }: Hit) => Number(![title.toLowerCase(), ...(also?.split(" ") ?? [])].includes(words[0] ?? "-"));
-  return [...new Map(found.map((hit) => [hit.link, hit])).values()].sort((a, b) => inexact(a) - inexact(b)).slice(0, MOST);
+  const found = all.filter(({ title, hint, also = "" }) =>
+    words.every((word) => `${title} ${hint} ${also}`.toLowerCase().includes(word)),
+  );
+  const inexact = ({ title, also }: Hit) =>
+    Number(![title.toLowerCase(), ...(also?.split(" ") ?? [])].includes(words[0] ?? "-"));
+  return [...new Map(found.map((hit) => [hit.link, hit])).values()]
+    .sort((a, b) => inexact(a) - inexact(b))
+    .slice(0, MOST);
 }
 
 export function Finder({ close }: { close: () => void }) {
@@ -76,11 +92,15 @@ export function Finder({ close }: { close: () => void }) {
   const exact = useSignal<Hit[]>([]);
   /** Whether Enter was pressed for this text. If there is no hit yet, it opens the first that arrives. */
   const entered = useSignal(false);
-  const hits = useComputed(() => matches(text.value, [...exact.value, ...(lists.value ?? []).flatMap(({ hits }) => hits)]));
+  const hits = useComputed(() =>
+    matches(text.value, [...exact.value, ...(lists.value ?? []).flatMap(({ hits }) => hits)]),
+  );
   useLayoutEffect(() => dialog.current!.showModal(), []);
   useEffect(() => {
     let ended = false;
-    void inLanes(searched(), (resource) => namesOf(resource), 8).then((found) => ended || (lists.value = found));
+    void inLanes(searched(), (resource) => namesOf(resource), 8).then(
+      (found) => ended || (lists.value = found),
+    );
     return () => void (ended = true);
   }, [resources.value.length]);
   const cut = lists.value?.filter(({ state }) => state === "cut") ?? [];
@@ -109,7 +129,8 @@ export function Finder({ close }: { close: () => void }) {
     if (entered.value) go(hits.value[0]);
   }, [hits.value]);
   const onKeyDown = (event: KeyboardEvent) => {
-    if (event.key === "ArrowDown") chosen.value = Math.max(Math.min(chosen.value + 1, hits.value.length - 1), 0);
+    if (event.key === "ArrowDown")
+      chosen.value = Math.max(Math.min(chosen.value + 1, hits.value.length - 1), 0);
     else if (event.key === "ArrowUp") chosen.value = Math.max(chosen.value - 1, 0);
     else if (event.key === "Enter") {
       entered.value = true;
@@ -119,7 +140,12 @@ export function Finder({ close }: { close: () => void }) {
   };
   const unreadable = lists.value?.filter(({ state }) => state === "unreadable").length ?? 0;
   return (
-    <dialog class="finder" ref={dialog} onClose={close} onClick={(event) => event.target === dialog.current && close()}>
+    <dialog
+      class="finder"
+      ref={dialog}
+      onClose={close}
+      onClick={(event) => event.target === dialog.current && close()}
+    >
       <input
         autofocus
         placeholder={`A kind, or the name of an object${namespace.value && ` in ${namespace.value}`}`}
@@ -150,7 +176,8 @@ export function Finder({ close }: { close: () => void }) {
       </ul>
       {(cut.length > 0 || unreadable > 0) && (
         <p class="quiet">
-          {cut.length > 0 && `Beyond the first ${NAMES} ${cut.map(({ resource }) => plural(resource)).join(", ")}, only whole names are found. `}
+          {cut.length > 0 &&
+            `Beyond the first ${NAMES} ${cut.map(({ resource }) => plural(resource)).join(", ")}, only whole names are found. `}
           {unreadable > 0 && `${unreadable} of the kinds can't be read.`}
         </p>
       )}

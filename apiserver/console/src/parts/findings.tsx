@@ -30,7 +30,9 @@ export function useDiagnosis(subject: Record<string, string | undefined>, trigge
   const read = async () => {
     const response = await request(path, { signal: AbortSignal.timeout(ANSWER_MS) }).catch((error: Error) => {
       // During an upgrade, a load balancer may pick a server that lacks the path.
-      throw error instanceof ApiError && error.code === 404 && !subject.name ? new Error("this API server runs an earlier release") : error;
+      throw error instanceof ApiError && error.code === 404 && !subject.name
+        ? new Error("this API server runs an earlier release")
+        : error;
     });
     return (await response.json()) as Report;
   };
@@ -41,7 +43,10 @@ export function useDiagnosis(subject: Record<string, string | undefined>, trigge
 export function Diagnosis({ object }: { object: KubeObject }) {
   const on = referenceTo(object);
   const resource = findKind(on.apiVersion, on.kind);
-  const outcome = useDiagnosis({ group: resource?.group, resource: resource?.name, namespace: on.namespace, name: on.name }, object.metadata.resourceVersion);
+  const outcome = useDiagnosis(
+    { group: resource?.group, resource: resource?.name, namespace: on.namespace, name: on.name },
+    object.metadata.resourceVersion,
+  );
   const caveats = caveatsOf(outcome);
   return (
     <>
@@ -58,18 +63,43 @@ export function LostQuorum() {
 }
 
 function StoreProblems() {
-  const problems = useDiagnosis({ scope: "cluster" }).value?.problems.filter(({ rule }) => rule === "quorum" || rule === "store") ?? [];
-  return <div class="problems">{problems.length > 0 ? <Findings problems={problems} /> : <p class="problem">Nothing can be written, so this page may be outdated.</p>}</div>;
+  const problems =
+    useDiagnosis({ scope: "cluster" }).value?.problems.filter(
+      ({ rule }) => rule === "quorum" || rule === "store",
+    ) ?? [];
+  return (
+    <div class="problems">
+      {problems.length > 0 ? (
+        <Findings problems={problems} />
+      ) : (
+        <p class="problem">Nothing can be written, so this page may be outdated.</p>
+      )}
+    </div>
+  );
 }
 
 /** The report holds no logs, because reading them takes a right of its own. */
 function LastLines({ log: { pod, container, previous } }: { log: NonNullable<Problem["log"]> }) {
-  const path = withQuery(`${coreList("pods", pod.namespace)}/${pod.name}/log`, { container, tailLines: LOG_LINES, limitBytes: LOG_BYTES });
-  const read = async () => (await request(`${path}&previous=${previous}`, { headers: { Accept: "*/*" }, signal: AbortSignal.timeout(LOG_WAIT_MS) })).text();
+  const path = withQuery(`${coreList("pods", pod.namespace)}/${pod.name}/log`, {
+    container,
+    tailLines: LOG_LINES,
+    limitBytes: LOG_BYTES,
+  });
+  const read = async () =>
+    (
+      await request(`${path}&previous=${previous}`, {
+        headers: { Accept: "*/*" },
+        signal: AbortSignal.timeout(LOG_WAIT_MS),
+      })
+    ).text();
   const { value, error } = usePolled(read, EVERY_MS, path, String(previous));
   if (value === undefined) return error ? <p class="quiet">Its log can't be read: {error.message}</p> : null;
   const lines = value.split("\n").filter((line) => line.trim());
-  return lines.length > 0 ? <pre aria-label="The last lines of its log">{lines.map(withoutEscapes).join("\n")}</pre> : <p class="quiet">Its log is empty</p>;
+  return lines.length > 0 ? (
+    <pre aria-label="The last lines of its log">{lines.map(withoutEscapes).join("\n")}</pre>
+  ) : (
+    <p class="quiet">Its log is empty</p>
+  );
 }
 
 /** `on` is the object of the page, which needn't be named. */
@@ -77,7 +107,20 @@ export function Findings({ problems, on }: { problems: Problem[]; on?: Reference
   return (
     <ul class="findings">
       {problems.map((problem, place) => {
-        const { rule, severity, about, cause, evidence, remedy, commands, log, see, pods, affects, affected } = problem;
+        const {
+          rule,
+          severity,
+          about,
+          cause,
+          evidence,
+          remedy,
+          commands,
+          log,
+          see,
+          pods,
+          affects,
+          affected,
+        } = problem;
         const own = about && about.kind === on?.kind && about.name === on.name;
         return (
           <li key={place} class={`finding ${severity}`} data-problem={rule} data-about={about?.name}>
@@ -101,12 +144,23 @@ export function Findings({ problems, on }: { problems: Problem[]; on?: Reference
                 </li>
               ))}
               {affected > affects.length && <li>and {(affected - affects.length).toLocaleString()} more</li>}
-              {about && place < MOST_WITH_CHANGES && <RecentChanges about={about} dependsOn={problem.dependsOn ?? []} />}
+              {about && place < MOST_WITH_CHANGES && (
+                <RecentChanges about={about} dependsOn={problem.dependsOn ?? []} />
+              )}
             </ul>
             {log && <LastLines log={log} />}
             <p class="advice">
               {remedy.split("`").map((part, place) => (place % 2 ? <code key={place}>{part}</code> : part))}{" "}
-              {log && <a href={withQuery(linkTo(log.pod, "logs") ?? "", { container: log.container, previous: log.previous ? "true" : "" })}>Log</a>}{" "}
+              {log && (
+                <a
+                  href={withQuery(linkTo(log.pod, "logs") ?? "", {
+                    container: log.container,
+                    previous: log.previous ? "true" : "",
+                  })}
+                >
+                  Log
+                </a>
+              )}{" "}
               {see && (
                 <a href={linkTo(see)} title={see.name}>
                   {see.kind === "Pod" ? "Pod" : `${see.kind} ${see.name}`}

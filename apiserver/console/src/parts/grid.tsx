@@ -57,7 +57,8 @@ export function Grid<T>(props: {
     const { scrollTop, clientHeight } = box.current!;
     // The heading covers the first row's height.
     if (next * ROW < scrollTop) box.current!.scrollTop = next * ROW;
-    else if ((next + 2) * ROW > scrollTop + clientHeight) box.current!.scrollTop = (next + 2) * ROW - clientHeight;
+    else if ((next + 2) * ROW > scrollTop + clientHeight)
+      box.current!.scrollTop = (next + 2) * ROW - clientHeight;
   };
   const onKeyDown = (event: KeyboardEvent) => {
     const selected = selection.value;

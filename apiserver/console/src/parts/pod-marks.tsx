@@ -1,4 +1,5 @@
-// Pods as rows of strokes, like the oars of a galley: full when running, short when pending, red when failing.
+// Pods as rows of strokes, like the oars of a galley: full when running, short when pending, red when
+// failing.
 
 import type { Item } from "../api/feeds";
 import type { Health } from "../health";
@@ -20,8 +21,9 @@ const REACH: Record<Health, [number, number]> = {
 export function Legend() {
   return (
     <p class="counts legend quiet">
-      One stroke for each pod: <span class="state ok">running</span> <span class="state pending">pending</span>{" "}
-      <span class="state failing">failing</span> <span class="state done">completed</span>
+      One stroke for each pod: <span class="state ok">running</span>{" "}
+      <span class="state pending">pending</span> <span class="state failing">failing</span>{" "}
+      <span class="state done">completed</span>
     </p>
   );
 }

@@ -14,16 +14,32 @@ const MOST_SHOWN = 3;
 export function RecentChanges({ about, dependsOn }: { about: Reference; dependsOn: Reference[] }) {
   const objects = [about, ...dependsOn];
   const query = { namespace: about.namespace, name: objects.map(({ name }) => name).join("/"), limit: 30 };
-  const { value } = usePolled(() => listChanges({ ...query, since: clock.peek() - REACH_MS }), EVERY_MS, JSON.stringify(query));
+  const { value } = usePolled(
+    () => listChanges({ ...query, since: clock.peek() - REACH_MS }),
+    EVERY_MS,
+    JSON.stringify(query),
+  );
   const changes = value?.changes.filter((change) =>
-    objects.some(({ kind, namespace, name }) => kind === change.kind && namespace === change.namespace && name === change.name),
+    objects.some(
+      ({ kind, namespace, name }) =>
+        kind === change.kind && namespace === change.namespace && name === change.name,
+    ),
   );
   return (
     <>
       {changes?.slice(0, MOST_SHOWN).map((change) => (
         <li key={change.revision}>
           {headline(change)} {duration(clock.value - change.time)} ago: {change.kind}{" "}
-          <a href={objectLink({ group: change.group, name: change.resource }, change.namespace, change.name, "changes")}>{change.name}</a>{" "}
+          <a
+            href={objectLink(
+              { group: change.group, name: change.resource },
+              change.namespace,
+              change.name,
+              "changes",
+            )}
+          >
+            {change.name}
+          </a>{" "}
           {change.fields[0]?.path}
         </li>
       ))}

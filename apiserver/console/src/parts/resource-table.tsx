@@ -39,7 +39,10 @@ export function ResourceTable(props: {
   const [order, setOrder] = useState<{ column: number; down: boolean } | null>(null);
   const changes = feed.changes.value;
 
-  const sorted = useMemo(() => order && new Order(sortValue(feed.columns, order.column)), [feed, feed.columns, order?.column]);
+  const sorted = useMemo(
+    () => order && new Order(sortValue(feed.columns, order.column)),
+    [feed, feed.columns, order?.column],
+  );
   const rows = useMemo(() => {
     const words = wordsOf(props.filter ?? "");
     let rows = sorted ? sorted.of(feed) : feed.sorted;
@@ -50,7 +53,10 @@ export function ResourceTable(props: {
 
   // Rows that the filter hides aren't acted on.
   const selected = ticked.size > 0 && !at.value ? rows.filter((item) => ticked.has(item.key)) : [];
-  const tick = ({ key }: Item) => setTicked((before) => new Set(before.has(key) ? [...before].filter((other) => other !== key) : [...before, key]));
+  const tick = ({ key }: Item) =>
+    setTicked(
+      (before) => new Set(before.has(key) ? [...before].filter((other) => other !== key) : [...before, key]),
+    );
 
   const columns = useMemo(() => {
     const sample = rows.slice(0, MEASURED);
@@ -58,7 +64,10 @@ export function ResourceTable(props: {
       .map((column, place) => ({ column, place }))
       .filter(({ column, place }) => isShown(column, place, feed.columns))
       // Of many columns, empty ones only take the others' room.
-      .filter(({ place }, _, all) => all.length < CROWDED || !sample.length || sample.some((item) => !isNothing(item.cells[place])));
+      .filter(
+        ({ place }, _, all) =>
+          all.length < CROWDED || !sample.length || sample.some((item) => !isNothing(item.cells[place])),
+      );
     const made: GridColumn<Item>[] = shown.map(({ column, place }) => {
       const widest = sample.reduce((most, item) => Math.max(most, String(item.cells[place] ?? "").length), 0);
       // A share has a bar before its numbers.
@@ -81,13 +90,33 @@ export function ResourceTable(props: {
       made.splice(1, 0, { name: "Namespace", width, render: (item) => <Name name={item.namespace} /> });
     }
     if (NARROW.matches || made.length === 0 || at.value) return made;
-    if (props.resource.group === "" && props.resource.name === "pods") made.splice(made.findIndex(({ name }) => name === "Age"), 0, ...usageColumns(feed));
+    if (props.resource.group === "" && props.resource.name === "pods")
+      made.splice(
+        made.findIndex(({ name }) => name === "Age"),
+        0,
+        ...usageColumns(feed),
+      );
     const all = rows.length > 0 && selected.length === rows.length;
     made.unshift({
       name: "Select",
       width: "18px",
-      heading: <input type="checkbox" aria-label="Select all" checked={all} onChange={() => setTicked(new Set(all ? [] : rows.map(({ key }) => key)))} />,
-      render: (item) => <input type="checkbox" tabIndex={-1} aria-label={`Select ${item.name}`} checked={ticked.has(item.key)} onChange={() => tick(item)} />,
+      heading: (
+        <input
+          type="checkbox"
+          aria-label="Select all"
+          checked={all}
+          onChange={() => setTicked(new Set(all ? [] : rows.map(({ key }) => key)))}
+        />
+      ),
+      render: (item) => (
+        <input
+          type="checkbox"
+          tabIndex={-1}
+          aria-label={`Select ${item.name}`}
+          checked={ticked.has(item.key)}
+          onChange={() => tick(item)}
+        />
+      ),
     });
     return made;
   }, [feed.columns, rows, order, props.withNamespace, ticked, at.value]);
@@ -107,7 +136,13 @@ export function ResourceTable(props: {
     <>
       {(feed.rest.cut || searching) && (
         <div class="tools rest">
-          <span class="quiet">{searching ? (feed.complete ? `Searched ${feed.rest.cut ? "until enough rows matched" : "the whole list"}.` : "Searching the whole list…") : restOf(feed)}</span>
+          <span class="quiet">
+            {searching
+              ? feed.complete
+                ? `Searched ${feed.rest.cut ? "until enough rows matched" : "the whole list"}.`
+                : "Searching the whole list…"
+              : restOf(feed)}
+          </span>
           {!searching && props.filter?.trim() && (
             <button type="button" onClick={() => search(props.filter!)}>
               Search the whole list
@@ -129,7 +164,9 @@ export function ResourceTable(props: {
         tick={tick}
         empty={empty}
       />
-      {selected.length > 0 && <Selection resource={props.resource} items={selected} select={(keys) => setTicked(new Set(keys))} />}
+      {selected.length > 0 && (
+        <Selection resource={props.resource} items={selected} select={(keys) => setTicked(new Set(keys))} />
+      )}
     </>
   );
 }
@@ -144,12 +181,26 @@ function usageColumns(pods: Feed): GridColumn<Item>[] {
   return (["CPU", "Memory"] as const).map((name) => ({
     name,
     width: "4.4em",
-    render: (pod) => <PodUsage pod={pod} node={pod.cells[status] === "Running" ? String(pod.cells[node]) : undefined} of={name} />,
+    render: (pod) => (
+      <PodUsage
+        pod={pod}
+        node={pod.cells[status] === "Running" ? String(pod.cells[node]) : undefined}
+        of={name}
+      />
+    ),
   }));
 }
 
 /** As `kubectl top` prints it. */
-function PodUsage({ pod: { namespace, name }, node, of }: { pod: Item; node: string | undefined; of: "CPU" | "Memory" }) {
+function PodUsage({
+  pod: { namespace, name },
+  node,
+  of,
+}: {
+  pod: Item;
+  node: string | undefined;
+  of: "CPU" | "Memory";
+}) {
   const usage = useUsage(node, { namespace, name });
   if (usage && of === "Memory") return <>{bytes(usage.memory)}</>;
   return usage?.cpu === undefined ? <i class="none">–</i> : <>{Math.ceil(usage.cpu * 1000)}m</>;
@@ -174,7 +225,12 @@ function sortValue(columns: Column[], place: number): (item: Item) => string | n
   };
 }
 
-function cell(resource: Pick<Resource, "group" | "name">, column: Column, item: Item, place: number): ComponentChildren {
+function cell(
+  resource: Pick<Resource, "group" | "name">,
+  column: Column,
+  item: Item,
+  place: number,
+): ComponentChildren {
   const value = item.cells[place];
   if (place === 0) return <Name name={item.name} link={objectLink(resource, item.namespace, item.name)} />;
   if (column.name === "Age") return <Age since={item.created} />;

@@ -15,13 +15,19 @@ type Operation = [verb: string, run: (target: Reference) => Promise<unknown>];
 
 function operationsOn({ group, name }: Pick<Resource, "group" | "name">): Operation[] {
   const all: Operation[] = [];
-  if (group === "apps" && ["deployments", "statefulsets", "daemonsets"].includes(name)) all.push(["Restart", restart]);
-  if (group === "" && name === "nodes") all.push(["Cordon", (node) => cordon(node, true)], ["Uncordon", (node) => cordon(node, false)]);
+  if (group === "apps" && ["deployments", "statefulsets", "daemonsets"].includes(name))
+    all.push(["Restart", restart]);
+  if (group === "" && name === "nodes")
+    all.push(["Cordon", (node) => cordon(node, true)], ["Uncordon", (node) => cordon(node, false)]);
   return [...all, ["Delete", remove]];
 }
 
 /** `select` is given the keys that stay ticked: after an action, those for which it failed. */
-export function Selection(props: { resource: Pick<Resource, "group" | "version" | "name" | "kind">; items: Item[]; select: (keys: string[]) => void }) {
+export function Selection(props: {
+  resource: Pick<Resource, "group" | "version" | "name" | "kind">;
+  items: Item[];
+  select: (keys: string[]) => void;
+}) {
   const { resource, items } = props;
   const [asked, ask] = useState<{ operation: Operation; items: Item[] } | null>(null);
   const [busy, setBusy] = useState(false);
@@ -43,7 +49,13 @@ export function Selection(props: { resource: Pick<Resource, "group" | "version" 
     <div class="tools selection">
       <b>{items.length.toLocaleString()} selected</b>
       {operationsOn(resource).map((operation) => (
-        <button key={operation[0]} type="button" class={operation[1] === remove ? "danger" : ""} disabled={busy} onClick={() => ask({ operation, items })}>
+        <button
+          key={operation[0]}
+          type="button"
+          class={operation[1] === remove ? "danger" : ""}
+          disabled={busy}
+          onClick={() => ask({ operation, items })}
+        >
           {operation[0]}
         </button>
       ))}
@@ -56,9 +68,14 @@ export function Selection(props: { resource: Pick<Resource, "group" | "version" 
         </p>
       )}
       {asked && (
-        <Confirm verb={asked.operation[0]} close={() => ask(null)} confirm={() => void run(asked.operation, asked.items)}>
+        <Confirm
+          verb={asked.operation[0]}
+          close={() => ask(null)}
+          confirm={() => void run(asked.operation, asked.items)}
+        >
           <p>
-            {asked.operation[0]} <b>{asked.items.length.toLocaleString()}</b> {asked.items.length === 1 ? resource.kind : plural(resource)}?
+            {asked.operation[0]} <b>{asked.items.length.toLocaleString()}</b>{" "}
+            {asked.items.length === 1 ? resource.kind : plural(resource)}?
           </p>
           <ul class="quiet">
             {asked.items.slice(0, NAMED).map(({ key }) => (

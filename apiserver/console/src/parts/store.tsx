@@ -36,7 +36,11 @@ export function useStore(everyMs = EVERY_MS): StoreView {
           setView({ store: (await response.json()) as StoreHealth, current: true });
         }
       } catch (error) {
-        setView(({ store }) => ({ store, current: false, failed: error instanceof ApiError ? error : undefined }));
+        setView(({ store }) => ({
+          store,
+          current: false,
+          failed: error instanceof ApiError ? error : undefined,
+        }));
         if (error instanceof ApiError && error.code === 403) return;
       }
       if (!ended) next = setTimeout(look, everyMs);
@@ -84,13 +88,22 @@ export function Store({ view: { store, current, failed } }: { view: StoreView })
         {members.map((member) => (
           <li
             key={`${member.id} ${member.endpoint}`}
-            class={member.healthy === null ? "unknown" : member.error ? "failing" : member.leader ? "leader" : ""}
+            class={
+              member.healthy === null ? "unknown" : member.error ? "failing" : member.leader ? "leader" : ""
+            }
           >
             <b>{member.name || member.endpoint}</b>
-            <span class="role">{member.error ? "" : member.leader ? "leader" : member.learner ? "learner" : "follower"}</span>
+            <span class="role">
+              {member.error ? "" : member.leader ? "leader" : member.learner ? "learner" : "follower"}
+            </span>
             <Log behind={member.lag ?? 0} />
-            <span class="quiet figure">{member.error ?? (member.lag && member.lag > NO_LAG ? `${member.lag.toLocaleString()} behind` : "up to date")}</span>
-            <span class="quiet figure size">{member.error || member.bytes === null ? "" : bytes(member.bytes)}</span>
+            <span class="quiet figure">
+              {member.error ??
+                (member.lag && member.lag > NO_LAG ? `${member.lag.toLocaleString()} behind` : "up to date")}
+            </span>
+            <span class="quiet figure size">
+              {member.error || member.bytes === null ? "" : bytes(member.bytes)}
+            </span>
           </li>
         ))}
       </ul>

@@ -1,5 +1,5 @@
-// xterm.js writes style elements and style attributes, which the console's Content-Security-Policy forbids. Through this
-// document the same rules arrive as constructed style sheets and as properties, which it allows.
+// xterm.js writes style elements and style attributes, which the console's Content-Security-Policy forbids.
+// Through this document the same rules arrive as constructed style sheets and as properties, which it allows.
 
 export function strictDocument(): Document {
   return new Proxy(document, {

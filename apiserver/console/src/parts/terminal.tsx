@@ -50,7 +50,14 @@ export default function Terminal({ pod }: { pod: Pod }) {
     };
     const resize = () => write(RESIZE!, JSON.stringify({ Width: terminal.cols, Height: terminal.rows }));
     const connect = ([shell, ...others]: string[]) => {
-      const query = { container, command: shell!, stdin: "true", stdout: "true", stderr: "true", tty: "true" };
+      const query = {
+        container,
+        command: shell!,
+        stdin: "true",
+        stdout: "true",
+        stderr: "true",
+        tty: "true",
+      };
       const path = `/api/v1/namespaces/${namespace}/pods/${name}/exec?${new URLSearchParams(query)}`;
       const credential = `base64url.bearer.authorization.k8s.io.${base64url(token.value ?? "")}`;
       socket = new WebSocket(new URL(path, location.href.replace(/^http/, "ws")), [PROTOCOL, credential]);
@@ -90,7 +97,11 @@ export default function Terminal({ pod }: { pod: Pod }) {
     <div class="terminal">
       <div class="tools">
         {names.length > 1 && (
-          <select aria-label="Container" value={container} onChange={(event) => setContainer(event.currentTarget.value)}>
+          <select
+            aria-label="Container"
+            value={container}
+            onChange={(event) => setContainer(event.currentTarget.value)}
+          >
             {names.map((name) => (
               <option key={name}>{name}</option>
             ))}

@@ -1,4 +1,5 @@
-// The strip at the foot of every page: activity over time, and a handle that takes the whole console to any moment.
+// The strip at the foot of every page: activity over time, and a handle that takes the whole console to any
+// moment.
 
 import { useEffect, useRef, useState } from "preact/hooks";
 import type { ApiError } from "../api/client";
@@ -9,7 +10,18 @@ import { usePolled } from "../api/polling";
 import { listChanges } from "../history";
 import { Marks, TONES } from "../marks";
 import { namespace } from "../settings";
-import { at, backToNow, clock, clockTime, dateTime, dayAndTime, duration, findOldest, goTo, oldest } from "../time";
+import {
+  at,
+  backToNow,
+  clock,
+  clockTime,
+  dateTime,
+  dayAndTime,
+  duration,
+  findOldest,
+  goTo,
+  oldest,
+} from "../time";
 
 /** The store forgets what is older than some minutes; how far back it goes is looked up again this often. */
 const LOOK_AGAIN_MS = 60_000;
@@ -52,13 +64,21 @@ export function Timeline() {
 
   const now = clock.value;
   const start = oldest.value?.time;
-  const events = useFeed(namespace.value ? `/api/v1/namespaces/${namespace.value}/events` : EVENTS, "events", true);
+  const events = useFeed(
+    namespace.value ? `/api/v1/namespaces/${namespace.value}/events` : EVENTS,
+    "events",
+    true,
+  );
   events.changes.value;
   const [marks] = useState(() => new Marks());
   marks.follow(events);
   for (const change of leaderChanges.value) marks.add(change);
   // Events expire after an hour. Changes reach as far back as the strip.
-  const changed = usePolled(() => listChanges({ namespace: namespace.value, limit: MOST_CHANGES }), LOOK_AGAIN_MS, namespace.value);
+  const changed = usePolled(
+    () => listChanges({ namespace: namespace.value, limit: MOST_CHANGES }),
+    LOOK_AGAIN_MS,
+    namespace.value,
+  );
   for (const { time } of changed.value?.changes ?? []) marks.add({ time, tone: "normal" });
   if (!start) {
     return (
@@ -94,7 +114,11 @@ export function Timeline() {
       <div class="strip">
         <svg preserveAspectRatio="none" viewBox={`0 0 ${WIDTH} 24`} aria-hidden="true">
           {TONES.map((tone) => (
-            <path key={tone} class={tone} d={[...places[tone]].map((x) => `M${x} ${tone === "normal" ? 15 : 4}V24`).join("")} />
+            <path
+              key={tone}
+              class={tone}
+              d={[...places[tone]].map((x) => `M${x} ${tone === "normal" ? 15 : 4}V24`).join("")}
+            />
           ))}
         </svg>
         <input
@@ -117,7 +141,11 @@ export function Timeline() {
         aria-label="Go to a time"
         title="Type a time, and press Enter"
         onFocus={({ currentTarget }) => (currentTarget.value ||= localText(shown))}
-        onKeyDown={({ key, currentTarget }) => key === "Enter" && currentTarget.value && take(Math.max(start, new Date(currentTarget.value).getTime()))}
+        onKeyDown={({ key, currentTarget }) =>
+          key === "Enter" &&
+          currentTarget.value &&
+          take(Math.max(start, new Date(currentTarget.value).getTime()))
+        }
       />
       {at.value || held ? (
         <button type="button" class="now past" onClick={backToNow} title="Back to now (Escape)">

@@ -4,7 +4,10 @@ import { at, clockTime } from "../time";
 import { comparable, editable } from "../writes/apply";
 import { Editor } from "./editor";
 
-/** The text is that of the moment when it was opened: what others change meanwhile must not move under the cursor. */
+/**
+ * The text is that of the moment when it was opened: what others change meanwhile must not move under the
+ * cursor.
+ */
 export default function Yaml({ object }: { object: KubeObject }) {
   const [opened, open] = useState(object);
   const [round, again] = useState(0);

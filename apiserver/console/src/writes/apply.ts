@@ -1,9 +1,16 @@
-// Changes in two steps: the server tells what an object would become, and nothing is written before the user has seen it.
-// Applying is `kubectl apply --server-side`. Editing has the result of `kubectl edit`.
+// Changes in two steps: the server tells what an object would become, and nothing is written before the user
+// has seen it. Applying is `kubectl apply --server-side`. Editing has the result of `kubectl edit`.
 
 import { ApiError, getIfThere, getJson, send, withQuery } from "../api/client";
 import { discover, findKind, pathTo } from "../api/discovery";
-import { isObject, kindOf, referenceTo, type JsonObject, type KubeObject, type Reference } from "../api/objects";
+import {
+  isObject,
+  kindOf,
+  referenceTo,
+  type JsonObject,
+  type KubeObject,
+  type Reference,
+} from "../api/objects";
 import { manifestsOf, toYaml, wireText, word } from "./manifest";
 import { mergeEdits } from "./merge";
 import { MANAGER } from "./operations";
@@ -11,7 +18,9 @@ import { MANAGER } from "./operations";
 /** As kubectl's own, so that a field that one of them has applied is removed when the other leaves it out. */
 const APPLY_MANAGER = "kubectl";
 const CLIENT_SIDE_MANAGER = "kubectl-client-side-apply";
-/** An edit is merged again when the object changes between the read and the write, as its status often does. */
+/**
+ * An edit is merged again when the object changes between the read and the write, as its status often does.
+ */
 const MOST_MERGES = 5;
 /** How long a kind may take to be served after its definition was written. */
 const DEFINITION_WAIT_MS = 5000;
@@ -41,13 +50,22 @@ export async function planApply(text: string, namespace: string): Promise<Change
       const missing = error instanceof ApiError && /not found|no \w+ with name/i.test(message);
       const names = message.split(/[\s"/:]+/);
       const needed = missing && changes.find(({ before, target }) => !before && names.includes(target.name));
-      const awaited = needed ? `${needed.target.kind} ${needed.target.name}` : defined.has(kindOf(target)) && !findKind(target.apiVersion, target.kind) && "its definition";
+      const awaited = needed
+        ? `${needed.target.kind} ${needed.target.name}`
+        : defined.has(kindOf(target)) && !findKind(target.apiVersion, target.kind) && "its definition";
       if (!awaited) throw new Error(`${target.kind} ${target.name}: ${explained(message)}`);
       const write = () => served(target).then(() => apply(manifest, target, {}));
-      changes.push({ target, before: "", after: toYaml(manifest), note: `It is checked when it is written, after ${awaited}.`, write });
+      changes.push({
+        target,
+        before: "",
+        after: toYaml(manifest),
+        note: `It is checked when it is written, after ${awaited}.`,
+        write,
+      });
     }
     const { spec } = manifest;
-    if (target.kind === "CustomResourceDefinition" && isObject(spec) && isObject(spec.names)) defined.add(`${word(spec.group)}/${word(spec.names.kind)}`);
+    if (target.kind === "CustomResourceDefinition" && isObject(spec) && isObject(spec.names))
+      defined.add(`${word(spec.group)}/${word(spec.names.kind)}`);
   }
   return changes;
 }
@@ -57,19 +75,38 @@ async function planOne(manifest: JsonObject, target: Reference): Promise<Change>
   const notes: string[] = [];
   let force: "true" | undefined;
   const after = await apply(manifest, target, { dryRun: "All" }).catch((error: Error) => {
-    if (!(error instanceof ApiError && error.code === 409 && error.message.startsWith("Apply failed"))) throw error;
-    notes.push(`Applying takes over fields that others have set, as --force-conflicts does. ${error.message.replace(/^Apply failed with /, "There are ")}`);
+    if (!(error instanceof ApiError && error.code === 409 && error.message.startsWith("Apply failed")))
+      throw error;
+    notes.push(
+      `Applying takes over fields that others have set, as --force-conflicts does. ${error.message.replace(/^Apply failed with /, "There are ")}`,
+    );
     force = "true";
     return apply(manifest, target, { dryRun: "All", force });
   });
   if (before?.metadata.managedFields?.some(({ manager }) => manager === CLIENT_SIDE_MANAGER)) {
-    notes.push("Fields that `kubectl apply` without --server-side has set stay, even if this text leaves them out. Edit the object to remove them.");
+    notes.push(
+      "Fields that `kubectl apply` without --server-side has set stay, even if this text leaves them out. Edit the object to remove them.",
+    );
   }
-  return { target, before: comparable(before), after: comparable(after), note: notes.join(" "), write: () => apply(manifest, target, { force }) };
+  return {
+    target,
+    before: comparable(before),
+    after: comparable(after),
+    note: notes.join(" "),
+    write: () => apply(manifest, target, { force }),
+  };
 }
 
-function apply(manifest: JsonObject, target: Reference, options: { dryRun?: "All"; force?: "true" | undefined }): Promise<KubeObject> {
-  const path = withQuery(pathTo(target), { ...options, fieldManager: APPLY_MANAGER, fieldValidation: "Strict" });
+function apply(
+  manifest: JsonObject,
+  target: Reference,
+  options: { dryRun?: "All"; force?: "true" | undefined },
+): Promise<KubeObject> {
+  const path = withQuery(pathTo(target), {
+    ...options,
+    fieldManager: APPLY_MANAGER,
+    fieldValidation: "Strict",
+  });
   return send("PATCH", path, wireText(manifest), "application/apply-patch+yaml");
 }
 
@@ -89,7 +126,10 @@ function targetOf(manifest: JsonObject, namespace: string): Reference {
   return { apiVersion, kind, name, namespace: namespaced ? word(metadata.namespace) || namespace : "" };
 }
 
-/** What saving an edited text would do. Only the edits are written: what others change meanwhile stays, or conflicts. */
+/**
+ * What saving an edited text would do. Only the edits are written: what others change meanwhile stays, or
+ * conflicts.
+ */
 export async function planEdit(text: string, opened: KubeObject): Promise<Change[]> {
   const target = referenceTo(opened);
   const [edited, ...others] = manifestsOf(text);
@@ -100,17 +140,29 @@ export async function planEdit(text: string, opened: KubeObject): Promise<Change
   const save = async (dryRun?: "All") => {
     for (let merges = 1; ; merges++) {
       const current = await getJson<KubeObject>(pathTo(target));
-      if (current.metadata.uid !== opened.metadata.uid) throw new Error("It was deleted and created again since you opened it.");
+      if (current.metadata.uid !== opened.metadata.uid)
+        throw new Error("It was deleted and created again since you opened it.");
       const path = withQuery(pathTo(target), { dryRun, fieldManager: MANAGER, fieldValidation: "Strict" });
       try {
-        return { current, saved: await send("PUT", path, wireText(withEdits(opened, edited, current)), "application/yaml") };
+        return {
+          current,
+          saved: await send("PUT", path, wireText(withEdits(opened, edited, current)), "application/yaml"),
+        };
       } catch (error) {
-        if (!(error instanceof ApiError && error.code === 409) || merges === MOST_MERGES) throw new Error(explained((error as Error).message));
+        if (!(error instanceof ApiError && error.code === 409) || merges === MOST_MERGES)
+          throw new Error(explained((error as Error).message));
       }
     }
   };
   const { current, saved } = await save("All");
-  return [{ target, before: comparable(current), after: comparable(saved), write: async () => (await save()).saved }];
+  return [
+    {
+      target,
+      before: comparable(current),
+      after: comparable(saved),
+      write: async () => (await save()).saved,
+    },
+  ];
 }
 
 /** The object to write. It has the resourceVersion of `current`, so that it replaces nothing newer. */
@@ -119,7 +171,11 @@ export function withEdits(opened: KubeObject, edited: JsonObject, current: KubeO
   const [before, now] = [tree(opened), tree(current)];
   const { resourceVersion, generation } = before.metadata as JsonObject;
   // Deleting what the server keeps up to date is no edit.
-  const mine = { ...edited, status: edited.status ?? before.status, metadata: { ...(edited.metadata as JsonObject), resourceVersion, generation } };
+  const mine = {
+    ...edited,
+    status: edited.status ?? before.status,
+    metadata: { ...(edited.metadata as JsonObject), resourceVersion, generation },
+  };
   return mergeEdits(before, mine, now) as JsonObject;
 }
 

@@ -1,8 +1,18 @@
-// `kubectl drain --ignore-daemonsets` (`k8s.io/kubectl/pkg/drain`): cordons a node, evicts its pods, and waits for their end.
+// `kubectl drain --ignore-daemonsets` (`k8s.io/kubectl/pkg/drain`): cordons a node, evicts its pods, and
+// waits for their end.
 
 import { ApiError, getIfThere, getJson, send, withQuery } from "../api/client";
 import { pathTo } from "../api/discovery";
-import { controllerOf, hasEnded, itemsOf, kindOf, referenceTo, type ObjectList, type Pod, type Reference } from "../api/objects";
+import {
+  controllerOf,
+  hasEnded,
+  itemsOf,
+  kindOf,
+  referenceTo,
+  type ObjectList,
+  type Pod,
+  type Reference,
+} from "../api/objects";
 import { PODS } from "../api/paths";
 import { inLanes } from "../api/polling";
 import { cordon } from "./operations";
@@ -27,18 +37,27 @@ export function planDrain(pods: Pod[], options: DrainOptions): { evict: Pod[]; r
   });
   const refusals = evict.flatMap((pod) => {
     if (hasEnded(pod)) return [];
-    if (!options.deleteEmptyDirData && pod.spec.volumes?.some(({ emptyDir }) => emptyDir)) return [`${nameOf(pod)} has emptyDir data`];
+    if (!options.deleteEmptyDirData && pod.spec.volumes?.some(({ emptyDir }) => emptyDir))
+      return [`${nameOf(pod)} has emptyDir data`];
     return options.force || controllerOf(pod) ? [] : [`${nameOf(pod)} has no controller`];
   });
   return { evict, refusals };
 }
 
 /** Returns when the node is empty or `signal` is aborted. `report` is told what is still waited for. */
-export async function drain(node: Reference, options: DrainOptions, report: (waiting: string[]) => void, signal: AbortSignal) {
+export async function drain(
+  node: Reference,
+  options: DrainOptions,
+  report: (waiting: string[]) => void,
+  signal: AbortSignal,
+) {
   await cordon(node, true);
-  const pods = itemsOf(await getJson<ObjectList<Pod>>(withQuery(PODS, { fieldSelector: `spec.nodeName=${node.name}` })));
+  const pods = itemsOf(
+    await getJson<ObjectList<Pod>>(withQuery(PODS, { fieldSelector: `spec.nodeName=${node.name}` })),
+  );
   const { evict, refusals } = planDrain(pods, options);
-  if (refusals.length > 0) throw new Error(`The node is cordoned, but no pod was evicted: ${refusals.join("; ")}.`);
+  if (refusals.length > 0)
+    throw new Error(`The node is cordoned, but no pod was evicted: ${refusals.join("; ")}.`);
   let left = evict.map((pod) => ({ pod, evicted: false, due: 0, why: "" }));
   while (left.length > 0 && !signal.aborted) {
     const gone = await inLanes(left, async (one) => {
@@ -47,11 +66,16 @@ export async function drain(node: Reference, options: DrainOptions, report: (wai
       if (one.evicted) return (await getIfThere(path))?.metadata.uid !== one.pod.metadata.uid;
       const { name, namespace } = one.pod.metadata;
       try {
-        await send("POST", `${path}/eviction`, { apiVersion: "policy/v1", kind: "Eviction", metadata: { name, namespace } });
+        await send("POST", `${path}/eviction`, {
+          apiVersion: "policy/v1",
+          kind: "Eviction",
+          metadata: { name, namespace },
+        });
         Object.assign(one, { evicted: true, why: "ending" });
       } catch (error) {
         if (error instanceof ApiError && error.code === 404) return true;
-        if (!(error instanceof ApiError) || !(error.code === 429 || /being terminated/.test(error.message))) throw error;
+        if (!(error instanceof ApiError) || !(error.code === 429 || /being terminated/.test(error.message)))
+          throw error;
         Object.assign(one, { due: performance.now() + REFUSED_WAIT_MS, why: error.message });
       }
       return false;

@@ -1,4 +1,5 @@
-// What the buttons write. Each function names the kubectl command whose requests it follows (`k8s.io/kubectl/pkg`).
+// What the buttons write. Each function names the kubectl command whose requests it follows
+// (`k8s.io/kubectl/pkg`).
 
 import { getJson, send, withQuery } from "../api/client";
 import { pathTo } from "../api/discovery";
@@ -47,7 +48,10 @@ const OWN_ANNOTATIONS = [
   "deprecated.deployment.rollback.to",
 ];
 
-/** `kubectl rollout undo --to-revision`: the revision's template, and its annotations, such as the change's cause. */
+/**
+ * `kubectl rollout undo --to-revision`: the revision's template, and its annotations, such as the change's
+ * cause.
+ */
 export async function rollBack(target: Reference, revision: ReplicaSet) {
   const deployment = await getJson<Deployment>(pathTo(target));
   refusePaused(deployment);
