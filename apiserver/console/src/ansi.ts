@@ -6,6 +6,7 @@ export interface Run {
   style: string;
 }
 
+// biome-ignore lint/suspicious/noControlCharactersInRegex: ESC and BEL delimit the sequences.
 const ESCAPE = /\x1b(?:\[([0-?]*)[ -/]*([@-~])|\][^\x07\x1b]*(?:\x07|\x1b\\)?|[ -/]*[0-~])/g;
 
 export function runsOf(line: string): Run[] {
@@ -22,7 +23,7 @@ export function runsOf(line: string): Run[] {
     add(line.slice(from, found.index));
     from = found.index + found[0].length;
     const codes = found[2] === "m" ? found[1]!.split(";").map(Number) : [];
-    for (let code; (code = codes.shift()) !== undefined; ) {
+    for (let code = codes.shift(); code !== undefined; code = codes.shift()) {
       if (code === 0) [colour, bold] = [undefined, false];
       else if (code === 1 || code === 22) bold = code === 1;
       else if (code === 39) colour = undefined;

@@ -6,7 +6,8 @@ export function wordsOf(filter: string): string[] {
 
 export function matches(row: { key: string; cells: unknown[]; text?: string }, words: string[]): boolean {
   if (words.length === 0) return true;
-  const text = (row.text ??= `${row.key} ${row.cells.join(" ")}`.toLowerCase());
+  row.text ??= `${row.key} ${row.cells.join(" ")}`.toLowerCase();
+  const { text } = row;
   return words.every((word) =>
     word.startsWith("-") && word[1] ? !text.includes(word.slice(1)) : text.includes(word),
   );

@@ -51,7 +51,10 @@ export class Placement {
     const before = this.known.get(item.key);
     if (before && before.cells[this.column] !== node) this.remove(item.key, touched);
     let place = this.nodes.get(node);
-    if (!place) this.nodes.set(node, (place = { pods: [], worst: 3 }));
+    if (!place) {
+      place = { pods: [], worst: 3 };
+      this.nodes.set(node, place);
+    }
     const there = this.known.get(item.key);
     if (there) {
       this.counts[there.health] -= 1;

@@ -63,7 +63,9 @@ export function useUsage(node: string | undefined, pod?: PodName): Usage | undef
     if (!subject) return;
     subject.users += 1;
     if (!asking) void askWhileShown();
-    return () => void (subject.users -= 1);
+    return () => {
+      subject.users -= 1;
+    };
   }, [subject]);
   return subject?.usage.value;
 }

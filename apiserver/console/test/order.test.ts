@@ -36,7 +36,10 @@ test("merging changes gives the same order as sorting everything", () => {
   const order = byValue();
   // A small generator, so that a failure can be repeated.
   let state = 7;
-  const random = (below: number) => (state = (state * 48271) % 2147483647) % below;
+  const random = (below: number) => {
+    state = (state * 48271) % 2147483647;
+    return state % below;
+  };
   for (let step = 0; step < 300; step++) {
     const names = Array.from({ length: random(6) }, () => `n${random(40)}`);
     const gone = names.filter((name) => list.items.has(name) && random(3) === 0);

@@ -63,7 +63,10 @@ export async function inLanes<A, B>(inputs: A[], work: (input: A) => Promise<B>,
   const results: B[] = [];
   let next = 0;
   const lane = async () => {
-    for (let place; (place = next++) < inputs.length; ) results[place] = await work(inputs[place]!);
+    while (next < inputs.length) {
+      const place = next++;
+      results[place] = await work(inputs[place]!);
+    }
   };
   await Promise.all(Array.from({ length: lanes }, lane));
   return results;

@@ -93,7 +93,7 @@ export function Actions({ resource, object }: { resource: Resource; object: Kube
             <Commands key={command} lines={[command]} />
           ))}
           <form method="dialog" class="buttons">
-            <button>Close</button>
+            <button type="submit">Close</button>
           </form>
         </Dialog>
       )}

@@ -21,7 +21,11 @@ export function ChangeList({ path, name, version }: { path: string; name: string
     let wanted = true;
     const read = () =>
       changesOf(path, name, before).then(
-        (changes) => wanted && (setFound(changes), fail("")),
+        (changes) => {
+          if (!wanted) return;
+          setFound(changes);
+          fail("");
+        },
         (error: Error) => wanted && fail(error.message),
       );
     const timer = setTimeout(read, found ? SETTLE_MS : 0);

@@ -52,7 +52,10 @@ export function Code(props: {
 }
 
 function extensions(props: { current: Parameters<typeof Code>[0] }) {
-  const submit = () => (props.current.submit(), true);
+  const submit = () => {
+    props.current.submit();
+    return true;
+  };
   return [
     lineNumbers(),
     highlightActiveLine(),

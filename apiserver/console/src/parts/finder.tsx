@@ -1,5 +1,9 @@
 // One place to get anywhere: kinds, and objects of many kinds by their names.
 
+// biome-ignore-all lint/a11y/useKeyWithClickEvents: The text field handles the keys, and Escape closes.
+// biome-ignore-all lint/a11y/useFocusableInteractive: The focus stays in the text field.
+// biome-ignore-all lint/a11y/noNoninteractiveElementToInteractiveRole: ARIA allows a list as a listbox.
+
 import { useComputed, useSignal } from "@preact/signals";
 import { useEffect, useLayoutEffect, useRef } from "preact/hooks";
 import { getJson, withQuery } from "../api/client";
@@ -98,10 +102,12 @@ export function Finder({ close }: { close: () => void }) {
   useLayoutEffect(() => dialog.current!.showModal(), []);
   useEffect(() => {
     let ended = false;
-    void inLanes(searched(), (resource) => namesOf(resource), 8).then(
-      (found) => ended || (lists.value = found),
-    );
-    return () => void (ended = true);
+    void inLanes(searched(), (resource) => namesOf(resource), 8).then((found) => {
+      if (!ended) lists.value = found;
+    });
+    return () => {
+      ended = true;
+    };
   }, [resources.value.length]);
   const cut = lists.value?.filter(({ state }) => state === "cut") ?? [];
   useEffect(() => {

@@ -96,7 +96,9 @@ function LastLines({ log: { pod, container, previous } }: { log: NonNullable<Pro
   if (value === undefined) return error ? <p class="quiet">Its log can't be read: {error.message}</p> : null;
   const lines = value.split("\n").filter((line) => line.trim());
   return lines.length > 0 ? (
-    <pre aria-label="The last lines of its log">{lines.map(withoutEscapes).join("\n")}</pre>
+    <pre role="group" aria-label="The last lines of its log">
+      {lines.map(withoutEscapes).join("\n")}
+    </pre>
   ) : (
     <p class="quiet">Its log is empty</p>
   );

@@ -1,5 +1,8 @@
 // A table of any length: only the rows on the screen exist. Arrow keys move, Enter opens.
 
+// biome-ignore-all lint/a11y/useKeyWithClickEvents: The grid handles the keys for its rows.
+// biome-ignore-all lint/a11y/useFocusableInteractive: The grid keeps the focus, because rows come and go.
+
 import { useSignal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
@@ -31,7 +34,9 @@ export function Grid<T>(props: {
   const box = useRef<HTMLDivElement>(null);
   const [view, setView] = useState({ top: 0, height: 800 });
   const selection = useSignal(-1);
-  const select = (place: number) => void (selection.value = place);
+  const select = (place: number) => {
+    selection.value = place;
+  };
   const look = () => {
     const { scrollTop, clientHeight } = box.current!;
     setView((before) =>

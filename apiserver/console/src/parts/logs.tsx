@@ -50,12 +50,12 @@ export function Logs({ pods, name }: { pods: Pod[]; name: string }) {
   const session = useRef<{ view: LogView; open: Map<string, AbortController> } | null>(null);
   const choice = `${chosenPod} ${container} ${previous}`;
   useEffect(() => {
-    const { open } = (session.current = {
-      view: new LogView(output.current!),
-      open: new Map<string, AbortController>(),
-    });
+    const open = new Map<string, AbortController>();
+    session.current = { view: new LogView(output.current!), open };
     setNotes({});
-    return () => open.forEach((abort) => abort.abort());
+    return () => {
+      for (const abort of open.values()) abort.abort();
+    };
   }, [choice]);
   useEffect(() => {
     const { view, open } = session.current!;
@@ -139,7 +139,8 @@ export function Logs({ pods, name }: { pods: Pod[]; name: string }) {
         )}
         {at.value && <span class="quiet">Logs are of now.</span>}
       </div>
-      <pre ref={output} tabIndex={0} aria-label="Log" />
+      {/* biome-ignore lint/a11y/noNoninteractiveTabindex: The log needs the focus to scroll by keys. */}
+      <pre ref={output} role="group" tabIndex={0} aria-label="Log" />
       {said.length > 0 && (
         <p class="quiet" role="status">
           {said.slice(0, 3).join(" ")}

@@ -46,6 +46,7 @@ export function PodMarks(props: { pods: Item[]; width: number }) {
     return column < perRow ? props.pods[row * perRow + column] : undefined;
   };
   return (
+    // biome-ignore lint/a11y/useKeyWithClickEvents: A click is a shortcut; the list of pods works with keys.
     <svg
       class="pod-marks"
       width={Math.min(props.width, props.pods.length * STEP + SLANT + 2)}

@@ -22,7 +22,11 @@ export function Problems({ outdated }: { outdated: boolean }) {
           {text}
         </p>
         {caveats && <p class="quiet">{caveats}</p>}
-        {problems.length > shown && <button onClick={() => setShown(shown + AT_A_TIME)}>Show more</button>}
+        {problems.length > shown && (
+          <button type="button" onClick={() => setShown(shown + AT_A_TIME)}>
+            Show more
+          </button>
+        )}
       </header>
       {problems.length > 0 && <Findings problems={problems.slice(0, shown)} />}
     </section>

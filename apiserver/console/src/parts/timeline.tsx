@@ -102,7 +102,12 @@ export function Timeline() {
       if (now - time < STEP_MS * 1.5) {
         backToNow();
         done();
-      } else void goTo(time).then(done, (error) => (fail(error.message), done()));
+      } else {
+        void goTo(time).then(done, (error) => {
+          fail(error.message);
+          done();
+        });
+      }
     }, SETTLE_MS);
   };
 
