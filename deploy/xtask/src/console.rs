@@ -12,7 +12,8 @@ const OLDEST_NODE: u32 = 20;
 /// The npm package that provides Node.js if the machine's own is too old, as on Debian 12.
 const NODE_PACKAGE: &str = "node@22";
 
-/// Checks types, runs the unit tests, builds the files again and compares them with the committed ones.
+/// Checks the format, lints and types, and runs the unit tests. Then builds the files again, and compares
+/// them with the committed ones.
 ///
 /// # Errors
 /// When the source has errors, a test fails, or the committed files are outdated.
@@ -28,6 +29,8 @@ pub fn check(root: &Path) -> anyhow::Result<()> {
         )
     };
     npm(&["ci", "--no-audit", "--no-fund"])?;
+    npm(&["run", "lint"])
+        .context("failed to lint apiserver/console; `npm run fix` there formats it and applies safe fixes")?;
     npm(&["run", "check"])?;
     npm(&["test"])?;
     let built = directory.join("node_modules/.built");
