@@ -47,7 +47,7 @@ pub enum Command {
     Why(why::Why),
     /// List who changed what, or show one change
     History(history::History),
-    /// Bring back a changed or deleted object or namespace, after a preview
+    /// Restore a changed or deleted object or namespace from the history, after a preview
     Undo(undo::Undo),
     /// Open the web console, signed in as the user of the kubeconfig
     Dashboard(dashboard::Dashboard),
@@ -59,7 +59,7 @@ pub enum Command {
     Operations(trireme_machines::cli::operations::Command),
     #[command(flatten)]
     Minikube(minikube::Command),
-    /// Find out what is wrong with a cluster
+    /// Collect diagnostic data for a bug report
     #[command(subcommand)]
     Debug(debug::Command),
     #[command(flatten)]

@@ -11,7 +11,7 @@ use trireme_machines::cli::Target;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Write an archive for a bug report: versions, state, objects and logs, without Secrets
+    /// Write a support bundle for a bug report: versions, state, objects and logs, without Secrets
     Bundle(Bundle),
 }
 

@@ -47,10 +47,10 @@ pub struct History {
     /// Also list what controllers, the scheduler and nodes have changed
     #[arg(long)]
     derived: bool,
-    /// List at most so many changes, the latest ones
+    /// Maximum number of changes to list; the latest ones are shown
     #[arg(long, value_name = "COUNT", default_value_t = 200, value_parser = clap::value_parser!(u32).range(1..))]
     limit: u32,
-    /// Show the difference that the change with this number made
+    /// Show the diff of the change with this number
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(i64).range(1..i64::MAX),
           conflicts_with_all = ["kind", "since", "until", "user"])]
     change: Option<i64>,

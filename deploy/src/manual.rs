@@ -17,12 +17,13 @@ const KEYS: &str = "/etc/trireme";
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Print a completion script for a shell
-    ///
-    /// For bash: trireme completion bash > /etc/bash_completion.d/trireme
-    Completion { shell: Shell },
+    Completion {
+        /// Shell that will load the script
+        shell: Shell,
+    },
     /// Write the manual pages to a directory
     Man {
-        /// Created if it doesn't exist
+        /// Directory for the pages; it is created if it doesn't exist
         directory: PathBuf,
     },
     /// Print the version of this program and of the Kubernetes API that it implements

@@ -37,7 +37,7 @@ const ESTABLISHING: Duration = Duration::from_secs(60);
 #[command(
     mut_arg("kubeconfig", |flag| flag.help("Kubeconfig to use [default: that of kubectl, or else this machine's]")),
     after_help = "Without --to or --change, it undoes the object's last change. It never deletes anything. Exits with 0 \
-                  if everything is back, 6 if something can't be brought back, and 1 if a write failed."
+                  if everything is restored, 6 if something can't be restored, and 1 if a write failed."
 )]
 pub struct Undo {
     /// An object, as for `kubectl get`: `deploy/web`, `namespace/shop`. With --to, a kind stands for all its objects

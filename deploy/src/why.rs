@@ -27,7 +27,8 @@ const MOST_LOGS: usize = 20;
 #[command(
     mut_arg("kubeconfig", |flag| flag.help("Kubeconfig to use [default: that of kubectl, or else this machine's]")),
     after_help = "Exits with 0 if no problem is found, 4 if something fails, 5 if the object doesn't exist, and 6 if \
-                  there are only warnings or a check had no result. Of what you may not read, only pods count for that."
+                  there are only warnings or a check had no result. A check that RBAC forbids affects the \
+                  exit code only if it needs pods."
 )]
 pub struct Why {
     /// A kind or an object, as for `kubectl get`: `pods`, `deploy/web` [default: the cluster and the namespace]

@@ -59,7 +59,7 @@ pub enum Command {
     Controllers(Controllers),
     /// Run a node agent
     Agent(Agent),
-    /// Provide one address for several API servers, for clients such as kubectl
+    /// Run a load balancer in front of several API servers, for clients such as kubectl
     Balancer(Balancer),
 }
 
@@ -147,7 +147,7 @@ pub struct Server {
     #[arg(long = "member", value_name = "NAME=ADDRESS")]
     #[serde(rename = "member", skip_serializing_if = "Vec::is_empty")]
     pub members: Vec<String>,
-    /// What to do if the directory is empty
+    /// What to do if the data directory is empty
     #[arg(long, value_enum, default_value_t)]
     pub store_state: StoreState,
     /// Run only the store member
@@ -190,10 +190,10 @@ pub struct Server {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum StoreState {
-    /// Found a store with the other members, or join the existing one
+    /// Bootstrap a store with the other members, or join the existing one
     #[default]
     New,
-    /// Join the existing store, and never found one
+    /// Join the existing store, and never bootstrap one
     Existing,
 }
 
@@ -205,7 +205,7 @@ pub struct ExternalStore {
     #[arg(long = "store", value_name = "URL", value_delimiter = ',')]
     #[serde(rename = "store", skip_serializing_if = "Vec::is_empty")]
     pub urls: Vec<String>,
-    /// Certificate of the external store's authority
+    /// CA certificate of the external store
     #[arg(long, value_name = "FILE", requires = "urls")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub store_ca: Option<PathBuf>,
@@ -213,7 +213,7 @@ pub struct ExternalStore {
     #[arg(long, value_name = "FILE", requires = "urls")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub store_cert: Option<PathBuf>,
-    /// Its key
+    /// Private key for --store-cert
     #[arg(long, value_name = "FILE", requires = "urls")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub store_key: Option<PathBuf>,
@@ -233,7 +233,7 @@ pub struct ClusterNetwork {
     #[arg(long, value_name = "RANGE[,RANGE]", default_value = "10.244.0.0/16")]
     #[serde(serialize_with = "text")]
     pub pod_cidr: Ranges,
-    /// What connects pods
+    /// Pod network
     #[arg(long, value_enum, default_value_t)]
     #[serde(skip_serializing_if = "Cni::is_default")]
     pub cni: Cni,
@@ -263,12 +263,12 @@ fn domain(text: &str) -> anyhow::Result<String> {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Cni {
-    /// The agents
+    /// The built-in pod network
     #[default]
     Bridge,
-    /// The agents, with WireGuard between machines
+    /// The built-in pod network, encrypted with WireGuard between machines
     Wireguard,
-    /// A network plugin that you install in the cluster, such as Calico or Flannel
+    /// A CNI plugin that you install in the cluster, such as Calico or Flannel
     None,
 }
 
@@ -308,27 +308,29 @@ pub struct NodeMonitoring {
     #[arg(long, value_name = "DURATION", default_value = "1s", value_parser = duration)]
     #[serde(serialize_with = "milliseconds")]
     pub node_monitor_period: Duration,
-    /// How long a node may be silent before it counts as lost; several times its lease renewal interval [upstream: 50s]
+    /// How long a node may send no heartbeat before it is marked unreachable; several times its lease renewal
+    /// interval [upstream: 50s]
     #[arg(long, value_name = "DURATION", default_value = "12s", value_parser = duration)]
     #[serde(serialize_with = "milliseconds")]
     pub node_monitor_grace_period: Duration,
-    /// How long a new node may be silent before it counts as lost [upstream: 1m]
+    /// How long a new node may send no heartbeat before it is marked unreachable [upstream: 1m]
     #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = duration)]
     #[serde(serialize_with = "milliseconds")]
     pub node_startup_grace_period: Duration,
-    /// Nodes per second that may lose their pods in a healthy zone
+    /// Nodes per second whose pods are evicted in a healthy zone
     #[arg(long, value_name = "RATE", default_value_t = 0.1)]
     pub node_eviction_rate: f64,
-    /// The same in an unhealthy zone
+    /// Nodes per second whose pods are evicted in an unhealthy zone
     #[arg(long, value_name = "RATE", default_value_t = 0.01)]
     pub secondary_node_eviction_rate: f64,
     /// In unhealthy zones with at most this many nodes, no pods are evicted
     #[arg(long, value_name = "NODES", default_value_t = 50)]
     pub large_cluster_size_threshold: usize,
-    /// Share of lost nodes that makes a zone unhealthy
+    /// Fraction of nodes that aren't ready that makes a zone unhealthy
     #[arg(long, value_name = "SHARE", default_value_t = 0.55)]
     pub unhealthy_zone_threshold: f64,
-    /// From this many pods without a node on, a namespace gets new ones slowly [default: 2000]
+    /// Number of unscheduled pods in a namespace at which the creation of its pods is throttled
+    /// [default: 2000]
     #[arg(long, value_name = "PODS")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unscheduled_pod_threshold: Option<std::num::NonZeroUsize>,
@@ -360,13 +362,13 @@ pub struct ApiServer {
     /// Connect to the store without TLS; for a stock etcd on loopback
     #[arg(long)]
     pub plain_store: bool,
-    /// Certificate of the store's authority [default: store-ca.crt in the directory given by --pki]
+    /// CA certificate of the store [default: store-ca.crt in the directory given by --pki]
     #[arg(long, value_name = "FILE")]
     pub store_ca: Option<PathBuf>,
     /// Client certificate for the store [default: apiserver-store-client.crt in the same directory]
     #[arg(long, value_name = "FILE", requires = "store_key")]
     pub store_cert: Option<PathBuf>,
-    /// Its key [default: apiserver-store-client.key in the same directory]
+    /// Private key for --store-cert [default: apiserver-store-client.key in the same directory]
     #[arg(long, value_name = "FILE", requires = "store_cert")]
     pub store_key: Option<PathBuf>,
     #[command(flatten)]
@@ -461,11 +463,11 @@ pub struct Agent {
     /// The node's address
     #[arg(long)]
     pub address: std::net::IpAddr,
-    /// `host:port` of an API server for the first contact; the agent learns the others; repeatable
+    /// `host:port` of an API server to bootstrap from; the agent discovers the others; repeatable
     #[arg(long = "server", required = true)]
     #[serde(rename = "server")]
     pub servers: Vec<String>,
-    /// Certificate of the cluster's authority
+    /// CA certificate of the cluster
     #[arg(long, value_name = "FILE")]
     pub ca: PathBuf,
     /// File with a join token; read only while the node has no certificate
@@ -541,13 +543,13 @@ pub struct Balancer {
     /// `host:port` of an API server; repeatable; not needed with `--kubeconfig`
     #[arg(long = "server", required_unless_present = "kubeconfig")]
     pub servers: Vec<String>,
-    /// Certificate of the cluster's authority
+    /// CA certificate of the cluster
     #[arg(long, value_name = "FILE", required_unless_present = "kubeconfig")]
     pub ca: Option<PathBuf>,
-    /// Kubeconfig to follow the cluster's own list of servers
+    /// Kubeconfig with which the API servers are discovered
     #[arg(long, value_name = "FILE")]
     pub kubeconfig: Option<PathBuf>,
-    /// File to keep that list for the next start
+    /// File that caches the discovered servers for the next start
     #[arg(long, value_name = "FILE", requires = "kubeconfig")]
     pub keep: Option<PathBuf>,
 }
@@ -572,7 +574,7 @@ pub enum ServerAction {
         #[command(flatten)]
         directories: Directories,
     },
-    /// Continue with only this machine's data after most servers were lost for good
+    /// Recover from a permanent loss of quorum, with only this machine's data
     ResetQuorum {
         #[command(flatten)]
         directories: Directories,
@@ -582,7 +584,7 @@ pub enum ServerAction {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Args, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct VirtualIp {
-    /// Unused IPv4 address in the servers' subnet; it is kept on a server that works
+    /// Virtual IP of the API: an unused IPv4 address in the servers' subnet, which fails over between them
     #[arg(long, value_name = "ADDRESS")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub virtual_ip: Option<Ipv4Addr>,

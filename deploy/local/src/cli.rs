@@ -44,13 +44,13 @@ pub enum Command {
     /// Manage the nodes of a local cluster
     #[command(subcommand)]
     Node(Node),
-    /// Save the state of a local cluster, with its volumes and images, and return to it
+    /// Save and restore snapshots of a local cluster, including its volumes and images
     #[command(subcommand)]
     Snapshot(Snapshot),
     /// Inject faults into a local cluster, to see how it copes
     #[command(subcommand)]
     Fault(Fault),
-    /// Test a local cluster and your application or operator under a series of faults
+    /// Run chaos tests against a local cluster and your application or operator
     #[command(subcommand)]
     Chaos(chaos::Command),
     /// Delay the packets of a local cluster; `up` and `fault` start it
@@ -105,7 +105,7 @@ pub struct Shown {
 pub struct Up {
     #[command(flatten)]
     pub selected: Selected,
-    /// A cluster file, of which this cluster becomes a twin; or a YAML file with these flags
+    /// A cluster file to reproduce as a local cluster, or a YAML file with these flags
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
     /// Number of nodes; an existing cluster grows but never shrinks [default: 1, or one in each region; `all-in-one`: 0 in addition to the server]
@@ -117,7 +117,7 @@ pub struct Up {
     /// Run servers, store members and nodes as separate machines, set up by `trireme init` and `trireme join`
     #[arg(long, value_enum)]
     pub topology: Option<profile::Topology>,
-    /// As in minikube: three servers that are nodes too, and that `--nodes` includes
+    /// Create three servers that are also nodes, as minikube does; they count towards `--nodes`
     #[arg(long)]
     pub ha: bool,
     /// Number of servers, and of external store members, in a highly available cluster [default: 3]
@@ -132,7 +132,7 @@ pub struct Up {
     /// Give each store member of a new cluster with a topology its own disk, which faults can fill and slow down; such as 2Gi
     #[arg(long, value_name = "SIZE", value_parser = disk_size)]
     pub store_disk: Option<u32>,
-    /// Give each node of a new cluster a disk for its persistent volumes, which faults can hit; such as 2Gi
+    /// Give each node of a new cluster a disk for its persistent volumes, for disk faults; such as 2Gi
     #[arg(long, value_name = "SIZE", value_parser = disk_size)]
     pub volume_disk: Option<u32>,
     /// Create the cluster from a backup made by `trireme backup save`
@@ -153,14 +153,15 @@ pub struct Up {
     /// Let `trireme chaos operator` inject faults into the API of a new cluster
     #[arg(long)]
     pub api_faults: bool,
-    /// Pod network of a new cluster: `bridge`, which is built in, `none`, or the manifest of a network plugin to install
+    /// Pod network of a new cluster: `bridge`, which is built in, `none`, or the manifest of a CNI plugin to
+    /// install
     #[arg(long, value_name = "bridge|none|MANIFEST", value_parser = minikube::cni)]
     pub cni: Option<minikube::Network>,
     /// Pull the images of a registry from a mirror; `_default` stands for all other registries; repeatable
     #[arg(long = "registry-mirror", value_name = "REGISTRY=URL")]
     pub registry_mirrors: Vec<String>,
-    /// Further handler for RuntimeClasses, such as `crun`; the program is an OCI runtime or a shim of containerd;
-    /// repeatable
+    /// Additional handler for RuntimeClasses, such as `crun`; the program is an OCI runtime or a containerd
+    /// shim; repeatable
     #[arg(long = "runtime-handler", value_name = "NAME[=PROGRAM]")]
     pub runtime_handlers: Vec<String>,
     /// Enable add-ons once the cluster runs; `trireme addons list` lists them
@@ -221,8 +222,8 @@ pub struct Status {
 pub struct Logs {
     #[command(flatten)]
     pub selected: Selected,
-    /// A name as in `trireme status`; the cluster's name may be omitted. `control-plane` means all servers and store members
-    /// [default: all]
+    /// A name as in `trireme status`; the cluster name prefix is optional. `control-plane` means all servers
+    /// and store members [default: all]
     pub component: Option<String>,
     /// Print new lines as they are written
     #[arg(short, long)]
@@ -276,7 +277,7 @@ pub enum Image {
     Rm {
         #[command(flatten)]
         target: Target,
-        /// As `trireme image list` lists them; `app` means `docker.io/library/app:latest`
+        /// Names as in `trireme image list`; `app` means `docker.io/library/app:latest`
         #[arg(value_name = "IMAGE", required = true)]
         names: Vec<String>,
     },
@@ -300,7 +301,7 @@ pub enum Node {
     Delete {
         #[command(flatten)]
         selected: Selected,
-        /// As `trireme node list` lists them; the cluster's name may be omitted
+        /// Name as in `trireme node list`; the cluster name prefix is optional
         name: String,
     },
 }
@@ -309,7 +310,7 @@ pub enum Node {
 pub struct OneNode {
     #[command(flatten)]
     pub selected: Selected,
-    /// As `trireme node list` lists them; the cluster's name may be omitted
+    /// Name as in `trireme node list`; the cluster name prefix is optional
     pub name: String,
 }
 
@@ -339,17 +340,17 @@ pub enum Fault {
     Kill(Machines),
     /// Make all processes of one or two machines hang
     Pause(Machines),
-    /// Disconnect a machine from all others, or two machines from each other
+    /// Partition the network: disconnect a machine from all others, or two machines from each other
     Cut(Links),
-    /// Slow down the network of a machine, or between two machines
+    /// Add latency and limit the bandwidth of a machine, or between two machines
     Slow(Slow),
-    /// Drop a share of the packets of a machine, or between two machines
+    /// Cause packet loss on a machine, or between two machines
     Loss(Loss),
     /// Slow down the disk of a store member; needs `up --store-disk`
     SlowDisk(SlowDisk),
     /// Fill the disks of a machine; needs `up --store-disk` or `--volume-disk`
     FullDisk(Machines),
-    /// Make writes to the disks of a machine wait; needs `up --store-disk` or `--volume-disk`
+    /// Block writes to the disks of a machine; needs `up --store-disk` or `--volume-disk`
     HungDisk(Machines),
     /// Kill a machine, and discard what it hasn't synced; needs `up --store-disk` or `--volume-disk`
     PowerCut(Machines),
@@ -361,7 +362,7 @@ pub enum Fault {
 pub struct Machines {
     #[command(flatten)]
     pub selected: Selected,
-    /// Names as in `trireme status`; the cluster's name may be omitted
+    /// Names as in `trireme status`; the cluster name prefix is optional
     #[arg(value_name = "MACHINE", required = true, num_args = 1..=2)]
     pub machines: Vec<String>,
 }
@@ -370,7 +371,7 @@ pub struct Machines {
 pub struct Links {
     #[command(flatten)]
     pub selected: Selected,
-    /// Names as in `trireme status`; the cluster's name may be omitted
+    /// Names as in `trireme status`; the cluster name prefix is optional
     #[arg(value_name = "MACHINE", required = true, num_args = 1..=2)]
     pub machines: Vec<String>,
     /// Affect only what the first machine sends, not what it receives
@@ -394,7 +395,7 @@ pub struct Slow {
 pub struct Loss {
     #[command(flatten)]
     pub links: Links,
-    /// Share of the packets that are dropped, in each direction
+    /// Percentage of the packets that are dropped, in each direction
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u8).range(1..100))]
     pub percent: u8,
 }

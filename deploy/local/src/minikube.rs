@@ -32,9 +32,9 @@ pub enum Command {
     Pause(Selected),
     /// Resume a local cluster after `trireme pause`
     Unpause(Selected),
-    /// Write a local cluster's kubeconfig entry again and make it the current context
+    /// Rewrite a local cluster's kubeconfig entry and make it the current context
     UpdateContext(Selected),
-    /// Defaults for the flags of `trireme up`; they apply to new clusters
+    /// Manage the defaults for the flags of `trireme up`; they apply to new clusters
     #[command(subcommand)]
     Config(Config),
     /// Add an Ingress controller, a registry, monitoring or logging to a cluster
@@ -59,7 +59,7 @@ pub enum Command {
 pub struct Ssh {
     #[command(flatten)]
     pub selected: Selected,
-    /// As `trireme status` lists them; the cluster's name may be omitted [default: the first node]
+    /// Name as in `trireme status`; the cluster name prefix is optional [default: the first node]
     pub machine: Option<String>,
     /// Command to run instead of a shell
     #[arg(last = true)]
@@ -110,13 +110,18 @@ pub enum Config {
     Set {
         /// Name of the flag, such as `nodes`
         name: String,
+        /// Its value, or several values for a repeatable flag
         #[arg(required = true)]
         values: Vec<String>,
     },
     /// Remove the default of a flag
-    Unset { name: String },
+    Unset {
+        /// Name of the flag, such as `nodes`
+        name: String,
+    },
     /// Print the default of a flag
     Get {
+        /// Name of the flag, such as `nodes`
         name: String,
         #[command(flatten)]
         format: Format,

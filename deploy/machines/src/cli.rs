@@ -45,13 +45,13 @@ pub enum AnyCommand {
 #[derive(Debug, Subcommand)]
 #[expect(clippy::large_enum_variant, reason = "a process has one")]
 pub enum Command {
-    /// Make this machine the first server of a new cluster
+    /// Bootstrap a new cluster, with this machine as its first server
     Init(Init),
-    /// Make this machine a node, a server or a store member of a cluster
+    /// Join this machine to a cluster as a node, a server or a store member
     Join(Join),
     /// Remove this machine from its cluster, and delete the cluster's data on it
     Leave(Leave),
-    /// Manage the tokens with which machines join
+    /// Manage join tokens
     #[command(subcommand)]
     Token(TokenCommand),
 }
@@ -160,7 +160,7 @@ pub struct Init {
     )]
     #[arg(value_delimiter = ',', value_parser = TokenParser)]
     pub tokens: Vec<Token>,
-    /// Validity of those tokens in hours
+    /// Validity of the tokens in --token, in hours
     #[arg(long, value_name = "HOURS", default_value_t = 24, value_parser = clap::value_parser!(u32).range(1..=87_600))]
     pub token_hours: u32,
     #[command(flatten)]
@@ -219,11 +219,11 @@ pub struct Leave {
 
 #[derive(Debug, Subcommand)]
 pub enum TokenCommand {
-    /// Create a token with which machines can join until it expires
+    /// Create a join token; machines can use it until it expires
     Create(CreateToken),
-    /// Make a token for a cluster that doesn't exist yet; `init --token` registers it
+    /// Generate a join token for a cluster that doesn't exist yet; `init --token` registers it
     Generate {
-        /// Make a token for servers
+        /// Generate a token for servers
         #[arg(long = "server")]
         for_server: bool,
     },
@@ -231,7 +231,7 @@ pub enum TokenCommand {
     List(Target),
     /// Revoke a token
     Delete {
-        /// The token, or its first part
+        /// The token, or its ID (the part before the first dot)
         id: String,
         #[command(flatten)]
         target: Target,

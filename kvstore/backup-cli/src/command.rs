@@ -49,23 +49,28 @@ pub struct Save {
 
 #[derive(Debug, Clone, Args)]
 pub struct Status {
+    /// The snapshot file
     pub file: PathBuf,
+    /// Format of the output
     #[arg(short, long, value_enum, default_value_t)]
     pub write_out: WriteOut,
 }
 
 #[derive(Debug, Clone, Args)]
 pub struct HashKv {
+    /// The snapshot file
     pub file: PathBuf,
     /// Revision up to which to hash; 0 is the newest
     #[arg(long, default_value_t = 0)]
     pub rev: i64,
+    /// Format of the output
     #[arg(short, long, value_enum, default_value_t)]
     pub write_out: WriteOut,
 }
 
 #[derive(Debug, Clone, Args)]
 pub struct Restore {
+    /// The snapshot file
     pub file: PathBuf,
     /// Directory to create [default: `NAME.etcd`]
     #[arg(long, value_name = "DIR")]

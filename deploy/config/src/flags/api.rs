@@ -27,15 +27,15 @@ pub struct ApiSettings {
     #[arg(long, value_name = "URL", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub service_account_issuer: Vec<String>,
-    /// Address of the tokens' public keys in the OpenID discovery document [default: that on this server]
+    /// JWKS URI in the OpenID discovery document [default: that on this server]
     #[arg(long, value_name = "URL", value_parser = https_url)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub service_account_jwks_uri: Option<String>,
-    /// Audiences of which a token needs one to be accepted by the API [default: the issuers]
+    /// Token audiences that the API accepts; a token needs at least one of them [default: the issuers]
     #[arg(long, value_name = "AUDIENCES", value_delimiter = ',')]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub api_audiences: Vec<String>,
-    /// Range of node ports, with both ends [default: 30000-32767]
+    /// Port range of NodePort Services, inclusive [default: 30000-32767]
     #[arg(long, value_name = "FIRST-LAST")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub service_node_port_range: Option<PortRange>,

@@ -16,19 +16,21 @@ use std::time::Duration;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Args, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Containers {
-    /// Stricter defaults: seccomp and a limit on processes for pods; on a server also Pod Security, an audit log, TLS 1.3 and a sandbox
+    /// Stricter defaults: seccomp and a PID limit for pods; on a server also Pod Security, an audit log, TLS
+    /// 1.3 and a sandbox
     #[arg(long)]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub hardened: bool,
-    /// Number of processes and threads that one pod may have; -1 for no limit [default: -1; with --hardened 4096]
+    /// Maximum number of PIDs (processes and threads) in a pod; -1 for no limit [default: -1; with --hardened
+    /// 4096]
     #[arg(long, value_name = "NUMBER", allow_negative_numbers = true, value_parser = value_parser!(i64).range(-1..=MAX_PIDS))]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pod_max_pids: Option<i64>,
-    /// Give containers without a seccomp profile the runtime's default one
+    /// Use `RuntimeDefault` for containers without a seccomp profile
     #[arg(long)]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub seccomp_default: bool,
-    /// File with the name servers for names outside the cluster [default: /etc/resolv.conf]
+    /// Resolver configuration with the upstream DNS servers [default: /etc/resolv.conf]
     #[arg(long, value_name = "FILE", value_parser = absolute)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub resolv_conf: Option<PathBuf>,
@@ -36,19 +38,19 @@ pub struct Containers {
     #[arg(long, value_name = "QUANTITY")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub container_log_max_size: Option<String>,
-    /// Number of log files that a container may have [default: 5]
+    /// Maximum number of log files of a container [default: 5]
     #[arg(long, value_name = "NUMBER", value_parser = value_parser!(u32).range(2..=1000))]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub container_log_max_files: Option<u32>,
-    /// Disk usage from which on unused images are removed; 100 turns that off [default: 85]
+    /// Disk usage at which image garbage collection starts; 100 turns that off [default: 85]
     #[arg(long, value_name = "PERCENT", value_parser = value_parser!(i64).range(0..=100))]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub image_gc_high_threshold: Option<i64>,
-    /// Disk usage down to which unused images are removed [default: 80]
+    /// Disk usage at which image garbage collection stops [default: 80]
     #[arg(long, value_name = "PERCENT", value_parser = value_parser!(i64).range(0..=100))]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub image_gc_low_threshold: Option<i64>,
-    /// How long a new image is kept at least [default: 2m]
+    /// Minimum age of an image before it is garbage collected [default: 2m]
     #[arg(long, value_name = "DURATION", value_parser = period)]
     #[serde(skip_serializing_if = "Option::is_none", serialize_with = "period_text")]
     pub minimum_image_ttl_duration: Option<Duration>,
@@ -56,7 +58,7 @@ pub struct Containers {
     #[arg(long, value_name = "PATH", value_parser = absolute, requires = "image_credential_provider_bin_dir")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub image_credential_provider_config: Option<PathBuf>,
-    /// Directory with the programs of these providers
+    /// Directory with the binaries of the image credential providers
     #[arg(long, value_name = "DIRECTORY", value_parser = absolute, requires = "image_credential_provider_config")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub image_credential_provider_bin_dir: Option<PathBuf>,

@@ -25,11 +25,11 @@ pub struct Evictions {
     #[arg(long, value_name = "SIGNAL=DURATION", value_delimiter = ',')]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub eviction_soft_grace_period: Vec<String>,
-    /// Longest time for a pod to stop when a soft threshold is met; if negative, the pod's own [default: 0]
+    /// Maximum time for a pod to stop when a soft threshold is met; if negative, the pod's own [default: 0]
     #[arg(long, value_name = "SECONDS", allow_negative_numbers = true)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub eviction_max_pod_grace_period: Option<i64>,
-    /// How much evictions free beyond a threshold, such as `imagefs.available=2Gi`
+    /// Minimum amount that an eviction reclaims beyond the threshold, such as `imagefs.available=2Gi`
     #[arg(long, value_name = "SIGNAL=QUANTITY", value_delimiter = ',', value_parser = entry(Thresholds::parse_reclaims))]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub eviction_minimum_reclaim: Vec<String>,

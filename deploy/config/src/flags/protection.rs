@@ -56,7 +56,7 @@ pub struct Protection {
     #[arg(long, value_name = "ID", requires = "oidc_issuer_url")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub oidc_client_id: Option<String>,
-    /// Certificate authorities for the issuer [default: those of the machine]
+    /// CA certificates that verify the OIDC issuer [default: those of the machine]
     #[arg(long, value_name = "FILE", requires = "oidc_issuer_url")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub oidc_ca_file: Option<PathBuf>,
@@ -89,11 +89,12 @@ pub struct Protection {
     )]
     #[serde(rename = "oidc-required-claim", skip_serializing_if = "Vec::is_empty")]
     pub oidc_required_claims: Vec<String>,
-    /// Keys that encrypt objects in the store: a file with an EncryptionConfiguration
+    /// Encryption at rest: a file with an EncryptionConfiguration
     #[arg(long, value_name = "FILE")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub encryption_provider_config: Option<PathBuf>,
-    /// Where traces go: a file with a TracingConfiguration. OTEL_EXPORTER_OTLP_ENDPOINT enables them as well
+    /// OpenTelemetry tracing: a file with a TracingConfiguration. OTEL_EXPORTER_OTLP_ENDPOINT enables it as
+    /// well
     #[arg(long, value_name = "FILE")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tracing_config_file: Option<PathBuf>,

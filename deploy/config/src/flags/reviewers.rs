@@ -38,7 +38,7 @@ pub struct Reviewers {
     )]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub authentication_token_webhook_version: Option<String>,
-    /// How long the webhook's answers are cached [default: 2m]
+    /// How long the authentication webhook's responses are cached [default: 2m]
     #[arg(long, value_name = "DURATION", value_parser = checked, requires = "authentication_token_webhook_config_file")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub authentication_token_webhook_cache_ttl: Option<String>,
@@ -58,11 +58,11 @@ pub struct Reviewers {
     #[arg(long, value_name = "VERSION", requires = "authorization_webhook_config_file")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub authorization_webhook_version: Option<String>,
-    /// How long the webhook's permissions are cached [default: 5m]
+    /// How long the authorization webhook's "authorized" responses are cached [default: 5m]
     #[arg(long, value_name = "DURATION", value_parser = checked, requires = "authorization_webhook_config_file")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub authorization_webhook_cache_authorized_ttl: Option<String>,
-    /// How long the webhook's refusals are cached [default: 30s]
+    /// How long the authorization webhook's "unauthorized" responses are cached [default: 30s]
     #[arg(long, value_name = "DURATION", value_parser = checked, requires = "authorization_webhook_config_file")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub authorization_webhook_cache_unauthorized_ttl: Option<String>,

@@ -39,7 +39,8 @@ pub struct AgentRuntime {
     #[arg(long, value_name = "PODS", value_parser = clap::value_parser!(u32).range(1..=i64::from(i32::MAX)))]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_pods: Option<u32>,
-    /// Reserved ports that Services and pods may have anyway, separated by commas; `0.0.0.0:22` is that port at all addresses
+    /// Reserved ports that Services and pods may use anyway, separated by commas; `0.0.0.0:22` is that port
+    /// at all addresses
     #[arg(long, value_name = "ADDRESS:PORT", value_delimiter = ',')]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unreserved_ports: Vec<SocketAddr>,
@@ -51,11 +52,13 @@ pub struct AgentRuntime {
     #[arg(long, value_name = "MEBIBYTES", value_parser = clap::value_parser!(u32).range(1..))]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub node_memory_mib: Option<u32>,
-    /// What pods must leave to the operating system, such as `cpu=200m,memory=500Mi,ephemeral-storage=1Gi,pid=1000`
+    /// Resources reserved for the operating system, such as
+    /// `cpu=200m,memory=500Mi,ephemeral-storage=1Gi,pid=1000`
     #[arg(long, value_name = "RESOURCE=QUANTITY", value_delimiter = ',', value_parser = entry(NodeResources::parse))]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub system_reserved: Vec<String>,
-    /// What pods must leave to Trireme and the container runtime [default: `memory=256Mi` on a server, otherwise nothing]
+    /// Resources reserved for Trireme and the container runtime [default: `memory=256Mi` on a server,
+    /// otherwise nothing]
     #[arg(long, value_name = "RESOURCE=QUANTITY", value_delimiter = ',', value_parser = entry(NodeResources::parse))]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub kube_reserved: Vec<String>,
@@ -74,12 +77,12 @@ pub struct AgentRuntime {
     #[arg(long, value_name = "URL", value_parser = endpoint)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub container_runtime_endpoint: Option<String>,
-    /// What manages the cgroups of pods, unless the machine's own runtime reports its driver [default: cgroupfs]
+    /// The cgroup driver, unless the machine's own runtime reports its driver [default: cgroupfs]
     #[arg(long, value_name = "DRIVER", value_parser = ["cgroupfs", "systemd"])]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cgroup_driver: Option<String>,
-    /// Further handler for RuntimeClasses, such as `crun`; the program is an OCI runtime or a shim of containerd;
-    /// repeatable
+    /// Additional handler for RuntimeClasses, such as `crun`; the program is an OCI runtime or a containerd
+    /// shim; repeatable
     #[arg(long = "runtime-handler", value_name = "NAME[=PROGRAM]", value_parser = handler)]
     #[serde(rename = "runtime-handler", skip_serializing_if = "Vec::is_empty")]
     pub runtime_handlers: Vec<String>,

@@ -17,7 +17,7 @@ pub const NO_VERDICT: u8 = 2;
 pub enum Command {
     /// Inject a series of faults and judge the outcome; exits with 0 if passed, 1 if failed, 2 without a verdict
     Run(Run),
-    /// Test an operator under faults of the API, in a cluster created with `--api-faults`; exits like `run`
+    /// Test an operator under API faults, in a cluster created with `--api-faults`; exits like `run`
     Operator(Operator),
 }
 
@@ -28,17 +28,19 @@ pub struct Run {
     /// Length of the run; a scenario is repeated as often as it fits [default: 10m, or a scenario once]
     #[arg(long = "for", value_name = "DURATION", value_parser = parse_duration)]
     pub duration: Option<Duration>,
-    /// Draw the faults from this number [default: a random one, which is printed]
+    /// Seed for the random choice of faults [default: a random one, which is printed]
     #[arg(long, value_name = "N")]
     pub seed: Option<u64>,
-    /// Kinds of faults to draw: kill, restart, pause, cut, partition, one-way, bridge, delay, loss, slow-disk, full-disk,
-    /// hung-disk, power-cut, dns, clock, kill-all, roll [default: all that are possible, except the last three]
+    /// Kinds of faults to inject: kill, restart, pause, cut, partition, one-way, bridge, delay, loss,
+    /// slow-disk, full-disk, hung-disk, power-cut, dns, clock, kill-all, roll [default: all that are
+    /// possible, except the last three]
     #[arg(long, value_name = "KIND,...", value_delimiter = ',')]
     pub faults: Vec<Kind>,
-    /// Draw only faults that hit this target, such as `pod:app=db` or `lease:NAMESPACE/NAME`; repeatable [default: the machines]
+    /// Inject only faults that hit this target, such as `pod:app=db` or `lease:NAMESPACE/NAME`; repeatable
+    /// [default: the machines]
     #[arg(long = "target", value_name = "TARGET")]
     pub targets: Vec<Target>,
-    /// Draw one fault at a time
+    /// Inject one fault at a time
     #[arg(long)]
     pub no_overlap: bool,
     /// Take the faults from this YAML file
@@ -50,31 +52,32 @@ pub struct Run {
     /// Run this shell command every second; it must exit with 0; repeatable
     #[arg(long = "check", value_name = "COMMAND", value_parser = NonEmptyStringValueParser::new())]
     pub checks: Vec<String>,
-    /// Run this shell command twice a second; it may never fail; repeatable
+    /// Run this shell command twice a second; it must never fail; repeatable
     #[arg(long = "invariant", value_name = "COMMAND", value_parser = NonEmptyStringValueParser::new())]
     pub invariants: Vec<String>,
-    /// Least share of a probe's or check's attempts that must succeed during each fault [default: 40%, not counting the longest outage]
+    /// Minimum success rate of each probe and check during each fault [default: 40%, not counting the longest
+    /// outage]
     #[arg(long, value_name = "PERCENT", value_parser = percentage)]
     pub min_success: Option<f64>,
-    /// Longest time for which a probe or a check may fail without a success in between
+    /// Maximum time for which a probe or a check may fail without a success in between
     #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = parse_duration)]
     pub max_outage: Duration,
-    /// Longest time without an acknowledged write while a majority of the store is connected
+    /// Maximum time without an acknowledged write while a majority of the store is connected
     #[arg(long, value_name = "DURATION", default_value = "15s", value_parser = limit)]
     pub max_stall: Duration,
-    /// Longest time from the end of a fault until the whole cluster is healthy and no probe or check fails
+    /// Maximum time from the end of a fault until the whole cluster is healthy and no probe or check fails
     #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = limit)]
     pub max_recovery: Duration,
     /// Directory for report.html, report.json and junit.xml
     #[arg(long, value_name = "DIRECTORY", default_value = "chaos-report")]
     pub report: PathBuf,
-    /// Print the faults without causing them
+    /// Print the faults without injecting them
     #[arg(long)]
     pub dry_run: bool,
-    /// After a failure, repeat the run with fewer faults until only those are left that matter
+    /// After a failure, repeat the run with fewer faults to find those that cause it
     #[arg(long)]
     pub shrink: bool,
-    /// Shell command that returns the application to its first state before each repetition
+    /// Shell command that resets the application to its initial state before each repetition
     #[arg(long, value_name = "COMMAND", requires = "shrink", value_parser = NonEmptyStringValueParser::new())]
     pub reset: Option<String>,
 }
@@ -96,13 +99,14 @@ pub struct Operator {
     /// Shell command that gives the operator work, in a new namespace that its KUBECONFIG selects; repeatable
     #[arg(long = "step", value_name = "COMMAND", required = true, value_parser = NonEmptyStringValueParser::new())]
     pub steps: Vec<String>,
-    /// Begin no further trial after this time, unless a possible fault hasn't been tried
+    /// Start no new trial after this time, unless a possible fault hasn't been tried
     #[arg(long = "for", value_name = "DURATION", default_value = "2m", value_parser = parse_duration)]
     pub duration: Duration,
-    /// Draw the faults from this number [default: a random one, which is printed]
+    /// Seed for the random choice of faults [default: a random one, which is printed]
     #[arg(long, value_name = "N")]
     pub seed: Option<u64>,
-    /// Kinds of faults to draw: late-watch, stale-watch, ended-watch, expired-watch, conflict, throttle, lost-response, kill [default: all]
+    /// Kinds of faults to inject: late-watch, stale-watch, ended-watch, expired-watch, conflict, throttle,
+    /// lost-response, kill [default: all]
     #[arg(long, value_name = "KIND,...", value_delimiter = ',')]
     pub faults: Vec<ApiKind>,
     /// Take the faults of a single trial from this YAML file
@@ -114,10 +118,10 @@ pub struct Operator {
     /// Time without a change after which the operator has finished a step
     #[arg(long, value_name = "DURATION", default_value = "1s", value_parser = limit)]
     pub settle: Duration,
-    /// Longest time from the end of a fault until the state is the expected one
+    /// Maximum time from the end of a fault until the state is the expected one
     #[arg(long, value_name = "DURATION", default_value = "20s", value_parser = limit)]
     pub max_recovery: Duration,
-    /// After a failure, repeat the trial with fewer faults until only those are left that matter
+    /// After a failure, repeat the trial with fewer faults to find those that cause it
     #[arg(long)]
     pub shrink: bool,
     /// Directory for report.json, junit.xml and operator.log

@@ -105,19 +105,19 @@ pub struct Build {
     /// The Dockerfile [default: `Dockerfile` in DIRECTORY]
     #[arg(short, long)]
     pub file: Option<PathBuf>,
-    /// Directory with everything that the build needs
+    /// Directory with the build context
     pub directory: PathBuf,
 }
 
 /// Where a local cluster runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Driver {
-    /// In namespaces of this machine
+    /// In Linux namespaces on this machine
     #[value(alias = "native", alias = "auto")]
     None,
-    /// In a container of Docker
+    /// In a Docker container
     Docker,
-    /// In a container of Podman
+    /// In a Podman container
     Podman,
     /// In one process with simulated nodes, without any privilege
     Simulated,

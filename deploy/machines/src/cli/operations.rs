@@ -11,22 +11,22 @@ use trireme_config::machine::Directories;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Give a running cluster the settings of a cluster file; machines restart in turn, and go back if they don't start
+    /// Apply a cluster file with a rolling restart; a machine that fails to start rolls back
     Apply(Apply),
-    /// List, renew, revoke or replace certificates and keys, or create those of a cluster that is run without `init`
+    /// List, renew, revoke or rotate certificates, or create the PKI of a cluster that runs without `init`
     Keys(Keys),
-    /// Remove a worker that is gone from the cluster, and revoke its certificates
+    /// Remove a lost worker node from the cluster, and revoke its certificates
     Remove(super::revocation::Remove),
     /// Back up a cluster with its keys to an encrypted file
     #[command(subcommand)]
     Backup(Backup),
     /// Restore a backup: make this machine the first server of the cluster; others join it
     Restore(Box<Restore>),
-    /// Take over a kubeadm cluster: make this machine its first server, from its etcd's data and its keys
+    /// Migrate from kubeadm: make this machine the first server, with the cluster's etcd data and PKI
     Import(Box<Import>),
-    /// Write the cluster's objects to an etcd snapshot on which kube-apiserver runs, or hand the cluster back to kubeadm
+    /// Export the cluster as an etcd snapshot for kube-apiserver, or migrate back to kubeadm
     Export(Export),
-    /// Install another version on this machine, or in a whole local cluster
+    /// Upgrade this machine, or a whole local cluster, to another version
     Upgrade(Upgrade),
 }
 
@@ -35,7 +35,7 @@ pub struct Apply {
     /// The cluster file
     #[arg(short, long, value_name = "FILE", required_unless_present = "schema")]
     pub file: Option<PathBuf>,
-    /// Only show the difference
+    /// Only show the diff
     #[arg(long)]
     pub dry_run: bool,
     /// Print the JSON schema of cluster files
@@ -74,8 +74,7 @@ pub enum KeyCommand {
         #[arg(long, value_name = "DIRECTORY", default_value = "/etc/trireme")]
         pki: PathBuf,
     },
-    /// Replace the cluster's certificate authorities and service account key while it runs, for example after a server was
-    /// stolen
+    /// Rotate the CAs and the service account key of a running cluster, for example after a server was stolen
     Rotate(Rotate),
     #[command(flatten)]
     Revocation(super::revocation::Command),
@@ -143,7 +142,7 @@ pub struct Schedule {
     /// File that contains the passphrase [default: the cluster keeps the one that it has]
     #[arg(long, value_name = "FILE")]
     pub key_file: Option<PathBuf>,
-    /// Stop regular backups
+    /// Turn scheduled backups off
     #[arg(long)]
     pub off: bool,
     /// Directory with this machine's keys
@@ -160,7 +159,7 @@ pub struct Key {
 
 #[derive(Debug, Default, PartialEq, Eq, Args)]
 pub struct BucketFlags {
-    /// Server of the bucket [default: Amazon S3]
+    /// S3 endpoint of the bucket [default: Amazon S3]
     #[arg(long, value_name = "URL")]
     pub s3_endpoint: Option<String>,
     /// Region of the bucket [default: us-east-1]
@@ -169,7 +168,7 @@ pub struct BucketFlags {
     /// File like ~/.aws/credentials [default: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY]
     #[arg(long, value_name = "FILE")]
     pub s3_credentials_file: Option<PathBuf>,
-    /// Authorities of the server's certificate [default: those of the system]
+    /// CA certificates that verify the S3 endpoint [default: those of the system]
     #[arg(long, value_name = "FILE")]
     pub s3_ca_file: Option<PathBuf>,
 }
@@ -197,7 +196,7 @@ pub struct Restore {
     /// The backup, or s3://BUCKET/PREFIX
     #[arg(value_name = "FILE-OR-BUCKET")]
     pub file: PathBuf,
-    /// Second to return to, such as 2027-01-31T14:05:00Z; needs a bucket [default: the last change]
+    /// Point in time to restore, such as 2027-01-31T14:05:00Z; needs a bucket [default: the last change]
     #[arg(long, value_name = "TIME")]
     pub at: Option<jiff::Timestamp>,
     /// Cluster to restore, if several wrote to the bucket at the same time
@@ -224,7 +223,7 @@ pub struct Import {
     /// Stop this control plane and remove its etcd member, before another one imports the cluster
     #[arg(long, conflicts_with_all = ["snapshot", "dry_run", "join"])]
     pub step_down: bool,
-    /// Make this control plane a further server of the cluster that was imported at this address
+    /// Make this control plane an additional server of the cluster that was imported at this address
     #[arg(long, value_name = "ADDRESS", conflicts_with_all = ["snapshot", "dry_run"])]
     pub join: Option<String>,
     /// Token for servers, for --join
@@ -233,10 +232,10 @@ pub struct Import {
     /// Directory with kubeadm's manifests and keys
     #[arg(long, value_name = "DIRECTORY", default_value = "/etc/kubernetes")]
     pub from: PathBuf,
-    /// Only report what can't be carried over
+    /// Only report what can't be migrated
     #[arg(long)]
     pub dry_run: bool,
-    /// Import the cluster without the objects and settings that can't be carried over
+    /// Import the cluster without the objects and settings that can't be migrated
     #[arg(long)]
     pub allow_partial: bool,
     /// Name of this server [default: the host name]
@@ -260,7 +259,7 @@ pub struct Export {
     /// Stop this server, the last one, and start kubeadm's control plane on its data
     #[arg(long, conflicts_with_all = ["file", "profile", "kubeconfig"])]
     pub to_kubeadm: bool,
-    /// With --to-kubeadm: make this machine a further control plane of the one at this address
+    /// With --to-kubeadm: make this machine an additional control plane node of the cluster at this address
     #[arg(
         long,
         value_name = "ADDRESS",
@@ -277,16 +276,16 @@ pub struct Export {
 
 #[derive(Debug, Args)]
 pub struct Upgrade {
-    /// Program to install [default: this one]
+    /// Binary to install [default: this one]
     #[arg(long, value_name = "FILE")]
     pub binary: Option<PathBuf>,
-    /// Refuse the program unless it has this SHA-256 digest
+    /// Reject the binary unless it has this SHA-256 digest
     #[arg(long, value_name = "HEX")]
     pub sha256: Option<String>,
     /// The order of `trireme apply` that this machine carries out
     #[arg(long, hide = true, value_name = "HEX", conflicts_with_all = ["binary", "sha256", "force"])]
     pub order: Option<String>,
-    /// Don't wait for the cluster, and install a program that has failed on another machine
+    /// Don't wait for the cluster, and install a binary that has failed on another machine
     #[arg(long)]
     pub force: bool,
     #[command(flatten)]

@@ -11,7 +11,7 @@ const SELECTORS: [&str; 4] = ["certificate", "serial", "user", "node"];
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Make the API servers refuse a client certificate, or all that a user or a node has got so far
+    /// Revoke a client certificate, or all certificates issued so far to a user or a node
     #[command(group = ArgGroup::new("selected").args(SELECTORS).required(true))]
     Revoke(Revoke),
     /// List the revocations of this machine's cluster
@@ -23,12 +23,12 @@ pub enum Command {
         #[arg(short, long, value_enum, default_value_t)]
         output: Output,
     },
-    /// Take a revocation back
+    /// Undo a revocation
     #[command(group = ArgGroup::new("selected").args(SELECTORS).arg("all").required(true))]
     Unrevoke {
         #[command(flatten)]
         selection: Selection,
-        /// Empty the list, even if it is damaged
+        /// Clear the revocation list, even if it is damaged
         #[arg(long)]
         all: bool,
         /// Directory with this server's keys
@@ -41,7 +41,7 @@ pub enum Command {
 pub struct Revoke {
     #[command(flatten)]
     pub selection: Selection,
-    /// A note for the list
+    /// Reason to record in the revocation list
     #[arg(long, value_name = "TEXT")]
     pub reason: Option<String>,
     /// Directory with this server's keys
@@ -69,7 +69,7 @@ pub struct Selection {
 pub struct Remove {
     /// Name of the worker's node
     pub name: String,
-    /// Remove it even if it is running; its pods then go on until you stop the machine
+    /// Remove it even if it is running; its pods then keep running until you stop the machine
     #[arg(long)]
     pub force: bool,
     /// Directory with this server's keys

@@ -16,7 +16,7 @@ pub struct BudgetFlags {
     #[arg(long, value_name = "SIZE", value_parser = checked)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub memory_budget: Option<String>,
-    /// Size of all versions of objects at which the store is full [default: chosen by the store]
+    /// Storage quota of the store, which counts all revisions of all objects [default: chosen by the store]
     #[arg(long, value_name = "SIZE", value_parser = checked)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub store_quota: Option<String>,

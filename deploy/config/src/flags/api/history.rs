@@ -15,7 +15,7 @@ const SIZE: &str = "1Gi";
 #[derive(Debug, Clone, Default, Args, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct HistoryFlags {
-    /// How far back the console can show the past; 0 turns the history off [default: 24h]
+    /// How long the history of changes is kept; 0 turns the history off [default: 24h]
     #[arg(long, value_name = "DURATION", value_parser = |text: &str| period(text).map(|_| text.to_owned()))]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub history_retention: Option<String>,

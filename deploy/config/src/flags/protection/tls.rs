@@ -9,7 +9,7 @@ use support::tls::{TlsPolicy, TlsVersion, is_cipher_suite};
 #[derive(Debug, Clone, Default, Args, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct TlsFlags {
-    /// Lowest TLS version of the API server [default: VersionTLS12; with --hardened VersionTLS13]
+    /// Minimum TLS version of the API server [default: VersionTLS12; with --hardened VersionTLS13]
     #[arg(long, value_name = "VERSION", value_enum)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tls_min_version: Option<MinVersion>,
