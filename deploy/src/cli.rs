@@ -1,5 +1,7 @@
 //! The top-level command line, which combines the subcommands that the other crates and modules declare.
 
+mod examples;
+mod headings;
 mod help;
 mod listings;
 mod paths;
@@ -74,6 +76,11 @@ pub enum Command {
 }
 
 impl Cli {
+    /// Returns the definition of the command line, with the headings and examples of its help.
+    pub fn with_help() -> clap::Command {
+        help::complete(Self::command())
+    }
+
     /// Parses the arguments and the configuration file that they name. Exits with a message if the arguments are
     /// invalid.
     ///
@@ -83,7 +90,7 @@ impl Cli {
         let typed = Vec::from_iter(arguments);
         let arguments = config_file::expand(&Self::command(), typed.clone())?;
         let arguments = minikube::defaults::expand(arguments)?;
-        let mut program = help::grouped(Self::command());
+        let mut program = Self::with_help();
         let file = config_file::named_in(&arguments);
         let matches = program
             .try_get_matches_from_mut(arguments)

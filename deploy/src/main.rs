@@ -14,7 +14,6 @@ mod undo;
 mod version;
 mod why;
 
-use clap::CommandFactory as _;
 use cli::{Cli, Command};
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -93,7 +92,7 @@ fn run(
         Command::Operations(command) => operations::run(command).map(|()| ExitCode::SUCCESS),
         Command::Minikube(command) => minikube::run(command).map(|()| ExitCode::SUCCESS),
         Command::Debug(command) => debug::run(&command).map(|()| ExitCode::SUCCESS),
-        Command::Manual(command) => manual::run(&command, Cli::command()).map(|()| ExitCode::SUCCESS),
+        Command::Manual(command) => manual::run(&command, Cli::with_help()).map(|()| ExitCode::SUCCESS),
         Command::Role(flags::Command::Server(ServerRole::LookAfter(ServerAction::List { directories }))) => {
             output::end_with_reader();
             operations::list_servers(&directories, listing).map(|()| ExitCode::SUCCESS)

@@ -69,7 +69,6 @@ fn completion(shell: Shell, mut cli: clap::Command) -> Vec<u8> {
 mod tests {
     use super::{Command, completion, run};
     use crate::cli::Cli;
-    use clap::CommandFactory as _;
     use clap_complete::Shell;
     use std::process::Command as Process;
 
@@ -77,7 +76,7 @@ mod tests {
     fn bash_completes_commands_and_flags() {
         let directory = tempfile::tempdir().expect("a directory");
         let script = directory.path().join("trireme");
-        std::fs::write(&script, completion(Shell::Bash, Cli::command())).expect("written");
+        std::fs::write(&script, completion(Shell::Bash, Cli::with_help())).expect("written");
         // Bash passes the command, the word to complete, and the previous word.
         let complete = |words: &[&str]| {
             let (last, before) = (words.len() - 1, words.len() - 2);
@@ -105,7 +104,7 @@ mod tests {
             &Command::Man {
                 directory: directory.path().to_owned(),
             },
-            Cli::command(),
+            Cli::with_help(),
         )
         .expect("written");
         for (page, flag) in [("trireme-up.1", "topology"), ("trireme-backup-save.1", "key")] {

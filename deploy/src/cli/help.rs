@@ -1,5 +1,7 @@
-//! The main help page. It groups the commands, which clap can't do by itself.
+//! Lays out the help: groups of commands on the main page, and headings and examples on the others.
 
+use super::examples::{self, Examples};
+use super::headings;
 use clap::Command;
 
 /// Each heading with its commands, in the order of the page.
@@ -18,8 +20,24 @@ pub(super) const GROUPS: [(&str, &[&str]); 6] = [
     ("This program", &["version", "completion", "man"]),
 ];
 
-/// Returns `program` with the grouped help page.
-pub(super) fn grouped(program: Command) -> Command {
+/// Returns `program` with the layout of all its help pages.
+pub(super) fn complete(program: Command) -> Command {
+    grouped(complete_subcommands(program, "", &examples::all()))
+}
+
+fn complete_subcommands(parent: Command, prefix: &str, examples: &Examples) -> Command {
+    parent.mut_subcommands(|command| {
+        let path = format!("{prefix}{}", command.get_name());
+        let mut command = headings::add(command, &path);
+        if let Some(lines) = examples.get(path.as_str()) {
+            command = examples::add(command, lines);
+        }
+        complete_subcommands(command, &format!("{path} "), examples)
+    })
+}
+
+/// Groups the commands on the main page, which clap can't do by itself.
+fn grouped(program: Command) -> Command {
     let names = GROUPS.iter().flat_map(|(_, names)| *names);
     let width = names.map(|name| name.len()).max().unwrap_or_default();
     let (header, literal) = (

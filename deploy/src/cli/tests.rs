@@ -1,6 +1,8 @@
-use super::help::{GROUPS, grouped};
-use super::{Cli, Command, Listing, flags};
+use super::headings::{HEADINGS, matching};
+use super::help::GROUPS;
+use super::{Cli, Command, Listing, examples, flags};
 use clap::{CommandFactory as _, Parser as _};
+use std::collections::BTreeMap;
 use trireme_machines::cli::Output;
 
 /// Commands that show text in a form of its own: a log, or a script.
@@ -28,7 +30,7 @@ fn all<'a>(command: &'a clap::Command, path: &str) -> Vec<(String, &'a clap::Com
 
 #[test]
 fn the_command_line_is_sound() {
-    Cli::command().debug_assert();
+    Cli::with_help().debug_assert();
 }
 
 #[test]
@@ -50,12 +52,75 @@ fn the_help_has_each_command_in_one_group() {
     visible.sort_unstable();
     listed.sort_unstable();
     assert_eq!(listed, visible);
-    let page = grouped(Cli::command()).render_help().to_string();
+    let page = Cli::with_help().render_help().to_string();
     assert!(page.contains("Local clusters:\n  up "), "{page}");
     assert!(
         page.contains("--version") && page.contains("TRIREME_LOG"),
         "{page}"
     );
+}
+
+#[test]
+fn long_lists_of_flags_have_headings() {
+    let program = Cli::with_help();
+    for (path, command) in all(&program, "") {
+        let flags = command
+            .get_arguments()
+            .filter(|flag| flag.get_help_heading().is_none());
+        let names = Vec::from_iter(flags.filter_map(clap::Arg::get_long));
+        assert!(names.len() <= 12, "{path}: add some of {names:?} to headings.rs");
+    }
+}
+
+#[test]
+fn headings_name_only_flags_that_exist() {
+    let program = Cli::command();
+    let commands = BTreeMap::from_iter(all(&program, ""));
+    for heading in HEADINGS {
+        for pattern in heading.flags {
+            let flags = heading
+                .commands
+                .iter()
+                .flat_map(|path| matching(commands[*path], pattern));
+            assert_ne!(flags.count(), 0, "{}: {pattern}", heading.title);
+        }
+    }
+}
+
+#[test]
+fn a_help_page_has_options_then_headings_then_notes_then_examples() {
+    let help = Cli::with_help().try_get_matches_from(["trireme", "history", "--help"]);
+    let page = help.expect_err("the help").to_string();
+    let parts = [
+        "Options:",
+        "--change",
+        "Filters:",
+        "--since",
+        "Cluster selection:",
+        "A TIME is",
+        "Examples:",
+    ];
+    assert!(
+        parts.map(|part| page.find(part).expect(part)).is_sorted(),
+        "{page}"
+    );
+}
+
+#[test]
+fn every_command_that_runs_has_examples_of_itself() {
+    let program = Cli::command();
+    let mut examples = examples::all();
+    for (path, command) in all(&program, "") {
+        if command.has_subcommands() && command.get_arguments().next().is_none() {
+            continue;
+        }
+        let lines = examples.remove(path.as_str()).unwrap_or_default();
+        assert!(
+            lines.contains(&format!("trireme {path}")),
+            "examples.txt lacks `{path}`"
+        );
+    }
+    assert!(examples.is_empty(), "these commands don't exist: {examples:?}");
 }
 
 #[test]

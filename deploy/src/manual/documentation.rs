@@ -1,4 +1,5 @@
-//! Checks the README and the pages in `docs` against the command line: commands, flags and configuration files.
+//! Checks the README, the pages in `docs` and the help's examples against the command line: commands, flags
+//! and configuration files.
 
 use crate::cli::Cli;
 use clap::{Command, CommandFactory as _, Parser as _};
@@ -114,9 +115,42 @@ fn unknown_word(program: &Command, span: &str) -> Option<String> {
     None
 }
 
+/// Parses a command, with valid values for its placeholders.
+fn parse(command: &[String]) -> Result<Cli, clap::Error> {
+    let token = format!("abcdef.0123456789abcdef.{}.{}", "0".repeat(64), "a".repeat(26));
+    let words = command.iter().map(|word| match word.as_str() {
+        "TOKEN" => token.as_str(),
+        // These placeholders stand for server addresses.
+        "A" | "B" | "C" => "10.0.0.1",
+        word => word,
+    });
+    Cli::try_parse_from(words)
+}
+
+#[test]
+fn the_command_line_accepts_every_example_in_the_help() {
+    let program = Cli::with_help();
+    let mut pending = vec![&program];
+    let mut checked = 0;
+    while let Some(command) = pending.pop() {
+        pending.extend(command.get_subcommands());
+        let help = command
+            .get_after_help()
+            .map(ToString::to_string)
+            .unwrap_or_default();
+        let lines = help.lines().skip_while(|line| *line != "Examples:").skip(1);
+        for line in lines.map(str::trim).filter(|line| !line.starts_with('#')) {
+            if let Err(error) = parse(&words(line.trim_start_matches("sudo "))) {
+                panic!("{line}\n{error}");
+            }
+            checked += 1;
+        }
+    }
+    assert!(checked > 100, "only {checked} examples were found");
+}
+
 #[test]
 fn the_command_line_accepts_every_command_in_a_block() {
-    let token = format!("abcdef.0123456789abcdef.{}.{}", "0".repeat(64), "a".repeat(26));
     let mut checked = 0;
     for (page, text) in pages() {
         for command in blocks(&text, "console").into_iter().flat_map(commands) {
@@ -124,13 +158,7 @@ fn the_command_line_accepts_every_command_in_a_block() {
             if command.iter().any(|word| word == "...") {
                 continue;
             }
-            let words = command.iter().map(|word| match word.as_str() {
-                "TOKEN" => token.as_str(),
-                // These placeholders stand for server addresses.
-                "A" | "B" | "C" => "10.0.0.1",
-                word => word,
-            });
-            if let Err(error) = Cli::try_parse_from(words) {
+            if let Err(error) = parse(&command) {
                 panic!("{}: {}\n{error}", page.display(), command.join(" "));
             }
             checked += 1;

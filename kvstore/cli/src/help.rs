@@ -5,6 +5,9 @@ use crate::flag::{Kind, Support};
 use kvstore_server::ETCD_VERSION;
 use std::fmt::Write as _;
 
+/// The flags of a single member on localhost.
+const EXAMPLE: &str = "--name m1 --data-dir ./store";
+
 /// The output of `-h`.
 pub fn usage(program: &str) -> String {
     let mut text = format!(
@@ -12,6 +15,7 @@ pub fn usage(program: &str) -> String {
          {program} --config-file FILE\n    The same, configured by a file in etcd's format.\n\n  \
          {program} rejoin [FLAGS]\n    Move a damaged member's files aside, and run it with the data of the others.\n\n  \
          {program} --version\n  {program} -h | --help\n  {program} gateway start [FLAGS]\n\n\
+         Example:\n\n  {program} {EXAMPLE}\n    Run a single member on localhost.\n\n\
          Every flag can also be given as a variable: --listen-client-urls as ETCD_LISTEN_CLIENT_URLS.\n"
     );
     for group in &GROUPS {
@@ -74,4 +78,18 @@ pub fn version() -> String {
         std::env::consts::OS,
         env!("CARGO_PKG_VERSION")
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::EXAMPLE;
+    use crate::command_line;
+    use crate::settings::Settings;
+
+    #[test]
+    fn the_example_has_only_valid_flags() {
+        let words = Vec::from_iter(EXAMPLE.split(' ').map(str::to_owned));
+        let rest = command_line::parse(&words, &mut Settings::default()).expect("valid flags");
+        assert!(rest.is_empty(), "{rest:?}");
+    }
 }
