@@ -7,6 +7,7 @@ mod listings;
 mod paths;
 #[cfg(test)]
 mod tests;
+mod tips;
 
 pub use listings::Listing;
 
@@ -93,7 +94,7 @@ impl Cli {
         let mut program = Self::with_help();
         let file = config_file::named_in(&arguments);
         let matches = program
-            .try_get_matches_from_mut(arguments)
+            .try_get_matches_from_mut(&arguments)
             .unwrap_or_else(|error| {
                 if let Some(file) = file.filter(|_| error.kind() == ErrorKind::MissingRequiredArgument) {
                     eprintln!(
@@ -101,7 +102,7 @@ impl Cli {
                         file.display()
                     );
                 }
-                error.exit()
+                tips::add(error, &arguments).exit()
             });
         paths::refuse_urls(&program, &matches)?;
         let mut cli =

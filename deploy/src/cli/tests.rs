@@ -1,8 +1,9 @@
 use super::headings::{HEADINGS, matching};
 use super::help::GROUPS;
-use super::{Cli, Command, Listing, examples, flags};
+use super::{Cli, Command, Listing, examples, flags, tips};
 use clap::{CommandFactory as _, Parser as _};
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use trireme_machines::cli::Output;
 
 /// Commands that show text in a form of its own: a log, or a script.
@@ -191,4 +192,19 @@ fn a_url_is_not_taken_for_a_path() {
     read("restore s3://bucket/x").expect("a bucket");
     read("restore https://host/x").expect_err("no bucket");
     read("init --container-runtime-endpoint unix:///run/c.sock --store https://s:2379").expect("URLs");
+}
+
+#[test]
+fn doctor_with_a_profile_names_the_commands_for_local_clusters() {
+    let has_tip = |line: &str| {
+        let words = Vec::from_iter(line.split(' ').map(OsString::from));
+        let error = Cli::try_parse_from(&words).expect_err(line);
+        tips::add(error, &words)
+            .to_string()
+            .contains("trireme status -p NAME")
+    };
+    assert!(has_tip("trireme doctor -p blue"));
+    assert!(has_tip("trireme doctor --profile=blue"));
+    assert!(!has_tip("trireme doctor -x"));
+    assert!(!has_tip("trireme version -p blue"));
 }
