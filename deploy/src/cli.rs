@@ -6,6 +6,8 @@ mod help;
 mod listings;
 mod paths;
 #[cfg(test)]
+mod reference;
+#[cfg(test)]
 mod tests;
 mod tips;
 

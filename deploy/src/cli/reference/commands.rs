@@ -1,0 +1,117 @@
+//! Generates `docs/commands.md`.
+
+use super::flags::{self, Description};
+use super::markdown::{code, link, row, sentence, table};
+use crate::cli::help::GROUPS;
+use clap::Command;
+use std::collections::BTreeMap;
+
+const INTRODUCTION: &str = "\
+# Command reference
+
+This page lists the commands of `trireme` with their flags. `trireme COMMAND --help` prints the same
+information. A flag that several commands share is described once, and the other commands link to it.
+[Configuration](configuration.md) lists the keys of the configuration files.
+
+The environment variable `TRIREME_LOG` sets the log level, such as `debug` or `info,apiserver_server=debug`.";
+
+#[derive(Default)]
+struct Page {
+    blocks: Vec<String>,
+    /// The rows of the flags so far, each with the path of the command whose table has it.
+    described: BTreeMap<String, String>,
+}
+
+/// Returns the Markdown blocks of the page.
+pub fn page(program: &Command) -> Vec<String> {
+    let mut page = Page::default();
+    let index = GROUPS.map(|(heading, names)| {
+        let links = Vec::from_iter(names.iter().map(|name| format!("[`{name}`](#trireme-{name})")));
+        row(&[heading, &links.join(", ")])
+    });
+    page.blocks
+        .extend([INTRODUCTION.to_owned(), table(&["group", "commands"], &index)]);
+    for (heading, names) in GROUPS {
+        page.blocks.push(format!("## {heading}"));
+        for name in names {
+            page.add_command(program.find_subcommand(name).expect("a command"), name);
+        }
+    }
+    page.blocks
+}
+
+impl Page {
+    fn add_command(&mut self, command: &Command, path: &str) {
+        let level = if path.contains(' ') { "####" } else { "###" };
+        let about = command.get_long_about().or(command.get_about()).expect(path);
+        self.blocks.extend([
+            format!("{level} trireme {path}"),
+            sentence(&about.to_string()),
+            format!("```text\n{}\n```", command.clone().render_usage()),
+        ]);
+        self.blocks.extend(
+            command
+                .get_visible_aliases()
+                .map(|alias| format!("Alias: `{alias}`.")),
+        );
+        let after = command
+            .get_after_help()
+            .map(ToString::to_string)
+            .unwrap_or_default();
+        let (notes, examples) = after.split_once("Examples:").unwrap_or((after.as_str(), ""));
+        if !notes.is_empty() {
+            self.blocks.push(sentence(notes));
+        }
+        if !examples.is_empty() {
+            self.blocks.push(format!(
+                "Examples:\n\n```sh{}\n```",
+                examples.replace("\n  ", "\n")
+            ));
+        }
+        self.add_flags(command, path);
+        for inner in command.get_subcommands() {
+            if !inner.is_hide_set() && inner.get_name() != "help" {
+                self.add_command(inner, &format!("{path} {}", inner.get_name()));
+            }
+        }
+    }
+
+    fn add_flags(&mut self, command: &Command, path: &str) {
+        let mut shared: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        for group in flags::groups(command) {
+            let mut rows = Vec::new();
+            for flag in group.flags {
+                let name = match flag.get_short() {
+                    Some(short) => format!("-{short}, {flag}"),
+                    None => flag.to_string(),
+                };
+                let description = Description::of_flag(flag);
+                let line = row(&[&code(&name), &description.default, &description.text]);
+                let first = self
+                    .described
+                    .entry(line.clone())
+                    .or_insert_with(|| path.to_owned());
+                match flag.get_long().filter(|_| first.as_str() != path) {
+                    Some(long) => shared
+                        .entry(first.clone())
+                        .or_default()
+                        .push(format!("`--{long}`")),
+                    None => rows.push(line),
+                }
+            }
+            if !rows.is_empty() {
+                self.blocks
+                    .extend(group.heading.map(|heading| format!("**{heading}**")));
+                self.blocks
+                    .push(table(&["argument", "default", "description"], &rows));
+            }
+        }
+        for (first, names) in shared {
+            self.blocks.push(format!(
+                "Flags shared with {}: {}.",
+                link("", &first),
+                names.join(", ")
+            ));
+        }
+    }
+}
