@@ -1,5 +1,8 @@
 //! Runs, bootstraps and recovers a store member.
 
+pub use kvstore_backup_cli::Command as SnapshotCommand;
+pub use kvstore_cli::usage;
+
 use crate::after_restore;
 use anyhow::{Context as _, bail};
 use apiserver_server::store_record;

@@ -27,6 +27,7 @@ mod url;
 mod validation;
 mod value;
 
+pub use help::usage;
 pub use options::{ConfigError, Options};
 pub use readiness::notify;
 pub use run::{Surroundings, main, options};

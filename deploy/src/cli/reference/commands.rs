@@ -3,8 +3,9 @@
 use super::flags::{self, Description};
 use super::markdown::{code, link, row, sentence, table};
 use crate::cli::help::GROUPS;
-use clap::Command;
+use clap::{Command, Subcommand as _};
 use std::collections::BTreeMap;
+use trireme_roles::member::{self, SnapshotCommand};
 
 const INTRODUCTION: &str = "\
 # Command reference
@@ -69,11 +70,24 @@ impl Page {
             ));
         }
         self.add_flags(command, path);
+        if path == "kvstore" {
+            self.add_store();
+        }
         for inner in command.get_subcommands() {
             if !inner.is_hide_set() && inner.get_name() != "help" {
                 self.add_command(inner, &format!("{path} {}", inner.get_name()));
             }
         }
+    }
+
+    /// `trireme kvstore` passes its arguments on to parsers of its own.
+    fn add_store(&mut self) {
+        let usage = member::usage("trireme kvstore").replace("\n\n  --", "\n  --");
+        self.blocks.push(format!("```text\n{usage}```"));
+        let snapshot = Command::new("snapshot").bin_name("trireme kvstore snapshot");
+        let mut snapshot = SnapshotCommand::augment_subcommands(snapshot).subcommand_required(true);
+        snapshot.build();
+        self.add_command(&snapshot, "kvstore snapshot");
     }
 
     fn add_flags(&mut self, command: &Command, path: &str) {

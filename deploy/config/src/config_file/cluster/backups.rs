@@ -126,10 +126,10 @@ pub(super) fn schema() -> Value {
                 "additionalProperties": false,
                 "properties": {
                     "url": {"type": "string", "pattern": "^s3://", "description": "s3://BUCKET/PREFIX"},
-                    "endpoint": text("Server of the bucket [default: Amazon S3]"),
+                    "endpoint": text("S3 endpoint of the bucket [default: Amazon S3]"),
                     "region": text("Region of the bucket [default: us-east-1]"),
                     "credentials-file": path("File like ~/.aws/credentials [default: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY]"),
-                    "ca-file": path("Authorities of the server's certificate [default: those of the system]"),
+                    "ca-file": path("CA certificates of the S3 endpoint [default: those of the system]"),
                 },
             },
         },

@@ -14,7 +14,8 @@ pub fn schema() -> Value {
     machine["required"] = json!(["name"]);
     machine["properties"]["name"] =
         json!({"type": "string", "description": "The machine's host name, or its --name"});
-    machine["properties"]["role"] = json!({"enum": ["server", "node", "store"], "default": "node"});
+    machine["properties"]["role"] =
+        json!({"enum": ["server", "node", "store"], "default": "node", "description": "The machine's role"});
     json!({
         "$schema": "http://json-schema.org/draft-07/schema#",
         "title": "A Trireme cluster",
@@ -34,7 +35,11 @@ pub fn schema() -> Value {
                 "additionalProperties": false,
                 "properties": {
                     "from": {"type": "string", "pattern": "^(/|https://)", "description": "A URL, or a path on each machine"},
-                    "sha256": {"type": "string", "pattern": "^[0-9a-fA-F]{64}$"},
+                    "sha256": {
+                        "type": "string",
+                        "pattern": "^[0-9a-fA-F]{64}$",
+                        "description": "SHA-256 digest of the binary",
+                    },
                 },
             },
             "machines": {"type": ["array", "null"], "items": machine},
