@@ -13,6 +13,15 @@ const PROGRAM: &str = "trireme";
 /// # Errors
 /// When cargo fails.
 pub fn of(root: &Path, version: &str, platform: Platform) -> anyhow::Result<Value> {
+    let lock = std::fs::read_to_string(root.join("Cargo.lock")).context("reading Cargo.lock")?;
+    bill(&metadata(root, platform)?, &checksums(&lock), version)
+}
+
+/// Returns the output of `cargo metadata` for a platform.
+///
+/// # Errors
+/// When cargo fails.
+pub fn metadata(root: &Path, platform: Platform) -> anyhow::Result<Value> {
     let mut cargo = shell::cargo(root);
     cargo.args([
         "metadata",
@@ -22,16 +31,14 @@ pub fn of(root: &Path, version: &str, platform: Platform) -> anyhow::Result<Valu
         "--filter-platform",
         &platform.target(),
     ]);
-    let metadata: Value = serde_json::from_str(&shell::output(&mut cargo)?)?;
-    let lock = std::fs::read_to_string(root.join("Cargo.lock")).context("reading Cargo.lock")?;
-    bill(&metadata, &checksums(&lock), version)
+    Ok(serde_json::from_str(&shell::output(&mut cargo)?)?)
 }
 
-fn bill(
-    metadata: &Value,
-    checksums: &BTreeMap<(String, String), String>,
-    version: &str,
-) -> anyhow::Result<Value> {
+/// Returns the third-party packages that the program depends on.
+///
+/// # Errors
+/// When `metadata` lacks the program or its dependencies.
+pub fn libraries(metadata: &Value) -> anyhow::Result<Vec<&Value>> {
     let packages = metadata["packages"].as_array().context("cargo lists packages")?;
     let program = packages
         .iter()
@@ -39,14 +46,23 @@ fn bill(
         .and_then(|package| package["id"].as_str())
         .context("the program is a package")?;
     let inside = compiled_in(metadata, program)?;
+    Ok(packages
+        .iter()
+        .filter(|package| package["id"].as_str().is_some_and(|id| inside.contains(id)))
+        // The `source` of our own crates is null.
+        .filter(|package| !package["source"].is_null())
+        .collect())
+}
+
+fn bill(
+    metadata: &Value,
+    checksums: &BTreeMap<(String, String), String>,
+    version: &str,
+) -> anyhow::Result<Value> {
     let mut components = BTreeMap::new();
-    for package in packages {
+    for package in libraries(metadata)? {
         let text = |field: &str| package[field].as_str().unwrap_or_default().to_owned();
         let (name, version) = (text("name"), text("version"));
-        // Skip our own crates, whose `source` is null.
-        if !inside.contains(&text("id")) || package["source"].is_null() {
-            continue;
-        }
         let address = format!("pkg:cargo/{name}@{version}");
         let mut component = json!({
             "type": "library", "bom-ref": address, "purl": address, "name": name, "version": version,

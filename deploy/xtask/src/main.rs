@@ -13,6 +13,7 @@ mod conda;
 mod console;
 mod edges;
 mod fuzz;
+mod notices;
 mod package;
 mod paths;
 mod platform;

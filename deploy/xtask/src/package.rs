@@ -8,7 +8,7 @@ pub mod image;
 
 use crate::paths::Paths;
 use crate::platform::Platform;
-use crate::{bill_of_materials, rocksdb, shell};
+use crate::{bill_of_materials, notices, rocksdb, shell};
 use anyhow::{Context as _, bail};
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -50,14 +50,26 @@ pub fn run(root: &Path, options: &[&str]) -> anyhow::Result<()> {
     let binary = build(root, is_release, platform)?;
     let package = pack(root, binary.clone(), platform)?;
     if without_image.is_empty() && platform.is_native() {
-        add_image(&binary, package.parent().context("a file is in a folder")?)?;
+        let directory = package.parent().context("a file is in a folder")?;
+        add_image(root, &binary, directory).context("`--no-image` leaves the image out")?;
     }
     Ok(())
 }
 
-fn add_image(binary: &Path, directory: &Path) -> anyhow::Result<()> {
-    let name = shell::step("image", || image::make(binary, directory))
-        .context("`--no-image` leaves the image out")?;
+/// Adds the container image to a directory of packages.
+///
+/// # Errors
+/// When the image can't be made.
+pub fn add_image(root: &Path, binary: &Path, directory: &Path) -> anyhow::Result<()> {
+    let name = shell::step("image", || image::make(root, binary, directory))?;
+    add_checksum(directory, &name)
+}
+
+/// Adds a file in a directory of packages to its `SHA256SUMS`.
+///
+/// # Errors
+/// When either file is missing.
+pub fn add_checksum(directory: &Path, name: &str) -> anyhow::Result<()> {
     let sum = shell::output(Command::new("sha256sum").current_dir(directory).arg(name))?;
     let sums = directory.join("SHA256SUMS");
     println!("{sum}");
@@ -69,6 +81,22 @@ fn add_image(binary: &Path, directory: &Path) -> anyhow::Result<()> {
 /// # Errors
 /// When a step fails.
 pub fn pack(root: &Path, binary: PathBuf, platform: Platform) -> anyhow::Result<PathBuf> {
+    let directory = shell::target_dir(root)?.join("package");
+    disk::remove_tree(&directory).context("failed to remove the last package")?;
+    fs::create_dir_all(&directory)?;
+    pack_into(root, binary, platform, &directory)
+}
+
+/// Like [`pack`], but writes to `directory`, which must be empty.
+///
+/// # Errors
+/// When a step fails.
+pub fn pack_into(
+    root: &Path,
+    binary: PathBuf,
+    platform: Platform,
+    directory: &Path,
+) -> anyhow::Result<PathBuf> {
     let about = shell::output(platform.run(&binary).args(["version", "-o", "json"]))?;
     let about: serde_json::Value = serde_json::from_str(&about)?;
     let release = Release {
@@ -79,12 +107,8 @@ pub fn pack(root: &Path, binary: PathBuf, platform: Platform) -> anyhow::Result<
         platform,
         time: commit_time(&about)?,
         binary,
-        directory: shell::target_dir(root)?.join("package"),
+        directory: directory.to_owned(),
     };
-    if release.directory.exists() {
-        disk::remove_tree(&release.directory).context("removing the last package")?;
-    }
-    fs::create_dir_all(&release.directory)?;
     let files = shell::step("pack", || {
         let bill = release.write_bill(root)?;
         let archive = release.archive(root, &bill)?;
@@ -153,6 +177,44 @@ pub fn strip(built: &Path, shipped: &Path, platform: Platform) -> anyhow::Result
     shell::run(strip.arg("--strip-unneeded").arg(built).arg("-o").arg(shipped))
 }
 
+/// Replaces the staged subdirectory `name` of `directory` with a reproducible archive, and returns the
+/// archive's name. Its files get `time`, in seconds since 1970.
+///
+/// # Errors
+/// When tar or gzip fails.
+pub fn compress(directory: &Path, name: &str, time: &str) -> anyhow::Result<String> {
+    let stage = directory.join(name);
+    readable_by_all(&stage)?;
+    let tar = directory.join(format!("{name}.tar"));
+    let mut pack = Command::new("tar");
+    pack.args([
+        "--create",
+        "--sort=name",
+        "--owner=0",
+        "--group=0",
+        "--numeric-owner",
+        "--format=gnu",
+    ]);
+    pack.arg(format!("--mtime=@{time}"));
+    pack.arg("--file").arg(&tar).arg("--directory").arg(directory);
+    shell::run(pack.arg(name))?;
+    shell::run(Command::new("gzip").args(["--no-name", "--force"]).arg(&tar))?;
+    disk::remove_tree(&stage)?;
+    Ok(format!("{name}.tar.gz"))
+}
+
+/// Returns the package's maintainer, from the variables that Debian's own tools read.
+fn maintainer(environment: impl Fn(&str) -> Option<String>) -> String {
+    let get = |variable: &str| environment(variable).filter(|value| !value.is_empty());
+    let name = get("DEBFULLNAME").unwrap_or_else(|| "Trireme maintainers".to_owned());
+    match get("DEBEMAIL") {
+        // The variable may have the name too.
+        Some(address) if address.contains('<') => address,
+        Some(address) => format!("{name} <{address}>"),
+        None => name,
+    }
+}
+
 /// Parses the options. Returns whether to make a release build (the default, unless `--debug` is given), and the
 /// platform.
 fn parse(options: &[&str]) -> anyhow::Result<(bool, Platform)> {
@@ -215,10 +277,10 @@ impl Release {
             write(&prefix.join(file), unit.as_bytes())?;
         }
         let documents = prefix.join("share/doc/trireme");
-        for file in ["README.md", "CHANGELOG.md", "SECURITY.md"] {
+        for file in ["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "SECURITY.md"] {
             write(&documents.join(file), &fs::read(root.join(file))?)?;
         }
-        write(&documents.join("copyright"), &fs::read(root.join("LICENSE"))?)?;
+        notices::write(root, self.platform, &documents)?;
         write(
             &documents.join("bill-of-materials.cdx.json"),
             &fs::read(self.directory.join(bill))?,
@@ -232,8 +294,9 @@ impl Release {
         self.stage(root, bill, &stage.join("usr"), "/usr")?;
         let library = newest_symbol(&stage.join("usr/bin/trireme"))?;
         let size = kibibytes(&stage)?;
+        let maintainer = maintainer(|variable| std::env::var(variable).ok());
         let control = format!(
-            "Package: trireme\nVersion: {}\nArchitecture: {}\nMaintainer: Trireme <trireme@localhost>\n\
+            "Package: trireme\nVersion: {}\nArchitecture: {}\nMaintainer: {maintainer}\n\
              Installed-Size: {size}\nSection: admin\nPriority: optional\nDepends: libc6 (>= {library}), libgcc-s1, \
              libstdc++6, {DEPENDS}\nRecommends: {RECOMMENDS}\nDescription: {DESCRIPTION}\n",
             self.version, self.platform.debian
@@ -255,29 +318,9 @@ impl Release {
     }
 
     fn archive(&self, root: &Path, bill: &str) -> anyhow::Result<String> {
-        let (directory, name) = (self.name(), format!("{}.tar.gz", self.name()));
-        let stage = self.directory.join(&directory);
-        self.stage(root, bill, &stage, "/usr/local")?;
-        readable_by_all(&stage)?;
-        let tar = self.directory.join(format!("{directory}.tar"));
-        let mut pack = Command::new("tar");
-        pack.args([
-            "--create",
-            "--sort=name",
-            "--owner=0",
-            "--group=0",
-            "--numeric-owner",
-            "--format=gnu",
-        ]);
-        pack.arg(format!("--mtime=@{}", self.time));
-        pack.arg("--file")
-            .arg(&tar)
-            .arg("--directory")
-            .arg(&self.directory);
-        shell::run(pack.arg(&directory))?;
-        shell::run(Command::new("gzip").args(["--no-name", "--force"]).arg(&tar))?;
-        disk::remove_tree(&stage)?;
-        Ok(name)
+        let name = self.name();
+        self.stage(root, bill, &self.directory.join(&name), "/usr/local")?;
+        compress(&self.directory, &name, &self.time)
     }
 
     /// Writes the script that installs this archive. The script contains the archive's checksum and rejects any other
@@ -380,7 +423,7 @@ fn newest_version(symbols: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::{PACKAGING, fill, kibibytes, newest_version, parse, readable_by_all};
+    use super::{PACKAGING, fill, kibibytes, maintainer, newest_version, parse, readable_by_all};
     use crate::platform::Platform;
     use std::os::unix::fs::PermissionsExt as _;
     use std::path::{Path, PathBuf};
@@ -404,6 +447,13 @@ mod tests {
             let error = parse(options).expect_err("invalid").to_string();
             assert!(error.contains(reason), "{error}");
         }
+    }
+
+    #[test]
+    fn the_maintainer_has_an_address_only_if_the_builder_gives_one() {
+        assert_eq!(maintainer(|_| None), "Trireme maintainers");
+        assert_eq!(maintainer(|_| Some(String::new())), "Trireme maintainers");
+        assert_eq!(maintainer(|name| Some(name.to_owned())), "DEBFULLNAME <DEBEMAIL>");
     }
 
     #[test]

@@ -4,7 +4,7 @@
 //! that also has the manifest of `docker save`, so every version of both engines loads it.
 
 use crate::platform::Platform;
-use crate::shell;
+use crate::{notices, shell};
 use anyhow::{Context as _, bail};
 use serde_json::{Value, json};
 use std::fs;
@@ -37,7 +37,7 @@ pub fn run(root: &Path, options: &[&str]) -> anyhow::Result<()> {
     };
     let binary = std::path::absolute(binary)?;
     let directory = shell::target_dir(root)?.join("image");
-    let archive = directory.join(make(&binary, &directory)?);
+    let archive = directory.join(make(root, &binary, &directory)?);
     println!("{}", archive.display());
     let Some(engine) = engine else {
         return Ok(());
@@ -52,7 +52,7 @@ pub fn run(root: &Path, options: &[&str]) -> anyhow::Result<()> {
 ///
 /// # Errors
 /// When a step fails. The first run needs a Debian mirror, and root or subordinate ids.
-pub fn make(binary: &Path, directory: &Path) -> anyhow::Result<String> {
+pub fn make(root: &Path, binary: &Path, directory: &Path) -> anyhow::Result<String> {
     let platform = Platform::native()?;
     let about: Value = serde_json::from_str(&shell::output(
         Command::new(binary).args(["version", "-o", "json"]),
@@ -69,6 +69,7 @@ pub fn make(binary: &Path, directory: &Path) -> anyhow::Result<String> {
     fs::copy(system()?, layout.next()).context("failed to copy the Debian system")?;
     let system = layout.add("layer.v1.tar")?;
     super::strip(binary, &files.join("usr/bin/trireme"), platform)?;
+    notices::write(root, platform, &files.join("usr/share/doc/trireme"))?;
     tar(&files, &["usr"], &time, &layout.next())?;
     let layers = [system, layout.add("layer.v1.tar")?];
     let config = json!({
