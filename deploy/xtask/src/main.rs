@@ -11,13 +11,16 @@ mod bill_of_materials;
 mod bucket;
 mod conda;
 mod console;
+mod deny;
 mod edges;
 mod fuzz;
+mod manual;
 mod notices;
 mod package;
 mod paths;
 mod platform;
 mod python;
+mod release;
 mod rocksdb;
 mod scale;
 mod setup;
@@ -30,6 +33,7 @@ mod up;
 mod verdicts;
 mod verify;
 mod vm;
+mod workflows;
 
 use anyhow::{Context as _, bail};
 use std::path::Path;
@@ -40,8 +44,11 @@ tasks:
   up [ARGS]        install missing packages, build and install the release binary, and run `trireme up ARGS`
   setup            install the Debian packages that building, running and testing need
   rocksdb          build the RocksDB library once, outside the target folder
-  verify [STEP...] install missing packages, then check format, crate edges, console, lints, tests, docs and
-                   dependencies; the tests need root, and start clusters on this machine
+  verify [STEP...] install missing packages, then check format, crate edges, console, lints, tests, docs,
+                   dependencies, licence notices, the manual and the workflows; the tests need root, and
+                   start clusters on this machine
+  advisories       check the crates against the RustSec database; needs the network
+  manual           build the manual's site in target/manual/site, and check its links; needs micromamba
   test [--quick]   run the tests; the quick ones need no root
   test --long [TEST...]  run the end-to-end tests that are too long for `verify`; needs root
   prove            inject every known bug into the simulations, which must find it
@@ -66,7 +73,8 @@ tasks:
   bench instructions --binary FILE  hold the API server to its budgets of instructions; needs root and valgrind
   tables           generate the tables of the README and the manual from docs/results
   package          build a Debian package, an archive with an installer, a bill of materials and a container image;
-                   [--debug] [--target TARGET] [--no-image]
+                   [--debug] [--no-image] [--target TARGET]; only x86-64 is tested
+  release VERSION  make all files of a release in target/dist/VERSION, and publish nothing; see RELEASING.md
   image --binary FILE  make only the container image; [--check docker|podman] also tests a cluster in it
   gen-proto, gen-kubeschema, gen-openapi  write the generated files from upstream's source and server; see --help";
 
@@ -111,6 +119,9 @@ fn run() -> anyhow::Result<()> {
         ["tables"] => tables::run(root),
         ["package", options @ ..] => package::run(root, options),
         ["image", options @ ..] => package::image::run(root, options),
+        ["release", version] => release::run(root, version),
+        ["manual"] => manual::build(root).map(drop),
+        ["advisories"] => deny::advisories(root),
         ["fix"] => verify::fix(root),
         all @ ["gen-proto" | "gen-kubeschema" | "gen-openapi", ..] => run_crate(root, "generators", all),
         all @ ["apidiff" | "nodediff" | "e2e", ..] => run_crate(root, "chaos-compat", all),
