@@ -106,6 +106,8 @@ pub struct EvalError(Box<Cause>);
 enum Cause {
     #[error("operation cancelled: actual cost limit exceeded")]
     TooCostly,
+    #[error("no such overload")]
+    NoSuchOverload,
     #[error("{0}")]
     Failed(String),
 }
@@ -120,7 +122,7 @@ impl EvalError {
     }
 
     pub(crate) fn no_such_overload() -> Self {
-        Self::new("no such overload")
+        Self(Box::new(Cause::NoSuchOverload))
     }
 
     pub(crate) fn no_such_key(key: impl fmt::Display) -> Self {
@@ -130,5 +132,10 @@ impl EvalError {
     /// Whether the cost limit was exceeded. `&&`, `||` and macros may ignore other errors, but never this one.
     pub fn is_cost(&self) -> bool {
         *self.0 == Cause::TooCostly
+    }
+
+    /// Whether an operator, function or macro got arguments of types that it doesn't accept.
+    pub fn is_no_such_overload(&self) -> bool {
+        *self.0 == Cause::NoSuchOverload
     }
 }

@@ -97,6 +97,19 @@ fn kubernetes_own_types() {
 }
 
 #[test]
+fn a_missing_overload_is_told_from_other_failures() {
+    let object = json!({"name": "a"});
+    let env = Env::new().variable("self", Type::Dyn);
+    for (source, expected) in [("self.name + 1", true), ("self.missing", false)] {
+        let program = env.compile(source).unwrap();
+        let mut run = Run::new();
+        run.set("self", Value::json(&object));
+        let error = run.evaluate(&program).map(drop).unwrap_err();
+        assert_eq!(error.is_no_such_overload(), expected, "{source}");
+    }
+}
+
+#[test]
 fn failures_are_worded_as_upstream() {
     for (source, message) in [
         ("self.missing.a", "no such key: missing"),

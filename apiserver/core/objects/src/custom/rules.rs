@@ -241,7 +241,7 @@ impl Evaluator {
             EXHAUSTED.to_owned()
         } else if error.is_cost() {
             format!("'{error}': no further validation rules will be run due to call cost exceeds limit for rule: {name}")
-        } else if error.to_string().starts_with("no such overload") {
+        } else if error.is_no_such_overload() {
             format!("'{error}': call arguments did not match a supported operator, function or macro signature for rule: {name}")
         } else {
             format!("{error} evaluating rule: {name}")
