@@ -293,10 +293,17 @@ async fn call_webhook(
     phase: Phase,
 ) -> Result<Option<Verdict>, ApiError> {
     let started = Instant::now();
+    // A response may quote the object, which readers of the diagnosis needn't be allowed to see.
+    let mut summary = "Its response was an error, or invalid".to_owned();
     let verdict = match body {
         Ok(body) => backend::call_webhook(state, &webhook.client, &body, webhook.timeout)
             .await
-            .map_err(|why| Failure::Call(format!("failed to call webhook: {why}")))
+            .map_err(|error| {
+                if let backend::WebhookError::NoResponse(why) = &error {
+                    summary.clone_from(why);
+                }
+                Failure::Call(format!("failed to call webhook: {error}"))
+            })
             .and_then(|response| webhook.verdict(&response, uid, phase == Phase::Admit)),
         Err(failure) => Err(failure),
     };
@@ -322,14 +329,10 @@ async fn call_webhook(
     }
     .named("", &webhook.configuration);
     match &verdict {
-        // A response may quote the object, which readers of the diagnosis needn't be allowed to see.
-        Err(Failure::Call(why)) => {
-            let why = why
-                .strip_prefix("failed to call webhook: Post ")
-                .unwrap_or("Its response was an error, or invalid");
+        Err(Failure::Call(_)) => {
             state
                 .attempts
-                .failed(Attempt::Webhook, configuration, &webhook.name, why);
+                .failed(Attempt::Webhook, configuration, &webhook.name, &summary)
         }
         _ => state
             .attempts

@@ -8,19 +8,30 @@ use jsontree::Value;
 use std::time::Duration;
 use support::traces::Span;
 
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum WebhookError {
+    #[error("{0}")]
+    ClientConfig(String),
+    #[error("Post {0}")]
+    NoResponse(String),
+    #[error("the server could not find the requested resource")]
+    NotFound,
+    #[error("an error on the server ({1:?}) has prevented the request from succeeding: status {0}")]
+    Status(StatusCode, String),
+    #[error("failed to decode the response: {0}")]
+    Decode(#[from] jsontree::Error),
+}
+
 /// Posts `review` to the webhook that `config` (a `clientConfig`) names, and parses the response.
-///
-/// # Errors
-/// When the call fails, the status isn't 2xx, or the response isn't JSON.
 pub(crate) async fn call_webhook(
     state: &State,
     config: &Value,
     review: &Value,
     timeout: Duration,
-) -> Result<Value, String> {
-    let (target, path) = read_target(config)?;
+) -> Result<Value, WebhookError> {
+    let (target, path) = read_target(config).map_err(WebhookError::ClientConfig)?;
     let path = format!("{path}?timeout={}s", timeout.as_secs());
-    let description = format!("Post \"https://{}{path}\"", target.host);
+    let failed = |why: &str| WebhookError::NoResponse(format!("\"https://{}{path}\": {why}", target.host));
     let body = Bytes::from(review.to_string());
     let span = Span::for_call("webhook");
     span.set("server.address", target.host.clone());
@@ -31,21 +42,14 @@ pub(crate) async fn call_webhook(
         span.fail("the webhook call failed".to_owned());
     }
     match response {
-        Ok(Ok((status, response))) if status.is_success() => {
-            jsontree::parse(&response).map_err(|error| format!("failed to decode the response: {error}"))
-        }
-        Ok(Ok((StatusCode::NOT_FOUND, _))) => {
-            Err("the server could not find the requested resource".to_owned())
-        }
+        Ok(Ok((status, response))) if status.is_success() => Ok(jsontree::parse(&response)?),
+        Ok(Ok((StatusCode::NOT_FOUND, _))) => Err(WebhookError::NotFound),
         Ok(Ok((status, response))) => {
             let text = String::from_utf8_lossy(&response);
-            let text: String = text.chars().take(1024).collect();
-            Err(format!(
-                "an error on the server ({text:?}) has prevented the request from succeeding: status {status}"
-            ))
+            Err(WebhookError::Status(status, text.chars().take(1024).collect()))
         }
-        Ok(Err(why)) => Err(format!("{description}: {why}")),
-        Err(_) => Err(format!("{description}: context deadline exceeded")),
+        Ok(Err(why)) => Err(failed(&why)),
+        Err(_) => Err(failed("context deadline exceeded")),
     }
 }
 

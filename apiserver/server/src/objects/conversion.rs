@@ -2,6 +2,7 @@
 //!
 //! Follows apiextensions-apiserver/pkg/apiserver/conversion/webhook_converter.go (Kubernetes 1.36).
 
+use crate::backend::{WebhookError, call_webhook};
 use crate::state::State;
 use apiserver_core::{ApiError, GroupVersionKind, Resource};
 use jsontree::{Value, json};
@@ -57,7 +58,8 @@ async fn convert_batch(
         "request": {"uid": uid, "desiredAPIVersion": api_version}});
     review["request"]["objects"] = originals.as_slice().into();
     let client = WebhookConversion::new(webhook).get_as(WebhookConversion::CLIENT_CONFIG);
-    let mut reply = call(state, client, &review).await?;
+    let reply = call(state, client, &review).await;
+    let mut reply = reply.map_err(|error| error.to_string())?;
     read(&mut reply, &uid, &originals, api_version)
 }
 
@@ -66,13 +68,8 @@ fn call<'a>(
     state: &'a State,
     client: &'a Value,
     review: &'a Value,
-) -> Pin<Box<dyn Future<Output = Result<Value, String>> + Send + 'a>> {
-    Box::pin(crate::backend::call_webhook(
-        state,
-        client,
-        review,
-        RESPONSE_TIMEOUT,
-    ))
+) -> Pin<Box<dyn Future<Output = Result<Value, WebhookError>> + Send + 'a>> {
+    Box::pin(call_webhook(state, client, review, RESPONSE_TIMEOUT))
 }
 
 /// Validates a `ConversionReview` response and returns its objects. Metadata other than labels and annotations is
