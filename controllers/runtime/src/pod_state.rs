@@ -4,6 +4,7 @@ use crate::object::MetaView;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod, PodCondition, PodStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kuberules::status::POD_REJECTED;
 use std::time::Duration;
 
 pub use kuberules::status::{
@@ -50,7 +51,7 @@ pub fn disrupted(pod: &Pod, reason: &str, message: &str, now: Timestamp) -> Vec<
 /// Whether the pod's node didn't admit it. The kubelet has many reasons for that, but its messages begin alike.
 pub fn is_rejected(pod: &Pod) -> bool {
     let message = status(pod).and_then(|status| status.message.as_deref());
-    phase(pod) == "Failed" && message.is_some_and(|message| message.starts_with("Pod was rejected"))
+    phase(pod) == "Failed" && message.is_some_and(|message| message.starts_with(POD_REJECTED))
 }
 
 /// Whether the pod counts towards the replicas of a workload: neither finished nor being deleted.

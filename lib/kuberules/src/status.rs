@@ -4,6 +4,8 @@ use k8s_openapi::api::core::v1::{Node, NodeCondition, NodeStatus, Pod, PodCondit
 
 /// The reason of the condition `Ready` of a node that keeps its pods, but whose network plugin fails for new ones.
 pub const NETWORK_PLUGIN_FAILS: &str = "NetworkPluginFails";
+/// The start of `status.message` if a node hasn't admitted a pod. `status.reason` varies with the cause.
+pub const POD_REJECTED: &str = "Pod was rejected";
 
 /// Whether a pod in this phase has ended for good (`IsPodPhaseTerminal`).
 pub fn is_terminal_phase(phase: &str) -> bool {

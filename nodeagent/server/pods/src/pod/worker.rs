@@ -14,7 +14,7 @@ use super::steps::{self, ActionError, ActionResult, ActionState};
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use kubeclient::EventKind;
-use kuberules::status::is_terminal;
+use kuberules::status::{POD_REJECTED, is_terminal};
 use nodeagent_core::{
     Action, ContainerKind, ContainerState, ObservedContainer, PodEvent, PodModel, PodObservation, PodState,
     ProbeKind, ResizePending, Shutdown, TerminationCause, is_static, plan,
@@ -73,7 +73,7 @@ impl Command {
     pub fn reject(reason: String, message: String) -> Self {
         Self::Evict(TerminationCause {
             reason,
-            message: format!("Pod was rejected: {message}"),
+            message: format!("{POD_REJECTED}: {message}"),
             is_disruption: false,
             grace_seconds: Some(0),
         })
