@@ -108,6 +108,7 @@ pub fn restore(options: &RestoreOptions) -> Result<Restored, RestoreError> {
         return Err(RestoreError::NoChecksum);
     }
     let database = Database::open(file)?;
+    // The checks come first, so that a wrong flag or checksum leaves the data directory untouched.
     let dir = Unfinished::create(&options.data_dir)?;
     let restored = fill(&dir.path, &database, &peers, options)?;
     dir.finish()?;
@@ -126,6 +127,7 @@ fn fill(
         .then_some(RevisionBump(options.bump_revision));
     let imported = import(database, bump, &target)?;
     let ids = bootstrap_restored_cluster(&target.0, &options.initial_cluster_token, peers, &options.name)?;
+    // The engine has no write-ahead log, so flush it before the restore is marked as finished.
     target.0.sync()?;
     Ok(Restored {
         revision: imported.revision,
@@ -189,6 +191,8 @@ impl Unfinished {
                 let entry = entry?;
                 std::fs::rename(entry.path(), self.target.join(entry.file_name()))?;
             }
+            // The moves must be durable before the mark goes, or a crash could leave a partial store without
+            // it.
             sync(&self.target)?;
             std::fs::remove_dir(&self.path)?;
             sync(&self.target)?;

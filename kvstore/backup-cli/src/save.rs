@@ -130,6 +130,7 @@ impl Part {
     }
 
     fn finish(&self, target: &Path) -> Result<(), SaveError> {
+        // Sync before the rename, or a crash could replace the previous backup with an incomplete one.
         self.file.sync_all().map_err(|source| failed(target, source))?;
         if !self.is_in_place() {
             return Err(failed(

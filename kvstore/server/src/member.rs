@@ -300,6 +300,7 @@ impl OpenMember {
             }
         };
         if outcome.is_ok() {
+            // Hand over before the services stop, because the successor may need this member's vote.
             background_tasks::transfer_leadership(&consensus).await;
         }
         services.cancel();

@@ -90,6 +90,7 @@ impl Member {
         check_replaceable(&config, &Peers::new(&config, &env)).await?;
         match &config.data_dir {
             DataDir::Directory(path, _) if holds_store(path) => {
+                // Try the ports first, so that nothing is moved for a member that couldn't start.
                 drop(bind(&config, &env).await?);
                 let aside = set_store_aside(path, config.log_dir.as_deref())?;
                 tracing::warn!(path = %aside.display(), "moved the store's files aside; remove them once the member is ready");

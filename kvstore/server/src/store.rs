@@ -200,6 +200,8 @@ impl Store {
             }
             replies.push(reply);
         }
+        // The applied index is in the same batch as the changes, so a crash neither skips nor repeats an
+        // entry.
         if records_progress {
             applied_state::advance(&mut state, last)?;
         }
@@ -207,6 +209,7 @@ impl Store {
         let batch = state.into_batch();
         drop(view);
         let written = Instant::now();
+        // Authentication is turned on before the write and off after it, so no request passes unchecked.
         self.auth.before(gate.state());
         self.state.write(&batch)?;
         self.auth.after(gate.state());
@@ -265,6 +268,7 @@ impl Store {
             used.clean();
         }
         self.hub.jump(meta.revision);
+        // This releases waiting reads, so it follows the new state, permissions and alarms.
         self.applied.advance(applied.log_id.unwrap_or_default().index);
         self.maintenance.wanted.notify_one();
         Ok(())

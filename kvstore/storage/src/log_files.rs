@@ -207,6 +207,7 @@ impl LogFiles for LogDir {
             )?;
             file.sync_all()?;
         }
+        // The name must be durable before entries are acknowledged, and later syncs cover only the content.
         self.sync_dir()?;
         self.open.lock().insert(number, Arc::new(file));
         Ok(())

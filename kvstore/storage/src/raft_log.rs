@@ -238,6 +238,7 @@ impl RaftLog {
         };
         // The purge goes beyond the last entry when a snapshot has replaced the state. Record where the log continues.
         if beyond {
+            // The state becomes durable first, or a crash could leave a gap between it and the log.
             if self.durable_state()?.is_none_or(|state| state.index < id.index) {
                 self.shared.engine.sync()?;
             }
@@ -305,6 +306,8 @@ impl RaftLog {
         if let Some(file) = disk.unsynced {
             self.checked("sync the Raft log", self.shared.files.sync(file))?;
             disk.unsynced = None;
+            // Both records follow the sync. If they were ahead of the log after a crash, it would count as
+            // lost.
             if disk.recorded != Some(file) {
                 self.checked(
                     "record the number of the newest Raft log file",
@@ -326,6 +329,7 @@ impl RaftLog {
         let files = &self.shared.files;
         for chunk in waiting {
             if let Some(size) = chunk.creates {
+                // Sync the previous file first, because recovery accepts a torn end only in the newest one.
                 if let Some(before) = disk.unsynced.take() {
                     self.checked("sync the Raft log", files.sync(before))?;
                 }
@@ -372,6 +376,7 @@ impl RaftLog {
             }
             return Ok(());
         };
+        // The purge must be durable before its files go, so that recovery knows where the log begins.
         self.index()?.record_purge(upto);
         self.sync_written(disk)?;
         let removed = self.index()?.remove_files(upto.index, early);

@@ -304,6 +304,7 @@ impl Engine for RocksEngine {
         promotion.put(Space::RaftState, SIDE_KEY, stage.record());
         self.write(&promotion)?;
         self.sync()?;
+        // Readers switch after the sync, so that a crash can't take back a state that they have seen.
         self.state.set(stage);
         Ok(())
     }

@@ -18,6 +18,7 @@ pub fn write(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
         .create_new(true)
         .mode(mode)
         .open(&draft)?;
+    // Sync before the rename, or a crash could leave `path` with neither the old content nor the new.
     let written = file.write_all(content).and_then(|()| file.sync_all());
     written.and_then(|()| rename(&draft, path)).inspect_err(|_| {
         // The first error is the one to report, and the next write removes the draft anyway.

@@ -106,6 +106,8 @@ impl Consensus {
     /// that ends at the same log entry, including later requests that the follower hasn't seen.
     async fn confirm(&self, leader: LeaderId, witness: Option<MemberId>) -> Result<(), LocalError> {
         let term = leader.term;
+        // Only requests that are sent from now on count. Another leader may have been elected since an
+        // earlier one.
         let round = self.contact.rounds.lock().open();
         let read = Read { round, witness };
         let is_confirmed = || {

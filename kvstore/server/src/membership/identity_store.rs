@@ -64,6 +64,7 @@ impl IdentityStore {
     /// Stores a new identity durably.
     pub fn become_member(&self, identity: Identity) -> Result<(), StorageError> {
         let mut current = self.identity.lock();
+        // Store it first, so that peers never act on an identity that a crash could take back.
         save_identity(&*self.engine, &identity)?;
         *current = identity;
         Ok(())

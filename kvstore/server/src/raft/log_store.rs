@@ -131,6 +131,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         if has_won {
             return Ok(());
         }
+        // Raft responds once this returns. A member that forgot its vote could vote twice in one term.
         self.syncs.wait().await
     }
 
@@ -159,6 +160,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             callback.io_completed(Ok(()));
             return Ok(());
         }
+        // The callback lets the entries count towards a quorum, so it has to wait for the sync.
         self.syncs.push(callback).await
     }
 

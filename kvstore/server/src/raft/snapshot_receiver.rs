@@ -77,6 +77,8 @@ impl SnapshotReceiver {
                     checksum: chunk.checksum,
                 });
                 state = self.add(state, chunk).await?;
+                // Check the digest before Raft gets the snapshot, because installing it discards the old
+                // state.
                 if let Some(sent) = digest {
                     state
                         .staged

@@ -76,6 +76,8 @@ impl StateMachine {
             entries.push((id, entry));
             responders.push((responder, number));
         }
+        // Responses follow the write. They need no sync of the state, because a quorum's logs have the
+        // entries.
         let replies = self.store.apply(entries)?;
         for ((responder, number), reply) in responders.into_iter().zip(replies) {
             match responder {

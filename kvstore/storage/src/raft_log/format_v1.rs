@@ -68,6 +68,7 @@ pub fn convert(engine: &dyn Engine, log: &RaftLog) -> Result<(), StorageError> {
         cursor.advance()?;
     }
     log.append(entries)?;
+    // The files must be durable before the records are deleted, which are the only other copy.
     log.sync()?;
     drop(cursor);
     drop(view);

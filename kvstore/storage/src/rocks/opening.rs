@@ -143,6 +143,7 @@ impl VerifiedStore {
             engine.write(&records)?;
             engine.sync()?;
         }
+        // The mark goes after the sync, so that a store without its records never looks complete.
         if inventory::is_being_created(&self.path) {
             disk::remove_file(&self.path.join(UNFINISHED_CREATION)).map_err(&failed)?;
         }
