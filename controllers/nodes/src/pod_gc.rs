@@ -55,6 +55,7 @@ pub fn plan(observed: &Observed) -> Plan {
             }
             Some(node) => (terminating && is_out_of_service(node)).then_some(None),
         }?;
+        // A batch runs its first action alone, so the pod is deleted only after its status is written.
         Some(Action::Batch(force(pod, disruption, observed.now)))
     });
     let mut plan = Plan::nothing();

@@ -211,6 +211,7 @@ impl LeaderElection {
             () = work => {}
             () = cancel.cancelled() => {}
         }
+        // `work` has been dropped by now, so it sends nothing after the next leader has taken over.
         leadership.clone().release().await;
     }
 

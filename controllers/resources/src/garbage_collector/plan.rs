@@ -189,6 +189,7 @@ fn orphan(observed: &Observed) -> Vec<Action> {
     if !freed.is_empty() {
         actions.push(Action::Batch(freed));
     }
+    // The finalizer goes last. Once the owner is gone, a dependent that still refers to it is garbage.
     actions.push(without_finalizer(owner, ORPHAN));
     actions
 }

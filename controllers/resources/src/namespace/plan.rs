@@ -65,6 +65,7 @@ pub fn plan(observed: &Observed) -> Plan {
         .contents
         .iter()
         .partition(|contents| contents.resource.group.is_empty() && contents.resource.plural == "pods");
+    // Pods go first, so that none keeps running without the NetworkPolicies that confine it.
     let doomed = if pods.is_empty() { others } else { pods };
     let deletions: Vec<Action> = doomed
         .iter()

@@ -141,6 +141,7 @@ pub fn stop(plan: &mut Plan, pods: &[Arc<Pod>]) {
     // The deletions trigger the next plan, which handles the remaining pods.
     let pods = &pods[..pods.len().min((plan.actions.room() / 2).max(1))];
     let held = pods.iter().filter(|pod| pod.metadata.has_finalizer(TRACKING));
+    // The finalizers go first, because a deleted pod that still has one would count as failed.
     plan.actions.batch(held.map(release));
     plan.actions
         .batch(pods.iter().map(|pod| Action::delete(pod.as_ref())));

@@ -101,6 +101,8 @@ impl Renewal {
 
     /// Renews the lease once. `None` means that the term is over.
     async fn renew(&mut self) -> Result<Option<Protection>, LeaseError> {
+        // Read the clock before sending, so that the lease ends earlier for the leader than for any
+        // candidate.
         let sent_at = Instant::now();
         let announced = self
             .term

@@ -168,6 +168,7 @@ impl DeviceClaims {
                     .unprepare(&claim.namespace, &claim.name, &uid)
                     .await?;
             }
+            // The record goes last, so that the drivers are called again after a failure or a crash.
             self.with_table(|table| table.remove(&uid)).await?;
         }
         Ok(())

@@ -120,6 +120,7 @@ impl DevicePlugins {
             return Ok(());
         }
         let _writing = self.writing.lock().await;
+        // Copy the table only now, so that an older copy never overwrites a newer one.
         let table = self.state.lock().table.clone();
         self.host.save_state(&self.file, &table).await
     }

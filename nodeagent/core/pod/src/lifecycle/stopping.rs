@@ -25,6 +25,7 @@ pub(super) fn plan(
     if !state.starting.is_empty() || state.busy.contains("sandbox") {
         return false;
     }
+    // The sandbox stops after the containers, which need its network during their grace period.
     stop_sandboxes(observed, state, actions);
     // The volumes don't wait for the network's teardown, which may need the space that they take.
     let stopped = observed.sandboxes.iter().all(|sandbox| !sandbox.ready);

@@ -268,6 +268,7 @@ pub(super) async fn create_sandbox(
     let host = &context.host;
     let cgroups = PodCgroups::new(&context.config.cgroup_root, qos_class(&model.pod), &model.uid);
     let made = async {
+        // The directory comes first, because after a crash it tells the agent that the rest is its own.
         directory::PodDirectory::create(context, &model.uid).await?;
         host.create_directory(&context.log_dir(model)).await?;
         let mut limits = cgroup_resources(&model.allocated);
@@ -542,6 +543,8 @@ pub(super) async fn finalize(
     status: &PodStatus,
     removed: bool,
 ) -> Result<(), Duration> {
+    // The volumes go before the directory, which has their records. The Pod goes last, because its deletion
+    // lets a replacement start and its PVCs be deleted.
     release_volumes(context, model, shared).await?;
     if let Err(error) = directory::remove(context, &model.uid).await {
         tracing::warn!( %error, "failed to remove a pod's directory; retrying");

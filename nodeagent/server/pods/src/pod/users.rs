@@ -56,6 +56,7 @@ pub(super) async fn assign(context: &Context, uid: &str) -> Result<UserRange, Us
     let range = own
         .or_else(|| UserRange::free(&taken))
         .ok_or(UsersError::Exhausted)?;
+    // Record the range before the lock is released, or the next pod could get the same one.
     context.host.sync_state(&record(context, uid), &range).await?;
     Ok(range)
 }

@@ -141,6 +141,7 @@ impl PodVolumes {
         dir.remove_sub_paths(context).await?;
         // This frees a full disk even while a driver is away, and makes room for the records of staged volumes.
         dir.remove_ephemeral(context).await?;
+        // The map of a block volume refers to its device, so it goes before the driver removes that.
         for root in dir.roots() {
             device_maps::release(context, &model.uid, root).await?;
         }
@@ -148,6 +149,7 @@ impl PodVolumes {
         for root in dir.roots() {
             local::release(context, &model.uid, root).await?;
         }
+        // The record goes last, because it keeps a provisioned volume from being deleted while it is mounted.
         dir.remove_volumes(context).await?;
         *self.table.lock() = VolumeTable::default();
         Ok(())

@@ -315,6 +315,8 @@ async fn tear_down(context: &Context, dir: &Path, record: &CsiRecord) -> Result<
             csi_records::save(context, &staged_dir, record).await?;
         }
     }
+    // The pod's record goes after the unpublishing, so that a crash repeats that. It goes before the
+    // unstaging, which would count it as a user.
     csi_records::remove(context, dir, &target).await?;
     if record.is_staged()
         && let Err(error) = csi_staging::release(context, record).await

@@ -194,6 +194,7 @@ pub(super) async fn save(context: &Context, dir: &Path, record: &CsiRecord) -> R
 
 /// Removes the mount point, record and directory of a volume that its driver has given up.
 pub(super) async fn remove(context: &Context, dir: &Path, mount_point: &Path) -> io::Result<()> {
+    // The record outlasts the mount, because it keeps the volume from being detached.
     directory::remove_mount_point(context, mount_point).await?;
     directory::remove_entries(context, dir, &[RECORD]).await?;
     context.host.remove_if_empty(dir).await.map(drop)

@@ -48,6 +48,7 @@ pub(super) async fn stage(
     let path = csi_records::staging_path(context, dir);
     // Earlier releases have left only the staging path.
     let is_first = directory::entries(context, dir).await?.is_empty();
+    // Record first: the driver may stage the volume even if the call times out or the agent dies.
     csi_records::save(context, dir, record).await?;
     context.host.create_group_directory(&path).await?;
     if let Err(error) = driver.stage(request).await {
@@ -70,6 +71,7 @@ pub(super) async fn release(context: &Context, record: &CsiRecord) -> Result<(),
         csi_records::staged_dir(context, record, false).await?,
     );
     let path = csi_records::staging_path(context, &dir);
+    // Forget it first. A call that fails may still have unstaged the volume, so the next pod stages it.
     drivers.staged.lock().remove(&record.unique_name());
     if csi_records::exists(context, &dir).await? {
         find(context, &record.driver)
@@ -82,6 +84,7 @@ pub(super) async fn release(context: &Context, record: &CsiRecord) -> Result<(),
     for parent in [devices.join("publish"), devices] {
         context.host.remove_if_empty(&parent.join(&record.name)).await?;
     }
+    // This comes last, because the controller detaches a volume as soon as the node stops reporting it.
     if record.needs_attachment() {
         drivers.released.lock().insert(record.unique_name());
         context.status_due.notify_one();

@@ -121,6 +121,7 @@ pub(super) async fn release(context: &Context, uid: &str, pod_dir: &Path) -> io:
             host.unmount_device(&device).await?;
             directory::remove_mount_point(context, &device).await?;
         }
+        // The pod's mount point goes last, because a retry finds the device only through it.
         directory::remove_mount_point(context, &target).await?;
     }
     host.remove_if_empty(&all).await.map(drop)
