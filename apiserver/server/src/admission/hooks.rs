@@ -328,15 +328,10 @@ async fn call_webhook(
         Phase::Validating => kind::VALIDATING_WEBHOOKS,
     }
     .named("", &webhook.configuration);
+    let attempts = &state.attempts;
     match &verdict {
-        Err(Failure::Call(_)) => {
-            state
-                .attempts
-                .failed(Attempt::Webhook, configuration, &webhook.name, &summary)
-        }
-        _ => state
-            .attempts
-            .succeeded(Attempt::Webhook, &configuration, &webhook.name),
+        Err(Failure::Call(_)) => attempts.failed(Attempt::Webhook, configuration, &webhook.name, &summary),
+        _ => attempts.succeeded(Attempt::Webhook, &configuration, &webhook.name),
     }
     match verdict {
         Ok(Verdict {
