@@ -122,7 +122,7 @@ impl DevicePlugins {
         let _writing = self.writing.lock().await;
         // Copy the table only now, so that an older copy never overwrites a newer one.
         let table = self.state.lock().table.clone();
-        self.host.save_state(&self.file, &table).await
+        self.host.sync_state(&self.file, &table).await
     }
 
     /// Fails if the pod may need devices, and it is unknown which are in use.
@@ -170,7 +170,9 @@ impl DevicePlugins {
             (plugin, choice)
         };
         let Some(choice) = choice else {
-            return Ok(());
+            // An earlier attempt may have failed to write this allocation. Without the record, the next
+            // agent would give the devices to a second pod.
+            return self.write().await.map_err(AllocationError::Checkpoint);
         };
         let preferred = plugin.preferred(&choice, need.amount).await?;
         let ids = choice.finish(&preferred);

@@ -4,7 +4,7 @@ use crate::node::agent::Node;
 use crate::node::device_plugin::DevicePlugin;
 use crate::node::wait::eventually;
 use hyper_util::rt::TokioIo;
-use nodeagent_server_host::host::FakeHost;
+use nodeagent_server_host::host::{FakeDisk, FakeHost, NodeHost as _};
 use nodeagent_server_runtime::runtime::FakeRuntime;
 use proto::pod_resources::ListPodResourcesRequest;
 use proto::pod_resources::pod_resources_lister_client::PodResourcesListerClient;
@@ -168,5 +168,41 @@ async fn containers_get_devices_of_a_plugin_and_keep_them_over_restarts() {
         amounts(&api) == (json!("3"), json!("0"))
     })
     .await;
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn an_allocation_whose_checkpoint_failed_is_written_before_the_pod_starts() {
+    let api = Api::with_events(&Env::production());
+    let server = Server::start(&api, &Env::production(), Faults::NONE).await;
+    let dir = tempfile::tempdir().expect("a directory");
+    let host = Arc::new(FakeHost::new(4, 8 << 30).with_sockets());
+    let runtime = Arc::new(FakeRuntime::new(Arc::new(SystemClock), "10.244.1"));
+    let node = Node::start(&server.address, dir.path(), host, runtime);
+    let sockets = dir.path().join("device-plugins");
+    eventually("the socket for plugins", || sockets.join("kubelet.sock").exists()).await;
+    let plugin = DevicePlugin::new(GPU, &["g0", "g1"]);
+    let _running = plugin.start(&sockets).await.expect("registered");
+    eventually("the devices", || amounts(&api) == (json!("2"), json!("2"))).await;
+    let runs = |name: &str| status(&api, name)["phase"] == "Running";
+    start_pod(&api, "first", 1);
+    eventually("the first pod", || runs("first")).await;
+
+    node.host.set_disk(FakeDisk::Failing);
+    start_pod(&api, "second", 1);
+    eventually("the checkpoint to fail", || {
+        let events = api.list("events");
+        events
+            .iter()
+            .any(|event| event["reason"] == "FailedAllocateDevices")
+    })
+    .await;
+    node.host.set_disk(FakeDisk::Working);
+    eventually("the second pod", || runs("second")).await;
+
+    let file = dir.path().join("data/device-plugins.json");
+    let saved = node.host.read_file(&file).await.expect("a checkpoint");
+    let saved: Value = serde_json::from_slice(&saved).expect("JSON");
+    assert!(saved["pods"]["second"].is_object(), "{saved}");
     node.stop().await;
 }
