@@ -52,6 +52,7 @@ jobs:
         with:
           persist-credentials: false
       - uses: ./.github/actions/prepare
+      - run: cargo xtask workflows
       - run: cargo xtask manual
       - uses: actions/upload-artifact@v4
         with:

@@ -45,10 +45,11 @@ tasks:
   setup            install the Debian packages that building, running and testing need
   rocksdb          build the RocksDB library once, outside the target folder
   verify [STEP...] install missing packages, then check format, crate edges, console, lints, tests, docs,
-                   dependencies, licence notices, the manual and the workflows; the tests need root, and
+                   dependencies and licence notices; the tests need root, and
                    start clusters on this machine
   advisories       check the crates against the RustSec database; needs the network
   manual           build the manual's site in target/manual/site, and check its links; needs micromamba
+  workflows        check .github/workflows with actionlint; needs micromamba
   test [--quick]   run the tests; the quick ones need no root
   test --long [TEST...]  run the end-to-end tests that are too long for `verify`; needs root
   prove            inject every known bug into the simulations, which must find it
@@ -120,6 +121,7 @@ fn run() -> anyhow::Result<()> {
         ["package", options @ ..] => package::run(root, options),
         ["image", options @ ..] => package::image::run(root, options),
         ["release", version] => release::run(root, version),
+        ["workflows"] => workflows::check(root),
         ["manual"] => manual::build(root).map(drop),
         ["advisories"] => deny::advisories(root),
         ["fix"] => verify::fix(root),

@@ -3,7 +3,7 @@
 mod failures;
 mod times;
 
-use crate::{console, deny, edges, manual, notices, rocksdb, setup, shell, test, workflows};
+use crate::{console, deny, edges, notices, rocksdb, setup, shell, test};
 use anyhow::{Context as _, bail, ensure};
 use std::io::Read as _;
 use std::path::Path;
@@ -31,12 +31,8 @@ const STEPS: &[Step] = &[
     ("docs", docs),
     ("deny", deny::policy),
     ("notices", notices::check),
-    ("manual", |root| manual::build(root).map(drop)),
-    ("workflows", workflows::check),
 ];
 
-/// The steps whose tools come from conda-forge.
-const NEED_MICROMAMBA: [&str; 2] = ["manual", "workflows"];
 /// The other programs have the name of their library, and would overwrite its pages.
 const DOCUMENTED_PROGRAMS: &str =
     "trireme xtask generators kvstore chaos-compat chaos-floods chaos-founding chaos-operations";
@@ -50,12 +46,7 @@ const TEST: [&str; 4] = ["build", REAL_TIME, "simulations", "doctests"];
 /// # Errors
 /// When a name is unknown, or a step fails. A failure before the tests ends the run.
 pub fn run(root: &Path, only: &[&str]) -> anyhow::Result<()> {
-    let mut steps = select(only)?;
-    // Debian has no micromamba for `setup` to install. CI skips nothing.
-    let skips = only.is_empty() && std::env::var_os("CI").is_none() && shell::find("micromamba").is_none();
-    if skips {
-        steps.retain(|(name, _)| !NEED_MICROMAMBA.contains(name));
-    }
+    let steps = select(only)?;
     let began = SystemTime::now();
     let total = Stopwatch::start()?;
     let mut rows = Vec::new();
@@ -76,12 +67,6 @@ pub fn run(root: &Path, only: &[&str]) -> anyhow::Result<()> {
         .collect();
     rows.push(total.row("total", failed.is_empty())?);
     times::print(&rows);
-    if skips {
-        println!(
-            "skipped, because micromamba is missing: {}",
-            NEED_MICROMAMBA.join(" ")
-        );
-    }
     ensure!(
         failed.is_empty(),
         "failed steps: {}{}",
