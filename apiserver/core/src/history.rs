@@ -2,7 +2,7 @@
 //!
 //! The history is an undo log. For each write, it holds the value that the write replaced. An object's value at an
 //! earlier revision is in the first record after that revision, or else it is the object's present value. So there are no
-//! snapshots, and the oldest records can be dropped at any time. `docs/history.md` has the reasons.
+//! snapshots, and the oldest records can be dropped at any time. `apiserver/README.md` has the reasons.
 
 mod author;
 mod change;
