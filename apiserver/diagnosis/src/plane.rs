@@ -157,7 +157,7 @@ pub fn certificate(name: &str, server: &str, left: i64) -> Option<Finding> {
 pub fn unreadable(resource: &str, evidence: &str) -> Finding {
     let cause = format!("A stored object is unreadable, so lists of {resource} fail.");
     let remedy =
-        "Give the servers the key that encrypted it, or delete the object as docs/operations.md describes.";
+        "Give the servers the key that encrypted it, or delete the object; see docs/troubleshooting.md.";
     Finding::failing("unreadable", &cause, remedy)
         .evidence(evidence)
         .part(resource)
