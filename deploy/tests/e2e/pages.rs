@@ -9,8 +9,12 @@ use std::process::{Command, Stdio};
 
 const README: &str = "README.md";
 const FIRST: &str = "The first five minutes";
-/// Sections whose commands run on one local cluster, in this order.
-const ONE_CLUSTER: [(&str, &str); 6] = [
+/// Sections whose commands run on one local cluster, in this order. The README's section switches kubectl's
+/// context to a second cluster, so sections that deploy an application come before it.
+const ONE_CLUSTER: [(&str, &str); 9] = [
+    ("docs/quick-start.md", "Deploy an application"),
+    ("docs/networking.md", "Create a LoadBalancer Service"),
+    ("docs/storage.md", "Create a PVC"),
     (README, FIRST),
     ("docs/console.md", ""),
     ("docs/console.md", "Rights"),
@@ -19,14 +23,60 @@ const ONE_CLUSTER: [(&str, &str); 6] = [
     ("docs/local-clusters.md", "Faults"),
 ];
 const THREE_SERVERS: (&str, &str) = ("docs/local-clusters.md", "High availability");
-/// Sections whose commands don't run here, and why.
+/// Sections whose commands don't run here, and why. A named test runs them, perhaps with other arguments.
 const ELSEWHERE: &[(&str, &str, &str)] = &[
-    (README, "Install, run, test", "CI runs them"),
+    (README, "Install, run, test", "they compile everything again"),
     (README, "Clusters on several machines", "tests/machines/pages.rs"),
+    (
+        "docs/access.md",
+        "Getting the kubeconfig",
+        "they need a server and a workstation",
+    ),
+    (
+        "docs/access.md",
+        "Adding a name to the certificate (SAN)",
+        "they need a server and a workstation",
+    ),
+    (
+        "docs/access.md",
+        "SSH tunnel",
+        "they need a server and a workstation",
+    ),
+    ("docs/access.md", "Adding a user", "they name the reader's server"),
+    (
+        "docs/access.md",
+        "Single sign-on with OIDC",
+        "they need the reader's provider",
+    ),
     ("docs/addons.md", "", "cargo xtask addons"),
     ("docs/addons.md", "Registry", "cargo xtask addons"),
-    ("docs/addons.md", "Monitoring", "cargo xtask addons"),
     ("docs/addons.md", "Logging", "cargo xtask addons"),
+    (
+        "docs/air-gap.md",
+        "Install the packages",
+        "they need a fresh machine",
+    ),
+    (
+        "docs/air-gap.md",
+        "Load images without a registry",
+        "they need Docker",
+    ),
+    (
+        "docs/air-gap.md",
+        "Use a registry mirror",
+        "they need the reader's registry",
+    ),
+    ("docs/chaos.md", "A first run", "chaos.rs runs a shorter scenario"),
+    (
+        "docs/chaos.md",
+        "Comparing topologies",
+        "they take twenty minutes each",
+    ),
+    (
+        "docs/chaos.md",
+        "Test your own application",
+        "they need the reader's application",
+    ),
     (
         "docs/chaos-databases.md",
         "Start the database",
@@ -43,23 +93,6 @@ const ELSEWHERE: &[(&str, &str, &str)] = &[
         "cargo xtask verdicts",
     ),
     ("docs/chaos-operators.md", "A first test", "chaos/fleets.rs"),
-    ("docs/local-clusters.md", "Snapshots", "restart/worker.rs"),
-    (
-        "docs/local-clusters.md",
-        "Simulated clusters",
-        "restart/simulated_driver.rs",
-    ),
-    ("docs/chaos.md", "A first run", "chaos.rs runs a shorter scenario"),
-    (
-        "docs/chaos.md",
-        "Comparing topologies",
-        "they take twenty minutes each",
-    ),
-    (
-        "docs/local-clusters.md",
-        "Regions",
-        "chaos.rs starts such a cluster",
-    ),
     (
         "docs/cluster-file.md",
         "Booting all machines at once",
@@ -71,35 +104,81 @@ const ELSEWHERE: &[(&str, &str, &str)] = &[
         "tests/machines/declared.rs",
     ),
     ("docs/cluster-file.md", "A local twin", "twin.rs"),
+    (
+        "docs/ha-tutorial.md",
+        "Create the cluster",
+        "they need five machines",
+    ),
+    (
+        "docs/ha-tutorial.md",
+        "Deploy an application",
+        "they need five machines",
+    ),
+    ("docs/ha-tutorial.md", "Lose a server", "they need five machines"),
+    (
+        "docs/ha-tutorial.md",
+        "Replace a dead server",
+        "they need five machines",
+    ),
     ("docs/history.md", "What changed", "undo.rs"),
     ("docs/history.md", "Undo", "undo.rs"),
-    ("docs/installation.md", "Packages", "packaging/fresh-debian.sh"),
+    (
+        "docs/installation.md",
+        "Packages",
+        "they compile everything again",
+    ),
     (
         "docs/installation.md",
         "From source",
         "they compile everything again",
     ),
+    ("docs/local-clusters.md", "Snapshots", "restart/worker.rs"),
+    (
+        "docs/local-clusters.md",
+        "Simulated clusters",
+        "restart/simulated_driver.rs",
+    ),
+    (
+        "docs/local-clusters.md",
+        "Regions",
+        "chaos.rs starts such a cluster",
+    ),
     ("docs/local-clusters.md", "Images", "they need Docker"),
+    ("docs/migration.md", "Checking", "cargo xtask vm kubeadm"),
+    ("docs/migration.md", "Moving in", "cargo xtask vm kubeadm"),
+    ("docs/migration.md", "Moving back", "cargo xtask vm kubeadm"),
+    (
+        "docs/monitoring.md",
+        "Autoscale with an HPA",
+        "their load lasts two minutes",
+    ),
+    (
+        "docs/monitoring.md",
+        "Run Prometheus in the cluster",
+        "they pull a public image",
+    ),
+    ("docs/networking.md", "Ingress", "they pull a public image"),
     (
         "docs/networking.md",
-        "IPv6",
+        "IPv6 dual-stack",
         "dual_stack.rs starts such a cluster",
     ),
     (
         "docs/networking.md",
-        "Pods",
-        "network_plugin.rs installs a plugin",
+        "Other CNI plugins",
+        "they need the reader's plugin",
     ),
-    ("docs/networking.md", "Clients", "tests/machines/network.rs"),
+    ("docs/networking.md", "Virtual IP", "they need several machines"),
+    (
+        "docs/networking.md",
+        "WireGuard encryption",
+        "they need several machines",
+    ),
+    ("docs/nodes.md", "Container runtimes", "they need a fresh machine"),
     (
         "docs/nodes.md",
-        "",
-        "nodeagent/server/tests/agent/on_fakes/machine.rs has the settings",
-    ),
-    (
-        "docs/nodes.md",
-        "Container runtimes",
-        "nodeagent/server/tests/agent/on_containerd/runtimes.rs",
+        "Change a node's settings",
+        "they need a fresh machine",
     ),
     (
         "docs/operations.md",
@@ -112,29 +191,9 @@ const ELSEWHERE: &[(&str, &str, &str)] = &[
         "tests/machines/external_store.rs",
     ),
     (
-        "docs/roles.md",
-        "Replacing etcd",
-        "roles.rs starts such members on loopback",
-    ),
-    (
-        "docs/roles.md",
-        "Control planes without `init`",
-        "released.rs starts such servers",
-    ),
-    (
-        "docs/migration.md",
-        "Checking",
-        "tests/machines/migration_steps.rs",
-    ),
-    (
-        "docs/migration.md",
-        "Moving in",
-        "tests/machines/migration_steps.rs",
-    ),
-    (
-        "docs/migration.md",
-        "Moving back",
-        "tests/machines/migration_steps.rs",
+        "docs/quick-start.md",
+        "Start a cluster",
+        "they need sudo and the default profile",
     ),
     ("docs/recovery.md", "Backups", "tests/machines/pages.rs"),
     (
@@ -148,8 +207,27 @@ const ELSEWHERE: &[(&str, &str, &str)] = &[
         "The former servers",
         "tests/machines/pages.rs",
     ),
-    ("docs/security.md", "Certificates", "tests/machines/keys.rs"),
-    ("docs/upgrades.md", "", "tests/machines/day_two.rs"),
+    (
+        "docs/registries.md",
+        "Use a registry with its own CA and a password",
+        "they need the reader's registry",
+    ),
+    (
+        "docs/roles.md",
+        "Replacing etcd",
+        "roles.rs starts such members on loopback",
+    ),
+    (
+        "docs/roles.md",
+        "Control planes without `init`",
+        "released.rs starts such servers",
+    ),
+    (
+        "docs/security.md",
+        "Certificates",
+        "tests/machines/keys.rs and revocation.rs",
+    ),
+    ("docs/upgrades.md", "", "they need a server and another release"),
     ("docs/without-root.md", "Without root", "rootless.rs"),
     (
         "docs/without-root.md",
@@ -180,6 +258,12 @@ fn sections(page: &str) -> Vec<(String, String)> {
     std::iter::once(start).chain(others).collect()
 }
 
+fn section(page: &str, heading: &str) -> String {
+    let section = sections(page).into_iter().find(|(found, _)| found == heading);
+    let (_, text) = section.unwrap_or_else(|| panic!("{page} has no section {heading:?}"));
+    text
+}
+
 /// The paths of the pages in `docs`.
 fn pages() -> impl Iterator<Item = String> {
     let directory = std::fs::read_dir(root().join("docs")).expect("the documentation");
@@ -204,10 +288,8 @@ fn manifests() -> Vec<(String, String)> {
 }
 
 /// The `console` blocks of a section. Lines with a prompt that names a pod are typed into the command before them.
-fn commands((page, heading): (&str, &str)) -> Vec<Typed> {
-    let sections = sections(page);
-    let section = sections.iter().find(|(found, _)| found == heading);
-    let (_, section) = section.unwrap_or_else(|| panic!("{page} has no section {heading:?}"));
+fn commands(page: &str, heading: &str) -> Vec<Typed> {
+    let section = section(page, heading);
     let mut commands: Vec<Typed> = Vec::new();
     for block in section.split("```console\n").skip(1) {
         let block = block.split("```").next().expect("text");
@@ -252,6 +334,16 @@ impl User {
         }
     }
 
+    /// Saves each YAML block that the text introduces with a file name and a colon.
+    fn saves(&self, text: &str) {
+        for (start, opening) in text.match_indices(".yaml`:\n\n```yaml\n") {
+            let (_, stem) = text[..start].rsplit_once('`').expect("a file name");
+            let (block, _) = text[start + opening.len()..].split_once("```").expect("an end");
+            let file = self.directory.path().join(format!("{stem}.yaml"));
+            std::fs::write(file, block).expect("written");
+        }
+    }
+
     fn types(&self, world: &World, typed: &Typed, command: &str) {
         println!("$ {command}");
         // A watch ends with Ctrl+C, and `trireme status` reports a missing machine by its exit status.
@@ -289,8 +381,9 @@ fn the_pages_about_local_clusters_can_be_followed() {
     }
     let second = World::existing(&format!("{}-ha", world.profile));
     let user = User::new();
-    for section in ONE_CLUSTER {
-        for typed in commands(section) {
+    for (page, heading) in ONE_CLUSTER {
+        user.saves(&section(page, heading));
+        for typed in commands(page, heading) {
             // Other clusters on this machine may have the names in the README.
             let command = typed
                 .command
@@ -301,7 +394,8 @@ fn the_pages_about_local_clusters_can_be_followed() {
     }
     drop(world);
     // This section adds a node to the README's second cluster.
-    for typed in commands(THREE_SERVERS) {
+    let (page, heading) = THREE_SERVERS;
+    for typed in commands(page, heading) {
         user.types(&second, &typed, &typed.command);
     }
 }
