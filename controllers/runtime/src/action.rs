@@ -178,6 +178,9 @@ pub enum Action {
     /// Reads the object from the server, not from the cache. The plan continues only if the object still has
     /// this uid and isn't being deleted. This check precedes adoptions, like upstream's `RecheckDeletionTimestamp`.
     Verify(Target),
+    /// Reads the object from the server. The plan continues only if the object still has this
+    /// resourceVersion. This check precedes a request that can't have a precondition of its own.
+    VerifyVersion(Target, String),
     Create(Body),
     /// Replaces the object at the resourceVersion that it carries.
     Update(Body),
@@ -246,6 +249,11 @@ impl Action {
 
     pub fn verify<K: Object>(object: &K) -> Self {
         Self::Verify(Target::of(object))
+    }
+
+    /// Ends the plan if the object has changed since it was seen.
+    pub fn verify_seen<K: Object>(object: &K) -> Self {
+        Self::VerifyVersion(Target::of(object), object.meta().resource_version().to_owned())
     }
 
     /// A merge patch that only succeeds on the version of `object` the plan saw.
@@ -341,7 +349,9 @@ impl Action {
         let named =
             |verb: &str, resource: &ResourceType, key: &Key| format!("{verb} {} {key}", resource.kind);
         match self {
-            Self::Verify(target) => named("verify", &target.resource, &target.key),
+            Self::Verify(target) | Self::VerifyVersion(target, _) => {
+                named("verify", &target.resource, &target.key)
+            }
             Self::Create(body) => {
                 let mut key = body.key.clone();
                 if key.name.is_empty() {

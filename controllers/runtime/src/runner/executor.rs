@@ -149,6 +149,7 @@ impl Executor {
                     return self.batch(members, is_tolerated, write_context, written).await;
                 }
                 Action::Verify(target) => self.verify(target).await?,
+                Action::VerifyVersion(target, seen) => self.verify_version(target, seen).await?,
                 Action::Delete(deletion) => {
                     self.writes.count();
                     let done = self.delete(deletion, write_context).await;
@@ -361,13 +362,26 @@ impl Executor {
         Ok(vec![(target.resource.clone(), target.key.clone(), gone)])
     }
 
-    async fn verify(&self, target: &Target) -> Result<(), ExecuteError> {
+    async fn live_metadata(&self, target: &Target) -> Result<ResponseMetadata, ExecuteError> {
         let request = target
             .resource
             .requests(&target.key.namespace)
             .get(&target.key.name, &GetParams::default())?;
         let response: ObjectResponse = self.client.request(request).await.map_err(classify_error)?;
-        if response.metadata.uid == target.uid && response.metadata.deletion_timestamp.is_none() {
+        Ok(response.metadata)
+    }
+
+    async fn verify_version(&self, target: &Target, seen: &str) -> Result<(), ExecuteError> {
+        if self.live_metadata(target).await?.resource_version == seen {
+            return Ok(());
+        }
+        let kind = &target.resource.kind;
+        Err(ExecuteError::Stale(format!("{kind} {} has changed", target.key)))
+    }
+
+    async fn verify(&self, target: &Target) -> Result<(), ExecuteError> {
+        let live = self.live_metadata(target).await?;
+        if live.uid == target.uid && live.deletion_timestamp.is_none() {
             return Ok(());
         }
         let (kind, key) = (&target.resource.kind, &target.key);

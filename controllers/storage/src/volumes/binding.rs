@@ -27,7 +27,7 @@ pub fn bind(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Vec<Act
         }
         actions.push(Action::patch_seen(volume, patch));
     }
-    actions.extend(volume_phase_to(volume, "Bound", None));
+    actions.extend(volume_phase_after(volume, "Bound"));
 
     let names_volume = named_volume(claim) == volume.metadata.name();
     if !names_volume || claim.metadata.annotation(BIND_COMPLETED).is_none() {
@@ -68,8 +68,17 @@ fn bound_status(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Val
 }
 
 /// The patch that sets a volume's phase, or `None` if it is already in that phase.
+///
+/// It fails if the volume has changed. An external provisioner deletes a `Released` volume without looking
+/// for its claim, so that phase must never reach a volume that has been bound again.
 pub fn volume_phase_to(volume: &PersistentVolume, phase: &str, message: Option<&str>) -> Option<Action> {
     let status = json!({"status": {"phase": phase, "message": message}});
+    (volume_phase(volume) != phase).then(|| Action::patch_status_seen(volume, status))
+}
+
+/// Like [`volume_phase_to`], without the precondition, for a plan that may have written the volume already.
+fn volume_phase_after(volume: &PersistentVolume, phase: &str) -> Option<Action> {
+    let status = json!({"status": {"phase": phase, "message": null}});
     (volume_phase(volume) != phase).then(|| Action::patch_status_after(volume, status))
 }
 
@@ -88,6 +97,6 @@ pub fn unbind(volume: &PersistentVolume) -> Vec<Action> {
         json!({"spec": {"claimRef": {"uid": null}}})
     };
     let mut actions = vec![Action::patch_seen(volume, patch)];
-    actions.extend(volume_phase_to(volume, "Available", None));
+    actions.extend(volume_phase_after(volume, "Available"));
     actions
 }

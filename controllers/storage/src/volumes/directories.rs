@@ -214,8 +214,11 @@ pub fn delete(volume: &PersistentVolume, has_node: bool) -> Vec<Action> {
     let name = volume.metadata.name();
     let node = node_of(volume).filter(|_| has_node);
     let directory = node.map(|node| Action::DeletePath(format!("/api/v1/nodes/{node}/proxy/volumes/{name}")));
+    // The cached PV may be stale: since then, it may have been set to `Retain` or given to another PVC.
+    let mut actions = vec![Action::verify_seen(volume)];
     // The directory goes before the finalizer, because without the PV nothing would retry its removal.
-    let mut actions: Vec<Action> = directory.into_iter().chain(remove_finalizer(volume)).collect();
+    actions.extend(directory);
+    actions.extend(remove_finalizer(volume));
     if !volume.metadata.is_terminating() {
         actions.push(Action::delete(volume));
     }

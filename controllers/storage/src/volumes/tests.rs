@@ -125,6 +125,31 @@ impl Cluster {
         plans
     }
 
+    /// Plans for a PV whose PVC is gone, applies `change` to the PV, and then executes the plan. Returns the
+    /// actions that succeeded.
+    async fn reclaim_despite(&self, phase: &str, change: Value) -> Vec<String> {
+        let annotations = json!({super::PROVISIONED_BY: directories::PROVISIONER, "trireme.io/node": "n1"});
+        let volume = json!({"metadata": {"annotations": annotations}, "status": {"phase": phase},
+            "spec": {"persistentVolumeReclaimPolicy": "Delete",
+                "claimRef": {"namespace": "default", "name": "data", "uid": "gone"}}});
+        self.api.put("persistentvolumes", "", "disk", volume);
+        let plan = release::plan(&release::Observed {
+            volume: self.one("disk").expect("there"),
+            claim: None,
+            has_node: true,
+            failed: None,
+        });
+        self.api.change("persistentvolumes", "", "disk", change);
+        let mut done = Vec::new();
+        for action in &plan.actions {
+            if !self.client.perform(action).await {
+                break;
+            }
+            done.push(action.summary());
+        }
+        done
+    }
+
     /// Executes plans on the current state, as far as they are still valid, until nothing changes. Returns the events
     /// and the requests to nodes.
     async fn settle(&self) -> Vec<String> {
@@ -217,6 +242,25 @@ fn a_claim_gets_a_directory_on_the_node_of_its_first_pod_and_the_directory_goes_
         assert_eq!(told, [format!("delete /api/v1/nodes/n1/proxy/volumes/{name}")]);
         assert!(cluster.one::<PersistentVolumeClaim>("data").is_none());
         assert!(cluster.one::<PersistentVolume>(&name).is_none());
+    });
+}
+
+#[test]
+fn a_volume_that_was_just_retained_or_rebound_is_neither_released_nor_deleted() {
+    Cluster::run(async |cluster| {
+        let deletion = "delete /api/v1/nodes/n1/proxy/volumes/disk";
+        for (phase, next) in [("Bound", "patch"), ("Released", deletion), ("Failed", deletion)] {
+            for spec in [
+                json!({"persistentVolumeReclaimPolicy": "Retain"}),
+                json!({"claimRef": null}),
+                json!({"claimRef": {"uid": "new"}}),
+            ] {
+                let done = cluster.reclaim_despite(phase, json!({"spec": spec})).await;
+                assert!(done.is_empty(), "{phase} {spec}: {done:?}");
+            }
+            let done = cluster.reclaim_despite(phase, json!({})).await;
+            assert!(done.concat().contains(next), "{phase}: {done:?}");
+        }
     });
 }
 
