@@ -40,6 +40,8 @@ pub enum FakeDisk {
 #[derive(Default)]
 struct State {
     disk: FakeDisk,
+    /// The file whose writes wait.
+    stalled: Option<PathBuf>,
     files: BTreeMap<PathBuf, Vec<u8>>,
     /// The simulated disk usage of pods, by directory.
     filled: BTreeMap<PathBuf, DiskUsage>,
@@ -139,6 +141,12 @@ impl FakeHost {
 
     pub fn set_disk(&self, disk: FakeDisk) {
         self.state.lock().disk = disk;
+        self.disk_changed.notify_waiters();
+    }
+
+    /// Makes writes of one file wait, until this is called again.
+    pub fn stall_writes(&self, file: Option<&Path>) {
+        self.state.lock().stalled = file.map(Path::to_owned);
         self.disk_changed.notify_waiters();
     }
 
@@ -258,6 +266,13 @@ impl NodeHost for FakeHost {
     }
 
     async fn write_file(&self, path: &Path, data: &[u8], _mode: u32) -> io::Result<()> {
+        loop {
+            let changed = self.disk_changed.notified();
+            if self.state.lock().stalled.as_deref() != Some(path) {
+                break;
+            }
+            changed.await;
+        }
         self.write_to_disk().await?;
         self.state.lock().files.insert(path.to_owned(), data.to_vec());
         Ok(())

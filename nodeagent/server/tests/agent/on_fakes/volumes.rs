@@ -480,3 +480,36 @@ async fn a_pod_that_outlasts_a_reboot_unstages_its_claim_and_keeps_its_empty_dir
     assert_eq!(story(&driver), "stage publish unpublish unstage stage publish");
     assert!(world.host.paths().contains(&file));
 }
+
+#[tokio::test]
+async fn a_provisioned_directory_is_not_deleted_while_a_pod_is_mounting_it() {
+    let mut world = World::new().await;
+    world.config.listen = test_ports::free_address();
+    let name = format!("pvc-{:032}", 1);
+    let directory = world.config.volumes_dir().join(&name);
+    let volumes = claim(&world, json!({}));
+    let volume = json!({"spec": {"hostPath": {"path": directory}, "claimRef": {"uid": "c"}}});
+    world.api.put("persistentvolumes", "", &name, volume);
+    let bound = json!({"spec": {"volumeName": name}});
+    world.api.change("persistentvolumeclaims", "default", "c", bound);
+    let record = world.config.pods_dir().join("p/volumes.json");
+    world.host.stall_writes(Some(record.as_path()));
+    let _agent = world.start();
+    pod(&world, "p", &volumes);
+    eventually("the directory", || world.host.paths().contains(&directory)).await;
+    eventually("the endpoints", || {
+        std::net::TcpStream::connect(&world.config.listen).is_ok()
+    })
+    .await;
+
+    let path = format!("/volumes/{name}");
+    let resume = async {
+        // The request reaches the agent while another pod starts.
+        pod(&world, "later", &[]);
+        runs(&world, "later").await;
+        world.host.stall_writes(None);
+    };
+    let (response, ()) = tokio::join!(send(&world, "DELETE", &path), resume);
+    assert!(response.starts_with("HTTP/1.1 409"), "{response}");
+    assert!(world.host.paths().contains(&directory));
+}

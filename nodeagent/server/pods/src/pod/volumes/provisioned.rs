@@ -4,7 +4,7 @@
 //! The provisioner only creates the PersistentVolume, whose path is a subdirectory of the node's volumes directory,
 //! named after the volume. The provisioner asks the agent to remove that subdirectory with `DELETE /volumes/NAME`.
 
-use super::record_in;
+use super::{record_in, sharing};
 use crate::pod::{PodManager, directory};
 use disk::CheckpointError;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -82,6 +82,8 @@ pub async fn remove(context: &Context, pods: &PodManager, name: &str) -> Result<
     if !name.strip_prefix("pvc-").is_some_and(directory::is_uid) {
         return Err(RemovalError::Foreign(path));
     }
+    // A pod holds this lock from before its mount until it has recorded that, so the check can't miss it.
+    let _guard = sharing::lock(context, name).await;
     check_unused(context, pods, name).await?;
     Ok(context.host.remove_tree(&path).await?)
 }
