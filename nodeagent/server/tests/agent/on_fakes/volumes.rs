@@ -513,3 +513,38 @@ async fn a_provisioned_directory_is_not_deleted_while_a_pod_is_mounting_it() {
     assert!(response.starts_with("HTTP/1.1 409"), "{response}");
     assert!(world.host.paths().contains(&directory));
 }
+
+#[tokio::test]
+async fn a_volume_stays_staged_until_a_damaged_record_is_known_to_be_of_another() {
+    let (mut world, driver, volumes) = with_driver().await;
+    let _agent = world.start();
+    pod(&world, "p", &volumes);
+    runs(&world, "p").await;
+    let record = "pods/q/volumes/kubernetes.io~csi/other/vol_data.json";
+    write(&world, &world.config.kubelet_dir.join(record)).await;
+    ends(&world, "p").await;
+    assert_eq!(story(&driver), "stage publish unpublish");
+    assert!(node_status(&world)["volumesInUse"].is_array());
+
+    let other = json!({"spec": {"csi": {"driver": "example.com", "volumeHandle": "v2"}}});
+    world.api.put("persistentvolumes", "", "other", other);
+    eventually("the unstaging", || story(&driver).ends_with("unstage")).await;
+}
+
+#[tokio::test]
+async fn a_block_volume_is_unstaged_although_its_record_cannot_be_read() {
+    let (mut world, driver, volumes) = with_driver().await;
+    let block = json!({"spec": {"volumeMode": "Block"}});
+    world.api.change("persistentvolumes", "", "pv", block);
+    let _agent = world.start();
+    let container = json!({"name": "p", "image": "busybox:1",
+        "volumeDevices": [{"name": "data", "devicePath": "/dev/data"}]});
+    world.pod(json!({"volumes": volumes, "containers": [container]}));
+    world.ready("True").await;
+    let record = "plugins/kubernetes.io/csi/volumeDevices/pv/data/vol_data.json";
+    let record = world.config.kubelet_dir.join(record);
+    assert!(world.host.paths().contains(&record));
+    world.host.fail_reads(Some(record.as_path()));
+    ends(&world, "p").await;
+    assert_eq!(story(&driver), "stage publish unpublish unstage");
+}

@@ -111,19 +111,19 @@ pub(super) async fn staged_dir(context: &Context, record: &CsiRecord, is_block: 
     if !directory::entries(context, &usual).await?.is_empty() {
         return Ok(usual);
     }
+    let block = devices(context).join(&record.name).join(BLOCK_DATA);
     // Several PersistentVolumes may have one handle.
     for dir in staged_block_dirs(context).await? {
-        if let Ok(Some(other)) = load(context, &dir).await
-            && other.unique_name() == record.unique_name()
-        {
+        let is_it = match load(context, &dir).await {
+            Ok(other) => other.is_some_and(|other| other.unique_name() == record.unique_name()),
+            // The volume must be unstaged before it is detached, even if its record can't be read.
+            Err(_) => dir == block,
+        };
+        if is_it {
             return Ok(dir);
         }
     }
-    Ok(if is_block {
-        devices(context).join(&record.name).join(BLOCK_DATA)
-    } else {
-        usual
-    })
+    Ok(if is_block { block } else { usual })
 }
 
 pub(super) fn staging_path(context: &Context, staged_dir: &Path) -> PathBuf {

@@ -126,6 +126,7 @@ async fn release_at(context: &Context, dir: &Path) -> Result<(), MountError> {
     }
 }
 
+/// Whether a pod has the volume or waits for it. Fails if that is unknown, so that the caller tries again.
 async fn has_pods(context: &Context, record: &CsiRecord) -> Result<bool, MountError> {
     let is_it = |driver: &str, handle: &str| driver == record.driver && handle == record.handle;
     for dir in csi_records::all_dirs(context).await? {
@@ -134,9 +135,11 @@ async fn has_pods(context: &Context, record: &CsiRecord) -> Result<bool, MountEr
         let is_user = match csi_records::load(context, &dir).await {
             Ok(other) => other.is_some_and(|other| is_it(&other.driver, &other.handle)),
             Err(_) if name == record.name => true,
-            Err(_) => persistent(context, &name)
-                .await
-                .is_some_and(|other| is_it(&other.driver, &other.handle)),
+            // Several PersistentVolumes may have one handle.
+            Err(damage) => {
+                let other = persistent(context, &name).await.ok_or(damage)?;
+                is_it(&other.driver, &other.handle)
+            }
         };
         if is_user {
             return Ok(true);
