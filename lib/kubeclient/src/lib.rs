@@ -43,7 +43,7 @@ pub use informer::{
 pub use kubekinds::from_value;
 pub use lanes::Lanes;
 pub use queue::{Measured, Processing, Queue, QueueMeters};
-pub use request_error::RequestError;
+pub use request_error::{RequestError, error_message};
 pub use servers::Servers;
 pub use status::status_patch;
 pub use term::add_fence;

@@ -19,26 +19,44 @@ impl RequestError {
 
 impl fmt::Display for RequestError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.0 {
-            kube::Error::Api(status) => f.write_str(&status.message),
-            kube::Error::Service(cause) => cause.fmt(f),
-            other => other.fmt(f),
-        }
+        f.write_str(&summary(&self.0))
     }
 }
 
 impl Error for RequestError {
     fn source(&self) -> Option<&(dyn Error + 'static)> {
-        // Skip the direct cause, because `Display` already prints it.
-        self.0.source()?.source()
+        deeper_cause(&self.0)
     }
+}
+
+/// Returns the text of a [`RequestError`] and of all its causes, for an Event or a status.
+pub fn error_message(error: &kube::Error) -> String {
+    let causes = std::iter::successors(deeper_cause(error), |&cause| cause.source());
+    causes.fold(summary(error), |text, cause| format!("{text}: {cause}"))
+}
+
+fn summary(error: &kube::Error) -> String {
+    match error {
+        kube::Error::Api(status) => status.message.clone(),
+        kube::Error::Service(cause) => cause.to_string(),
+        kube::Error::HyperError(cause) => cause.to_string(),
+        other => other.to_string(),
+    }
+}
+
+/// Skips the direct cause, because the summary already has its text.
+fn deeper_cause(error: &kube::Error) -> Option<&(dyn Error + 'static)> {
+    error.source()?.source()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Error as _, RequestError};
+    use super::{Error as _, RequestError, error_message};
     use crate::transport::TransportError;
+    use hyper_util::rt::TokioIo;
     use kube::core::Status;
+    use std::convert::Infallible;
+    use tokio::io::AsyncWriteExt as _;
 
     #[test]
     fn a_rejection_prints_only_the_message_of_the_server() {
@@ -56,5 +74,21 @@ mod tests {
         })));
         assert_eq!(error.to_string(), "no API server answers; tried a");
         assert_eq!(error.source().unwrap().to_string(), "refused");
+        assert_eq!(error_message(&error.0), "no API server answers; tried a: refused");
+    }
+
+    #[tokio::test]
+    async fn a_failed_connection_prints_its_cause_without_the_name_of_a_library() {
+        // hyper's errors have no constructor, so an invalid request provokes one.
+        let (mut client, server) = tokio::io::duplex(1024);
+        client.write_all(b"\0\r\n\r\n").await.unwrap();
+        let service = hyper::service::service_fn(|_: http::Request<hyper::body::Incoming>| {
+            std::future::pending::<Result<http::Response<String>, Infallible>>()
+        });
+        let builder = hyper::server::conn::http1::Builder::new();
+        let served = builder.serve_connection(TokioIo::new(server), service).await;
+        let cause = served.unwrap_err();
+        let expected = cause.to_string();
+        assert_eq!(error_message(&kube::Error::HyperError(cause)), expected);
     }
 }

@@ -27,7 +27,7 @@ const REMEDY: &str = "restore it, or remove it and delete this node's pods that 
 /// name of the gRPC method.
 #[derive(Debug, thiserror::Error)]
 pub enum DraError {
-    #[error("fetch ResourceClaim {0}: {1}")]
+    #[error("fetch ResourceClaim {}: {}", .0, kubeclient::error_message(.1))]
     Fetch(String, Box<kube::Error>),
     #[error(transparent)]
     Claim(#[from] ClaimError),

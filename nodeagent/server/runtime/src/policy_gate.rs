@@ -61,7 +61,7 @@ impl From<io::Error> for RulesError {
 
 #[derive(Debug, thiserror::Error)]
 pub enum NotIsolated {
-    #[error("failed to list the pod's NetworkPolicies: {0}")]
+    #[error("failed to list the pod's NetworkPolicies: {}", kubeclient::error_message(.0))]
     Policies(Box<kube::Error>),
     #[error("failed to write the pod's network rules: {0}")]
     Rules(RulesError),

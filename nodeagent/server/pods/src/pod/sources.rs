@@ -25,7 +25,7 @@ const KEY_BYTES: usize = 64;
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum SourceError {
-    #[error(transparent)]
+    #[error("{}", kubeclient::error_message(.0))]
     Api(#[from] kube::Error),
     #[error(transparent)]
     TooLarge(#[from] TooLarge),

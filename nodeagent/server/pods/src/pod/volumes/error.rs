@@ -23,7 +23,7 @@ pub(in crate::pod) enum MountError {
     Driver(#[from] DriverError),
     #[error(transparent)]
     Runtime(#[from] RuntimeError),
-    #[error("{}", api_message(.0))]
+    #[error("{}", kubeclient::error_message(.0))]
     Api(#[from] kube::Error),
     #[error("{}", .0.message)]
     Image(ActionError),
@@ -152,14 +152,6 @@ impl MountError {
             } if *step != Step::NodeAffinity => "FailedMapVolume",
             _ => "FailedMount",
         }
-    }
-}
-
-/// Returns only the API server's message, without the surrounding `Status`.
-fn api_message(error: &kube::Error) -> String {
-    match error {
-        kube::Error::Api(status) => status.message.clone(),
-        error => error.to_string(),
     }
 }
 
