@@ -283,12 +283,38 @@ mod tests {
     use kube::client::Body;
     use std::convert::Infallible;
 
-    #[tokio::test(start_paused = true)]
-    async fn a_series_is_kept_only_while_an_event_can_continue_it() {
+    fn writer() -> Writer {
         let service = tower::service_fn(|_: http::Request<Body>| {
             std::future::pending::<Result<http::Response<Body>, Infallible>>()
         });
-        let mut writer = Writer::new(Client::new(service, "default"), &Env::production(), "test", None);
+        Writer::new(Client::new(service, "default"), &Env::production(), "test", None)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_events_of_different_containers_stay_apart() {
+        let mut writer = writer();
+        let events = [("a", 1), ("b", 1), ("a", 2)];
+        let mut names = Vec::new();
+        for (container, count) in events {
+            let (event, counted) = writer.count(Occurrence {
+                object: ObjectReference {
+                    field_path: Some(format!("spec.containers{{{container}}}")),
+                    ..ObjectReference::default()
+                },
+                kind: EventKind::Normal,
+                reason: "Started".to_owned(),
+                message: "Container started".to_owned(),
+            });
+            assert_eq!(counted, count, "{container}");
+            names.push(event.metadata.name);
+        }
+        assert_ne!(names[0], names[1]);
+        assert_eq!(names[0], names[2]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_series_is_kept_only_while_an_event_can_continue_it() {
+        let mut writer = writer();
         for (reason, count, kept) in [
             ("a", 1, 1),
             ("b", 1, 2),
