@@ -21,6 +21,7 @@ pub mod selector;
 pub mod status;
 pub mod template;
 pub mod toleration;
+pub mod well_known;
 
 #[cfg(test)]
 fn decode<T: serde::de::DeserializeOwned>(value: serde_json::Value) -> T {

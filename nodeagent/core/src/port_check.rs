@@ -5,8 +5,8 @@
 
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
+use kuberules::well_known::HEADLESS;
 use nodeagent_network_core::container_ports;
-use nodeagent_services_core::HEADLESS;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 

@@ -7,10 +7,10 @@ use controllers_runtime::trimming::with_containers;
 use k8s_openapi::api::core::v1::{ObjectReference, Pod, Service, ServicePort, ServiceSpec};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kuberules::selector;
+use kuberules::well_known::HEADLESS;
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
 
-pub const HEADLESS: &str = "service.kubernetes.io/headless";
 /// The limit on port entries for one Service. Pods that map a named port to different numbers need separate
 /// port lists. Once all lists together have this many entries, pods that need another list get no endpoint.
 pub const MAX_LISTED_PORTS: usize = 100_000;

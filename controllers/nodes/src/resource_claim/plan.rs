@@ -8,13 +8,12 @@ use controllers_runtime::pod_state;
 use k8s_openapi::api::core::v1::{Pod, PodResourceClaim, PodResourceClaimStatus};
 use k8s_openapi::api::resource::v1::{ResourceClaim, ResourceClaimConsumerReference, ResourceClaimTemplate};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
+use kuberules::well_known::POD_CLAIM_NAME;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// An annotation on a generated claim. It names the entry in the pod's `spec.resourceClaims` that the claim is for.
-const POD_CLAIM_NAME: &str = "resource.kubernetes.io/pod-claim-name";
 /// The finalizer that protects an allocated claim.
 const FINALIZER: &str = "resource.kubernetes.io/delete-protection";
 /// The maximum length of a `generateName` prefix, which leaves room for a hyphen and five random characters.

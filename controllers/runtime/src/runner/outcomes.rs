@@ -4,6 +4,7 @@
 
 use crate::action::{Action, Event};
 use k8s_openapi::api::core::v1::ObjectReference;
+use kuberules::well_known::POD_CLAIM_NAME;
 
 /// Builds the event for a creation or deletion. `name` is the name from the response; `failure` is the error, if any.
 pub(super) fn event(
@@ -52,7 +53,7 @@ pub(super) fn event(
                 return None;
             };
             let annotations = &body.value["metadata"]["annotations"];
-            let claim = annotations["resource.kubernetes.io/pod-claim-name"].as_str();
+            let claim = annotations[POD_CLAIM_NAME].as_str();
             format!(
                 "PodResourceClaim {}: create ResourceClaim: {error}",
                 claim.unwrap_or_default()

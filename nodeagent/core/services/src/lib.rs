@@ -7,7 +7,7 @@ pub use dns::{
     DnsCache, DnsOutcome, DnsZone, MAX_UDP_MESSAGE, finish_chase, question_name, respond, server_failure,
 };
 pub use proxy::{
-    ClientMap, HEADLESS, HealthCheck, MASQUERADE_MARK, PROXY_LABELS, ProxySettings, Ruleset, RulesetChange,
+    ClientMap, HealthCheck, MASQUERADE_MARK, PROXY_LABELS, ProxySettings, Ruleset, RulesetChange,
     ServiceLimitError, StaleFlow, TABLE as PROXY_TABLE, UdpEndpoints, control_plane_bypass,
 };
 

@@ -25,7 +25,7 @@ mod tests;
 pub use clients::ClientMap;
 pub use flows::{StaleFlow, UdpEndpoints};
 pub use frame::{TABLE, control_plane_bypass};
-pub use frontends::{HEADLESS, PROXY_LABELS};
+pub use frontends::PROXY_LABELS;
 pub use health::HealthCheck;
 pub use limits::ServiceLimitError;
 pub use ruleset::{Ruleset, RulesetChange};

@@ -11,6 +11,7 @@ use apiserver_objects_core::field_error::{ErrorList, FieldError, FieldPath};
 use apiserver_objects_core::names;
 use jsontree::Value;
 use kubecel::{CompileError, Env, Program, SELECTOR_BUDGET, Type, device_env};
+use kuberules::well_known::POD_CLAIM_NAME;
 use kubeview::resource_v1::{
     DeviceClaim, DeviceClass, DeviceConstraint, DeviceRequest, DeviceSelector, DeviceToleration,
     ExactDeviceRequest, OpaqueDeviceConfiguration, ResourceClaim, ResourceClaimSpec, ResourceClaimTemplate,
@@ -36,9 +37,6 @@ const MODES: [&str; 2] = ["All", "ExactCount"];
 const NOT_A_REQUEST: &str =
     "must be the name of a request in the claim or the name of a request and a subrequest separated by '/'";
 const EFFECTS: [&str; 3] = ["NoExecute", "NoSchedule", "None"];
-
-/// The annotation of a claim that was generated from a template.
-const POD_CLAIM_NAME: &str = "resource.kubernetes.io/pod-claim-name";
 
 /// Compiles a selector, as a new expression or as a stored one.
 type Compile = fn(&Env, &str) -> Result<Program, CompileError>;

@@ -11,6 +11,7 @@ use super::structure::{Balancing, Masquerade, Match, Structure};
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
+use kuberules::well_known::HEADLESS;
 use netlink::Protocol;
 use netlink::nftables::{Data, Field, Tuple};
 use nodeagent_network_core::{
@@ -27,8 +28,6 @@ const IDS: u32 = 0x3fff;
 const ID_BASE: u32 = 0x7000_0000;
 const OTHER_PROXY: &str = "service.kubernetes.io/service-proxy-name";
 pub(super) const SERVICE_NAME: &str = "kubernetes.io/service-name";
-/// The label of the EndpointSlices of headless Services.
-pub const HEADLESS: &str = "service.kubernetes.io/headless";
 /// The labels of Services and EndpointSlices that the proxy and DNS read.
 pub const PROXY_LABELS: [&str; 3] = [OTHER_PROXY, SERVICE_NAME, HEADLESS];
 const DEFAULT_AFFINITY_SECONDS: i32 = 10_800;
