@@ -121,12 +121,14 @@ fn refused(context: &Context<'_>, pod: &Value, message: &str) -> Finding {
         "Compare the scheduler's reasons with the pod's spec.",
     );
     let has = |phrase: &str| reasons.contains(phrase);
+    let spec = Pod::new(pod).spec();
+    let labels = Selector::from_labels(spec.node_selector().iter());
+    let may_match = || context.source.select(kind::NODE, "", &labels) != Some(Vec::new());
     // The scheduler checks taints first, so it doesn't say whether the tainted nodes match.
-    if cause.contains("nodeSelector") && has("untolerated taint") {
+    if cause.contains("nodeSelector") && has("untolerated taint") && may_match() {
         remedy = "If it is meant for the tainted nodes, add a toleration. Otherwise, label a node to match, or correct \
                   nodeSelector and nodeAffinity.";
     }
-    let spec = Pod::new(pod).spec();
     let mut finding = Finding::failing(RULE, &cause, remedy).evidence(reasons);
     if has("Insufficient") {
         finding = finding.all_evidence(spec.all_containers().map(|container| {

@@ -104,6 +104,12 @@ a selector and a taint:
     spec: {nodeName: ""}
     status: {conditions: [{type: PodScheduled, status: "False", message: "1 node(s) had untolerated taint {gpu: true}, 1 node(s) didn't match Pod's node affinity/selector"}]}
   problems: ["add a toleration"]
+a selector that the tainted node doesn't match either:
+  Pod web-1:
+    spec: {nodeName: "", nodeSelector: {disk: ssd}}
+    status:
+      conditions: [{type: PodScheduled, status: "False", message: "untolerated taint, affinity/selector"}]
+  problems: ["Label a node to match"]
 an anti-affinity:
   Pod web-1:
     spec: {nodeName: "", affinity: {podAntiAffinity: {requiredDuringSchedulingIgnoredDuringExecution: [{topologyKey: zone, labelSelector: {matchLabels: {app: db}}}]}}}
