@@ -24,7 +24,7 @@ mod updater;
 
 use apiserver_objects_core::field_error::quote;
 use apiserver_objects_core::field_validation::{
-    Decoded, Target, is_built_in, normalize_change, parse_yaml, report_problems,
+    Blanks, Decoded, Target, is_built_in, normalize_change, parse_yaml, report_problems,
 };
 use apiserver_objects_core::options::FieldValidation;
 use apiserver_objects_core::status::ApiError;
@@ -35,7 +35,6 @@ use kubeview::meta_v1::{ManagedFieldsEntry, ObjectMeta};
 use kubeview::{Object, Read, View};
 use quantity::Quantity;
 
-pub use apiserver_objects_core::field_validation::Blanks;
 use managed_fields::{ManagedFields, ManagerKey};
 pub use reset::reset_fields;
 pub use tracking::{check_admitted, track_request, track_update};

@@ -13,7 +13,7 @@ pub(crate) use tables::{table, table_of_one, table_options};
 
 use crate::http::{Accepted, Peer};
 use crate::user::UserInfo;
-use apiserver_core::apply::Blanks;
+use apiserver_core::field_validation::Blanks;
 use apiserver_core::options::{FieldValidation, field_manager};
 use apiserver_core::{ApiError, GroupVersionKind, RequestInfo, Resource};
 use bytes::Bytes;

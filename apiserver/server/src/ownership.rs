@@ -1,8 +1,8 @@
 //! Field ownership (`managedFields`) of plain writes, and server-side apply.
 
 use crate::writer::Writer;
-use apiserver_core::apply::{self, Blanks, decode_configuration, reset_fields, track_request};
-use apiserver_core::field_validation::Target;
+use apiserver_core::apply::{self, decode_configuration, reset_fields, track_request};
+use apiserver_core::field_validation::{Blanks, Target};
 use apiserver_core::{ApiError, GroupVersionKind, Resource};
 use jsontree::Value;
 

@@ -49,7 +49,7 @@ pub enum ClientError {
 #[derive(Clone)]
 pub struct ClientHandle {
     ca_pem: Option<Arc<str>>,
-    active: Arc<RwLock<Settings>>,
+    active: Arc<RwLock<ConnectionSettings>>,
     files: Option<Arc<WatchedFiles>>,
     servers: Servers,
 }
@@ -96,7 +96,7 @@ fn modified(file: &Path) -> Option<SystemTime> {
 
 /// The settings for new connections and requests. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct Settings {
+pub(crate) struct ConnectionSettings {
     /// Incremented at every change. Connections of an older generation take no new requests.
     pub(crate) generation: u64,
     /// See [`ClientHandle::set_one_of_many`].
@@ -126,7 +126,7 @@ impl ClientHandle {
             files,
             servers,
             ca_pem: ca_pem.map(Arc::from),
-            active: Arc::new(RwLock::new(Settings {
+            active: Arc::new(RwLock::new(ConnectionSettings {
                 generation: 0,
                 is_one_of_many: false,
                 credentials: Arc::new(activate(ca_pem, credentials)?),
@@ -166,12 +166,12 @@ impl ClientHandle {
         &self.servers
     }
 
-    pub(crate) fn active(&self) -> Settings {
+    pub(crate) fn active(&self) -> ConnectionSettings {
         self.active.read().clone()
     }
 
     /// Like [`Self::active`], after a check of the certificate's files if one is due.
-    pub(crate) async fn newest(&self) -> Settings {
+    pub(crate) async fn newest(&self) -> ConnectionSettings {
         if let Some(watched) = self.files.as_deref().filter(|watched| watched.take_turn()) {
             let this = self.clone();
             Box::pin(watched.checks.run(Box::new(move || this.reload_if_changed()))).await;

@@ -5,7 +5,7 @@ mod tests;
 
 use super::ExchangeError;
 use super::driver::Driver;
-use crate::credentials::{ActiveCredentials, Settings};
+use crate::credentials::{ActiveCredentials, ConnectionSettings};
 use crate::term::FENCE;
 use bytes::Bytes;
 use http::{Request, Response};
@@ -146,7 +146,11 @@ impl Connection {
     }
 }
 
-pub(super) async fn connect_http2(env: &Env, server: &str, settings: &Settings) -> io::Result<Connection> {
+pub(super) async fn connect_http2(
+    env: &Env,
+    server: &str,
+    settings: &ConnectionSettings,
+) -> io::Result<Connection> {
     let credentials = &settings.credentials;
     let began = Instant::now();
     let stream = support::connect(env, server, credentials.http2_tls.as_ref(), CONNECT_TIMEOUT).await?;

@@ -72,6 +72,8 @@ pub struct Pass {
     pub machines: BTreeSet<IpAddr>,
     /// A message for each node that has a different problem than in the previous pass.
     pub new_problems: BTreeMap<String, String>,
+    /// Whether the WireGuard key is new, so that the pass must be repeated.
+    is_new_key: bool,
 }
 
 pub struct RouteReconciler<'a> {
@@ -128,10 +130,10 @@ impl<'a> RouteReconciler<'a> {
         let pass = self.pass().await;
         self.passed_at = Instant::now();
         self.due_at = self.passed_at + RECHECK_INTERVAL;
-        if !matches!(pass, Ok((_, false))) {
+        if !matches!(&pass, Ok(done) if !done.is_new_key) {
             self.retry();
         }
-        pass.map(|(pass, _)| pass)
+        pass
     }
 
     /// Schedules another reconciliation after a short delay.
@@ -183,8 +185,8 @@ impl<'a> RouteReconciler<'a> {
         }
     }
 
-    /// Reconciles the routes once. Also returns whether the pass must be repeated.
-    async fn pass(&mut self) -> io::Result<(Pass, bool)> {
+    /// Reconciles the routes once.
+    async fn pass(&mut self) -> io::Result<Pass> {
         self.applied = None;
         let reserved = self.reserved.borrow().clone();
         let origin = self.settings.origin(self.table, reserved).await?;
@@ -219,9 +221,10 @@ impl<'a> RouteReconciler<'a> {
             own_refusal,
             machines: plan.machines.clone(),
             new_problems: problems,
+            is_new_key: set.is_new_key,
         };
         self.applied = Some((origin, plan));
-        Ok((pass, set.is_new_key))
+        Ok(pass)
     }
 
     fn plan(&self, origin: &RouteOrigin) -> PodRoutes {
