@@ -222,16 +222,56 @@ pub async fn delete(client: &kube::Client, id: &str) -> anyhow::Result<()> {
     // Accept a complete token as well as an id.
     let id = id.split('.').next().unwrap_or(id);
     let secrets: Api<Secret> = Api::namespaced(client.clone(), SYSTEM);
-    match patiently(|| async {
-        secrets
-            .delete(&format!("{SECRETS}{id}"), &DeleteParams::default())
-            .await
-    })
-    .await
-    {
-        Err(error) if is_status(&error, 404) => {
-            bail!("there is no token {id}; `trireme token list` lists them")
-        }
-        response => response.map(drop),
+    let name = format!("{SECRETS}{id}");
+    let params = DeleteParams::default();
+    if !delete_existing(|| secrets.get(&name), || secrets.delete(&name, &params)).await? {
+        bail!("there is no token {id}; `trireme token list` lists them");
+    }
+    Ok(())
+}
+
+/// Deletes an object, and returns whether it existed. The deletion's status can't tell that: an attempt may
+/// take effect despite an error, and then the retry gets 404.
+async fn delete_existing<T, U, G, D>(get: impl Fn() -> G, delete: impl Fn() -> D) -> anyhow::Result<bool>
+where
+    G: Future<Output = kube::Result<T>>,
+    D: Future<Output = kube::Result<U>>,
+{
+    match patiently(get).await {
+        Err(error) if is_status(&error, 404) => return Ok(false),
+        response => response.map(drop)?,
+    }
+    match patiently(delete).await {
+        Err(error) if !is_status(&error, 404) => Err(error),
+        _ => Ok(true),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::delete_existing;
+    use kube::core::Status;
+    use std::cell::Cell;
+
+    /// Deletes through a server that responds with `codes`, in this order.
+    async fn delete(codes: &[u16]) -> Option<bool> {
+        let sent = Cell::new(0_usize);
+        let request = || {
+            std::future::ready(match codes[sent.replace(sent.get() + 1)] {
+                200 => Ok(()),
+                code => Err(kube::Error::Api(
+                    Status::failure("failed", "").with_code(code).boxed(),
+                )),
+            })
+        };
+        delete_existing(request, request).await.ok()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_deletion_with_a_lost_response_succeeds_and_an_unknown_token_is_reported() {
+        assert_eq!(delete(&[200, 200]).await, Some(true));
+        assert_eq!(delete(&[200, 504, 404]).await, Some(true));
+        assert_eq!(delete(&[503, 404]).await, Some(false));
+        assert_eq!(delete(&[200, 403]).await, None);
     }
 }
