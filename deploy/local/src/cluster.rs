@@ -329,7 +329,8 @@ impl Cluster {
                 self.processes.last_words(&node.name)
             )
         })?;
-        wait_for_serving_certificate(&self.profile.agent_data(node)).await;
+        let ca_file = self.profile.pki().join("ca.crt");
+        wait_for_serving_certificate(&self.profile.agent_data(node), &ca_file).await;
         Ok(())
     }
 

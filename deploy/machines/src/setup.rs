@@ -167,7 +167,7 @@ pub async fn wait_for_node(env: &Env, steps: &Steps, agent: &Agent, since: Times
     let what = format!("waiting for node {} to be ready", agent.name);
     let ready = async {
         node_is_ready(env, agent, since, Some(steps)).await?;
-        wait_for_serving_certificate(&agent.directories.data).await;
+        wait_for_serving_certificate(&agent.directories.data, &agent.ca).await;
         Ok(())
     };
     steps.step(&what, ready).await
@@ -183,13 +183,15 @@ pub fn tell_if_no_pod_starts(steps: &Steps, message: &str) {
 
 /// Waits briefly until an agent has its serving certificate. A node can be ready before that, but logs, exec and
 /// `image load` fail until then. A timeout is no error, because the CSR may need an administrator's approval.
-pub async fn wait_for_serving_certificate(data: &Path) {
-    let file = CertificatePurpose::Serving.file(data);
+pub async fn wait_for_serving_certificate(data: &Path, ca_file: &Path) {
     let stored = api::wait_for(CERTIFICATE_PATIENCE, || async {
-        Ok(file
-            .exists()
-            .then_some(())
-            .ok_or_else(|| "see `kubectl get csr`".to_owned()))
+        let ca_pem = read_trusted(ca_file)?;
+        Ok(match CertificatePurpose::Serving.stored(data, &ca_pem) {
+            Ok(Some(_)) => Ok(()),
+            Ok(None) => Err("see `kubectl get csr`".to_owned()),
+            // The agent replaces a damaged certificate.
+            Err(error) => Err(error.to_string()),
+        })
     });
     if let Err(error) = stored.await {
         tracing::warn!(%error, "failed to wait for the node's serving certificate");
@@ -307,18 +309,26 @@ pub async fn mark_server(client: &kube::Client, node: &str) -> anyhow::Result<()
 
 #[cfg(test)]
 mod tests {
-    use super::{CERTIFICATE_PATIENCE, CertificatePurpose, wait_for_serving_certificate};
+    use super::{CERTIFICATE_PATIENCE, CertificatePurpose, Pki, Timestamp, wait_for_serving_certificate};
     use tokio::time::timeout;
 
     #[tokio::test(start_paused = true)]
-    async fn the_wait_for_a_serving_certificate_ends_with_its_file_or_with_the_timeout() {
+    async fn the_wait_for_a_serving_certificate_ends_with_an_intact_one_or_with_the_timeout() {
         let data = tempfile::tempdir().unwrap();
-        let within = |limit| timeout(limit, wait_for_serving_certificate(data.path()));
+        let pki = Pki::new(data.path());
+        let now = Timestamp::now();
+        pki.ensure(&[], &support::Random::from_os(), now).unwrap();
+        let ca_file = data.path().join("ca.crt");
+        let within = |limit| timeout(limit, wait_for_serving_certificate(data.path(), &ca_file));
         assert!(within(CERTIFICATE_PATIENCE / 2).await.is_err());
         assert!(within(CERTIFICATE_PATIENCE * 2).await.is_ok());
         let file = CertificatePurpose::Serving.file(data.path());
         std::fs::create_dir_all(file.parent().unwrap()).unwrap();
-        std::fs::write(file, "").unwrap();
+        std::fs::write(&file, "damaged").unwrap();
+        assert!(within(CERTIFICATE_PATIENCE / 2).await.is_err());
+        let address = "192.0.2.1".parse().unwrap();
+        let identity = pki.node_serving_identity("w1", address, now).unwrap();
+        std::fs::write(&file, format!("{}{}", identity.cert_pem, identity.key_pem)).unwrap();
         assert!(within(CERTIFICATE_PATIENCE / 2).await.is_ok());
     }
 }
