@@ -2,6 +2,7 @@
 
 use crate::flags::Server;
 use crate::pki::{Holder, Pki};
+use crate::store_error::StoreError;
 use anyhow::{Context as _, bail};
 use futures::future::BoxFuture;
 use jiff::Timestamp;
@@ -136,6 +137,9 @@ pub fn is_status(error: &anyhow::Error, code: u16) -> bool {
 
 /// Whether a write was refused because a budget or the store is full.
 pub fn is_full(error: &anyhow::Error) -> bool {
+    if matches!(error.downcast_ref(), Some(StoreError::NoSpace { .. })) {
+        return true;
+    }
     matches!(error.downcast_ref(), Some(kube::Error::Api(status))
         if status.code == 429 || status.message.contains("database space exceeded"))
 }
@@ -217,7 +221,7 @@ async fn within<T>(limit: Duration, request: impl Future<Output = kube::Result<T
 
 #[cfg(test)]
 mod tests {
-    use super::{is_full, is_status, patiently};
+    use super::{StoreError, is_full, is_status, patiently};
     use kube::core::Status;
     use std::cell::Cell;
     use std::time::Duration;
@@ -230,6 +234,20 @@ mod tests {
             (500, "no leader", false),
         ] {
             let error = kube::Error::Api(Status::failure(message, "").with_code(code).boxed());
+            assert_eq!(
+                is_full(&anyhow::Error::new(error).context("a step failed")),
+                expected
+            );
+        }
+    }
+
+    #[test]
+    fn a_direct_write_to_a_full_store_is_recognized() {
+        for (message, expected) in [
+            ("etcdserver: mvcc: database space exceeded", true),
+            ("etcdserver: too many requests", false),
+        ] {
+            let error = StoreError::of_status("m1:2379", &tonic::Status::resource_exhausted(message));
             assert_eq!(
                 is_full(&anyhow::Error::new(error).context("a step failed")),
                 expected

@@ -14,3 +14,4 @@ pub mod pki;
 pub mod saved;
 pub mod simulated_nodes;
 pub mod store;
+mod store_error;

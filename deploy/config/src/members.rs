@@ -3,7 +3,8 @@
 
 use crate::flags::Server;
 use crate::pki::{Holder, MEMBERS, Pki};
-use anyhow::{Context as _, bail};
+use crate::store_error::StoreError;
+use anyhow::Context as _;
 use apiserver_server::store_health::{StoreHealth, evaluate, observe};
 use disk::Checkpoint;
 use futures::future::BoxFuture;
@@ -157,7 +158,7 @@ impl Members {
         })
         .await
         .map_err(|error| {
-            if format!("{error:#}").contains("unhealthy cluster") {
+            if matches!(error.downcast_ref(), Some(StoreError::Unhealthy { .. })) {
                 return error.context(
                     "a member is down; start it, or run `trireme server remove NAME` on a server first",
                 );
@@ -221,15 +222,15 @@ impl Members {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        let mut last = None;
+        let mut last = StoreError::NoMembers;
         for endpoint in &self.endpoints {
             match timeout(ANSWER, question(self.channel(endpoint))).await {
                 Ok(Ok(response)) => return Ok(response.into_inner()),
-                Ok(Err(status)) => last = Some(format!("{endpoint}: {}", status.message())),
-                Err(_) => last = Some(format!("{endpoint}: no answer within {} s", ANSWER.as_secs())),
+                Ok(Err(status)) => last = StoreError::of_status(endpoint, &status),
+                Err(_) => last = StoreError::of_timeout(endpoint, ANSWER),
             }
         }
-        bail!(last.unwrap_or_else(|| "no member of the store is known".to_owned()))
+        Err(last.into())
     }
 
     /// Returns a channel to the member at `endpoint`.

@@ -4,6 +4,7 @@
 use crate::configuration::store_tls;
 use crate::flags::Server;
 use crate::members;
+use crate::store_error::StoreError;
 use anyhow::Context as _;
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -282,7 +283,8 @@ impl Notes {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        Ok(self.try_members(&question).await?)
+        let result = self.try_members(&question).await;
+        result.map_err(|error| error.last.into())
     }
 
     /// Like [`Notes::ask`], but begins again during an election.
@@ -291,7 +293,8 @@ impl Notes {
         F: Future<Output = Result<Response<T>, Status>>,
     {
         let may_pass = |error: &MembersError| error.is_transient;
-        Ok(repeat_while(ELECTION, may_pass, || self.try_members(&request)).await?)
+        let result = repeat_while(ELECTION, may_pass, || self.try_members(&request)).await;
+        result.map_err(|error| error.last.into())
     }
 
     async fn try_members<T, F>(&self, request: &impl Fn(KvClient<Channel>) -> F) -> Result<T, MembersError>
@@ -299,7 +302,7 @@ impl Notes {
         F: Future<Output = Result<Response<T>, Status>>,
     {
         let mut error = MembersError {
-            last: "no member of the store is known".to_owned(),
+            last: StoreError::NoMembers,
             is_transient: false,
         };
         for (endpoint, client) in &self.members {
@@ -307,9 +310,9 @@ impl Notes {
                 Ok(Ok(response)) => return Ok(response.into_inner()),
                 Ok(Err(status)) => {
                     error.is_transient |= is_transient(&status);
-                    error.last = format!("{endpoint}: {}", status.message());
+                    error.last = StoreError::of_status(endpoint, &status);
                 }
-                Err(_) => error.last = format!("{endpoint}: no answer within {} s", ANSWER.as_secs()),
+                Err(_) => error.last = StoreError::of_timeout(endpoint, ANSWER),
             }
         }
         Err(error)
@@ -317,10 +320,8 @@ impl Notes {
 }
 
 /// A request has failed at every member.
-#[derive(Debug, thiserror::Error)]
-#[error("{last}")]
 struct MembersError {
-    last: String,
+    last: StoreError,
     /// Whether the failure of any member may end with an election.
     is_transient: bool,
 }

@@ -365,7 +365,7 @@ async fn get_ready(
     };
     let how_to_join = match steps.step("allowing machines to join", letting).await {
         // Only a running server lets the operator delete objects.
-        Err(error) if is_full(&error) || format!("{error:#}").contains("database space exceeded") => {
+        Err(error) if is_full(&error) => {
             eprintln!("warning: {error:#}");
             admission::LATER.to_owned()
         }
