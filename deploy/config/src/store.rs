@@ -9,12 +9,13 @@ use anyhow::Context as _;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use kvstore_backup_cli::{is_transient, repeat_while};
+use proto::etcdserverpb::cluster_client::ClusterClient;
 use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use proto::etcdserverpb::kv_client::KvClient;
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{
-    CompactionRequest, Compare, DeleteRangeRequest, PutRequest, RangeRequest, RangeResponse, RequestOp,
-    TxnRequest,
+    CompactionRequest, Compare, DeleteRangeRequest, MemberListRequest, PutRequest, RangeRequest,
+    RangeResponse, RequestOp, TxnRequest,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -50,8 +51,8 @@ pub struct Note<T> {
 type Visitor<'a> = &'a mut (dyn FnMut(&str, &Bytes) + Send);
 
 pub struct Notes {
-    /// Clients of the store members, with their addresses.
-    members: Vec<(String, KvClient<Channel>)>,
+    /// Channels to the store members, with their addresses.
+    members: Vec<(String, Channel)>,
 }
 
 impl Notes {
@@ -59,12 +60,12 @@ impl Notes {
     pub fn new(env: &Env, server: &Server) -> anyhow::Result<Self> {
         let options = server.apiserver(&members::known(&server.keys.pki)?)?;
         let tls = store_tls(&options)?;
-        let client = |endpoint: String| {
-            let client = KvClient::new(support::grpc_channel(env, &endpoint, tls.clone()));
-            (endpoint, client)
+        let member = |endpoint: String| {
+            let channel = support::grpc_channel(env, &endpoint, tls.clone());
+            (endpoint, channel)
         };
         Ok(Self {
-            members: options.stores.into_iter().map(client).collect(),
+            members: options.stores.into_iter().map(member).collect(),
         })
     }
 
@@ -249,6 +250,20 @@ impl Notes {
         })
     }
 
+    /// Returns the peer URLs of all members. Like [`Notes::read`], it needs no quorum.
+    pub fn peer_urls(&self) -> BoxFuture<'_, anyhow::Result<Vec<String>>> {
+        Box::pin(async move {
+            let request = |mut client: ClusterClient<Channel>| async move {
+                client
+                    .member_list(MemberListRequest { linearizable: false })
+                    .await
+            };
+            let result = self.try_members(ClusterClient::new, &request).await;
+            let members = result.map_err(|error| error.last)?.members;
+            Ok(members.into_iter().flat_map(|member| member.peer_ur_ls).collect())
+        })
+    }
+
     /// Compacts the store at its current revision, which discards all earlier values.
     pub async fn forget_history(&self) -> anyhow::Result<()> {
         let newest = self.send_read(|mut client| async move {
@@ -283,7 +298,7 @@ impl Notes {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        let result = self.try_members(&question).await;
+        let result = self.try_members(KvClient::new, &question).await;
         result.map_err(|error| error.last.into())
     }
 
@@ -293,11 +308,15 @@ impl Notes {
         F: Future<Output = Result<Response<T>, Status>>,
     {
         let may_pass = |error: &MembersError| error.is_transient;
-        let result = repeat_while(ELECTION, may_pass, || self.try_members(&request)).await;
+        let result = repeat_while(ELECTION, may_pass, || self.try_members(KvClient::new, &request)).await;
         result.map_err(|error| error.last.into())
     }
 
-    async fn try_members<T, F>(&self, request: &impl Fn(KvClient<Channel>) -> F) -> Result<T, MembersError>
+    async fn try_members<C, T, F>(
+        &self,
+        client: fn(Channel) -> C,
+        request: &impl Fn(C) -> F,
+    ) -> Result<T, MembersError>
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
@@ -305,8 +324,8 @@ impl Notes {
             last: StoreError::NoMembers,
             is_transient: false,
         };
-        for (endpoint, client) in &self.members {
-            match timeout(ANSWER, request(client.clone())).await {
+        for (endpoint, channel) in &self.members {
+            match timeout(ANSWER, request(client(channel.clone()))).await {
                 Ok(Ok(response)) => return Ok(response.into_inner()),
                 Ok(Err(status)) => {
                     error.is_transient |= is_transient(&status);
@@ -353,7 +372,7 @@ mod tests {
         // The channel is never used, so it doesn't connect.
         let channel = Channel::from_static("http://member.invalid").connect_lazy();
         let notes = Notes {
-            members: vec![("member".to_owned(), KvClient::new(channel))],
+            members: vec![("member".to_owned(), channel)],
         };
         let has_failed = Cell::new(false);
         let question = |_: KvClient<Channel>| {

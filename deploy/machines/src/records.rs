@@ -1,6 +1,6 @@
 //! Maintains the store records that describe servers and dedicated store machines. See [`Machine`].
 
-use apiserver_server::store_health::{MACHINES, Machine};
+use apiserver_server::store_health::{MACHINES, Machine, host};
 use std::time::Duration;
 use support::Env;
 use tokio::time::sleep;
@@ -83,6 +83,22 @@ pub async fn all(notes: &Notes) -> anyhow::Result<Vec<Machine>> {
     Ok(found.into_iter().map(|note| note.content).collect())
 }
 
+/// Returns the records of the machines that still belong to the cluster. `leave` and `reset-quorum` remove
+/// store members, but not their records.
+pub async fn current(notes: &Notes) -> anyhow::Result<Vec<Machine>> {
+    // The records are read first, because a member is added before its machine writes one.
+    let mut machines = all(notes).await?;
+    if machines.iter().any(|machine| machine.member) {
+        let peer_urls = notes.peer_urls().await?;
+        machines.retain(|machine| is_current(machine, &peer_urls));
+    }
+    Ok(machines)
+}
+
+fn is_current(machine: &Machine, peer_urls: &[String]) -> bool {
+    !machine.member || peer_urls.iter().any(|url| host(url) == machine.address)
+}
+
 /// Removes the record of the machine at this address. If that machine is still running, it writes a new one.
 pub async fn remove(notes: &Notes, address: &str) -> anyhow::Result<()> {
     notes.remove(&format!("{REPORTS}{address}"), false).await?;
@@ -102,5 +118,23 @@ pub async fn withdraw(env: &Env, server: &Server) {
             "  the cluster still counts this server ({error:#}); `trireme server remove {}` on another one removes it",
             server.name
         );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Machine, is_current};
+
+    #[test]
+    fn a_machine_leaves_the_cluster_with_its_store_member() {
+        let peer_urls = ["https://192.0.2.10:2380".to_owned()];
+        let machine = |address: &str, member| Machine {
+            address: address.to_owned(),
+            member,
+            ..Machine::default()
+        };
+        assert!(is_current(&machine("192.0.2.10", true), &peer_urls));
+        assert!(!is_current(&machine("192.0.2.1", true), &peer_urls));
+        assert!(is_current(&machine("192.0.2.1", false), &peer_urls));
     }
 }

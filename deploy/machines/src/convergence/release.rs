@@ -66,7 +66,7 @@ impl Order {
 
     pub(super) async fn control_plane(&self, notes: &Notes) -> anyhow::Result<Vec<Standing>> {
         let outcomes = notes.below::<Outcome>(UPGRADES).await?;
-        let machines = records::all(notes).await?.into_iter().map(|machine| {
+        let machines = records::current(notes).await?.into_iter().map(|machine| {
             let own = outcomes.iter().find(|note| note.key == machine.address);
             Standing {
                 name: machine.name,

@@ -74,7 +74,7 @@ impl Record {
     /// Returns the servers of the cluster with their reports.
     pub(crate) async fn servers(&self) -> anyhow::Result<Vec<Reporter>> {
         let reports = self.notes.below::<Report>(REPORTS).await?;
-        let machines = records::all(&self.notes).await?.into_iter();
+        let machines = records::current(&self.notes).await?.into_iter();
         let servers = machines.filter(|machine| machine.api.is_some()).map(|machine| {
             // A server that has gone back to an earlier release has left its report behind.
             let report = reports.iter().map(|note| &note.content);
