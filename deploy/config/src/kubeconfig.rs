@@ -278,11 +278,7 @@ mod tests {
         yaml::from_slice(&std::fs::read(path).expect("a file")).expect("yaml")
     }
 
-    #[test]
-    fn other_entries_survive_adding_and_removing_ours() {
-        let directory = tempfile::tempdir().expect("a directory");
-        let path = directory.path().join("config");
-        std::fs::write(&path, THEIRS).expect("written");
+    fn add_ours(path: &std::path::Path) {
         let identity = Identity {
             cert_pem: "cert".to_owned(),
             key_pem: "key".to_owned(),
@@ -293,8 +289,16 @@ mod tests {
             ca_pem: "ca",
             identity: &identity,
         };
-        add(&path, &entry).expect("added");
-        add(&path, &entry).expect("added again");
+        add(path, &entry).expect("added");
+    }
+
+    #[test]
+    fn other_entries_survive_adding_and_removing_ours() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join("config");
+        std::fs::write(&path, THEIRS).expect("written");
+        add_ours(&path);
+        add_ours(&path);
         let access = super::read(&path).expect("readable");
         assert_eq!(
             (access.server.as_str(), access.ca_pem.as_str()),
@@ -326,19 +330,9 @@ mod tests {
                       current-context: \"\"\nmy-key: [1]\n";
         let ours = "- name: trireme\n  context: {namespace: shop}\ncurrent-context";
         std::fs::write(&path, theirs.replace("current-context", ours)).expect("written");
-        let identity = Identity {
-            cert_pem: "cert".to_owned(),
-            key_pem: "key".to_owned(),
-        };
-        let entry = Entry {
-            name: "trireme",
-            server: "10.200.0.1:6443",
-            ca_pem: "ca",
-            identity: &identity,
-        };
-        add(&path, &entry).expect("added");
+        add_ours(&path);
         assert_eq!(load(&path)["contexts"][1]["context"]["namespace"], "shop");
-        assert_eq!(super::read(&path).expect("readable").server, entry.server);
+        assert_eq!(super::read(&path).expect("readable").server, "10.200.0.1:6443");
         remove(&path, "trireme").expect("removed");
         assert_eq!(std::fs::read_to_string(&path).expect("a file"), theirs);
     }
