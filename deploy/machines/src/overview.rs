@@ -26,6 +26,7 @@ use diagnosis_core::Report;
 use futures::future::{BoxFuture, maybe_done};
 use k8s_openapi::api::core::v1::Node;
 use kube::api::{Api, ListParams};
+use kuberules::status::node_readiness;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -278,12 +279,7 @@ async fn nodes(client: &kube::Client) -> anyhow::Result<Vec<Node>> {
 
 fn node(node: Node) -> Part {
     let takes_pods = controllers::node_takes_pods(&node);
-    let conditions = node.status.and_then(|status| status.conditions);
-    let ready = conditions
-        .into_iter()
-        .flatten()
-        .find(|condition| condition.type_ == "Ready");
-    let said = match ready {
+    let said = match node_readiness(&node).cloned() {
         Some(ready) => api::is_true(ready),
         None => Err("has not reported yet".to_owned()),
     };

@@ -1,8 +1,8 @@
 //! Reloads the API server's certificate when its file changes, and serves the expiry of all certificates as a metric.
 //! After the start, files are read on blocking threads, so that a hung disk holds no thread that serves requests.
 
-use std::fmt::Write as _;
 use std::time::Duration;
+use support::prometheus::{declare, describe, sample};
 use support::tls::{Identity, IdentityFiles, ServerTls};
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
@@ -15,12 +15,16 @@ const ENDS: &str = "trireme_certificate_expiration_timestamp_seconds";
 
 /// Returns the expiry of each certificate in `pki`, in the Prometheus text format.
 pub fn ends(pki: &Pki) -> String {
-    let mut text =
-        format!("# HELP {ENDS} When the certificate expires, in seconds since 1970.\n# TYPE {ENDS} gauge\n");
-    for life in [pki.ends(), pki.authorities()].concat() {
-        let (name, end) = (life.name, life.until.as_second());
-        // Writing to a string can't fail.
-        let _ = writeln!(text, "{ENDS}{{certificate=\"{name}\"}} {end}");
+    let mut text = String::new();
+    describe(
+        &mut text,
+        ENDS,
+        "When the certificate expires, in seconds since 1970.",
+    );
+    declare(&mut text, ENDS, "gauge");
+    for validity in [pki.ends(), pki.authorities()].concat() {
+        let labels = format!("certificate=\"{}\"", validity.name);
+        sample(&mut text, ENDS, &labels, validity.until.as_second());
     }
     text
 }

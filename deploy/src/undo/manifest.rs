@@ -2,6 +2,7 @@
 
 use crate::history::difference::remove;
 use crate::subject::{items, text};
+use kuberules::status::is_terminal_phase;
 use serde_json::Value;
 
 const SERVER_METADATA: [&str; 7] = [
@@ -79,7 +80,7 @@ pub fn is_own_record(object: &Value) -> bool {
 pub fn has_ended(object: &Value) -> bool {
     let status = &object["status"];
     match built_in_kind(object) {
-        "Pod" => matches!(text(&status["phase"]), "Succeeded" | "Failed"),
+        "Pod" => is_terminal_phase(text(&status["phase"])),
         "Job" => items(&status["conditions"]).any(|condition| {
             matches!(text(&condition["type"]), "Complete" | "Failed") && condition["status"] == "True"
         }),

@@ -10,6 +10,7 @@ use kube::api::{Api, Patch, PatchParams, PostParams};
 use parking_lot::Mutex;
 use serde_json::json;
 use std::collections::BTreeMap;
+use support::prometheus::{declare, describe, sample};
 use trireme_config::api;
 use trireme_config::config_file::cluster::backups::Policy;
 
@@ -151,12 +152,16 @@ fn works(policy: &Policy) -> Vec<Work> {
 
 /// Returns the backup metrics in the Prometheus text format.
 pub fn metrics() -> String {
-    let gauge = |((name, help), value): (&(&str, &str), Option<i64>)| {
-        let sample = value.map(|value| format!("{name} {value}\n")).unwrap_or_default();
-        format!("# HELP {name} {help}\n# TYPE {name} gauge\n{sample}")
-    };
     let samples = *SAMPLES.lock();
-    GAUGES.iter().zip(samples).map(gauge).collect()
+    let mut text = String::new();
+    for ((name, help), value) in GAUGES.into_iter().zip(samples) {
+        describe(&mut text, name, help);
+        declare(&mut text, name, "gauge");
+        if let Some(value) = value {
+            sample(&mut text, name, "", value);
+        }
+    }
+    text
 }
 
 /// Records a success, and removes an earlier failure.

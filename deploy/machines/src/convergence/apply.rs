@@ -15,6 +15,7 @@ use anyhow::{Context as _, bail, ensure};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use kube::api::Api;
+use kuberules::status::node_readiness;
 use std::collections::BTreeSet;
 use std::path::Path;
 use trireme_config::api;
@@ -280,12 +281,8 @@ async fn absent(access: &Access, rollout: &Rollout, nodes: &[Node]) -> BTreeSet<
         Part::Server => is_any_well && overview.is_well(&machine.address).is_err(),
         // A node that isn't ready may still report, for example while it lacks a network plugin.
         Part::Node => nodes.iter().any(|node| {
-            let mut conditions = node
-                .status
-                .iter()
-                .flat_map(|status| status.conditions.iter().flatten());
             node.metadata.name.as_ref() == Some(&machine.name)
-                && conditions.any(|condition| condition.type_ == "Ready" && condition.status == "Unknown")
+                && node_readiness(node).is_some_and(|ready| ready.status == "Unknown")
         }),
     };
     rollout

@@ -9,6 +9,7 @@ use crate::upgrade::TURN;
 use anyhow::bail;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt as _;
+use kuberules::status::node_readiness;
 use trireme_config::config_file::cluster::WantedRelease;
 use trireme_config::store::ORDER;
 use trireme_host::output::{explain, printable};
@@ -100,13 +101,7 @@ fn failure(machines: &[Standing]) -> Option<(&str, &str)> {
 /// one that follows no orders, such as a kubelet.
 async fn standings(access: &Access, record: &Record, order: &Order) -> anyhow::Result<Vec<Standing>> {
     let mut machines = order.control_plane(&record.notes).await?;
-    let is_lost = |node: &Node| {
-        let mut conditions = node
-            .status
-            .iter()
-            .flat_map(|status| status.conditions.iter().flatten());
-        conditions.any(|condition| condition.type_ == "Ready" && condition.status == "Unknown")
-    };
+    let is_lost = |node: &Node| node_readiness(node).is_some_and(|ready| ready.status == "Unknown");
     for node in nodes(access).await?.iter().filter(|node| !is_lost(node)) {
         let name = node.name_any();
         if let Some(report) = report_of(node).filter(|_| machines.iter().all(|machine| machine.name != name))

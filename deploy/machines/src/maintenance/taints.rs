@@ -8,6 +8,7 @@ use crate::setup::{CONTROL_PLANE, PENDING};
 use k8s_openapi::api::core::v1::{Node, Taint};
 use kube::ResourceExt as _;
 use kube::api::{Api, ListParams, PostParams};
+use kuberules::status::is_node_ready;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use trireme_config::api::bounded;
@@ -68,7 +69,7 @@ async fn has_ready_worker(nodes: &Api<Node>) -> anyhow::Result<bool> {
         .limit(WORKERS);
     loop {
         let workers = bounded(nodes.list(&page)).await?;
-        let is_found = workers.items.iter().any(is_ready);
+        let is_found = workers.items.iter().any(is_node_ready);
         page.continue_token = workers.metadata.continue_.filter(|token| !token.is_empty());
         if is_found || page.continue_token.is_none() {
             return Ok(is_found);
@@ -78,14 +79,6 @@ async fn has_ready_worker(nodes: &Api<Node>) -> anyhow::Result<bool> {
 
 fn is_pending(node: &Node) -> bool {
     node.annotations().contains_key(PENDING)
-}
-
-fn is_ready(node: &Node) -> bool {
-    let conditions = node.status.as_ref().and_then(|status| status.conditions.as_ref());
-    conditions
-        .into_iter()
-        .flatten()
-        .any(|condition| condition.type_ == "Ready" && condition.status == "True")
 }
 
 fn tainted(mut node: Node) -> Node {

@@ -6,6 +6,7 @@ use anyhow::{Context as _, ensure};
 use apiserver_server::{Revocation, Revoked};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
+use kuberules::status::node_readiness;
 use support::Env;
 use trireme_config::api;
 use trireme_config::store::Notes;
@@ -22,14 +23,8 @@ pub async fn remove(options: &Remove) -> anyhow::Result<()> {
     let node = node.with_context(|| {
         format!("there is no node `{name}`; `trireme keys revoke --node {name}` keeps a deleted one from registering again")
     })?;
-    let conditions = node
-        .status
-        .and_then(|status| status.conditions)
-        .unwrap_or_default();
     // A node that reports a problem is running too. Only a silent one has the status Unknown.
-    let is_running = conditions
-        .iter()
-        .any(|condition| condition.type_ == "Ready" && condition.status != "Unknown");
+    let is_running = node_readiness(&node).is_some_and(|ready| ready.status != "Unknown");
     ensure!(
         options.force || !is_running,
         "{name} is still running, and so may its pods; run `trireme leave` on it first, or add --force"
