@@ -87,6 +87,7 @@ pub async fn leave(options: &Leave) -> anyhow::Result<()> {
             .step("looking for other copies of the data", checking)
             .await?;
         if let (Some(id), Some(server)) = (departure.member, &machine.server) {
+            // Remove the member while it still runs, because the change may need its vote.
             let store = servers::store(&machine.env, server)?;
             steps.step("leaving the store", store.remove(id)).await.context(
                 "the store needs a quorum without this server. `trireme server list` shows which \
@@ -94,6 +95,7 @@ pub async fn leave(options: &Leave) -> anyhow::Result<()> {
             )?;
         }
         tells = departure.tells_cluster;
+        // Copy the keys before writing the marker, because a continued `leave` skips this step.
         if let Some(copy) = ownership.copy_unproven_keys(machine.env.clock.now())? {
             println!(
                 "  warning: the cluster's CAs and signing key may be yours, so a copy stays in {}. They give full access to \
@@ -247,6 +249,7 @@ impl Leaving {
                 systemd::remove(part)?;
             }
         }
+        // Stop the agent before its pods, because it would start them again.
         processes::stop(pki).await?;
         if let Some(agent) = &self.agent {
             match traces::release_runtime(agent).await {

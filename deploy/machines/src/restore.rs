@@ -78,6 +78,7 @@ pub async fn restore(options: &Restore) -> anyhow::Result<()> {
         doctor::require_to_start(&subject).await?;
     }
     let ownership = survey(&settings)?;
+    // Stage the store before stopping anything, so that an unusable backup leaves the machine running.
     let staging = async { stage(&env, &exchange, server, &contents, snapshot) };
     steps.step("restoring the store", staging).await?;
     let others = others(server, &former, &contents)?;
@@ -242,6 +243,7 @@ pub(crate) async fn install(
     let mut remarks = contents.named.put_back(server)?;
     remarks.extend(exchange.swap(&mut ownership)?);
     setup::write_kubeconfig(&directories.pki, server)?;
+    // This precedes the server's start, so that no pod is bound to a node that is ready only in the backup.
     bootstrap_store(server, nodes)
         .await
         .context("failed to start the store")?;
@@ -258,6 +260,7 @@ pub(crate) async fn install(
         files::remove(&directories.config(Part::Agent))?;
     }
     directories.write(Part::Server, server)?;
+    // This comes last: until then, `init` and `join` refuse to start the partly restored machine.
     exchange.finish()?;
     Ok(remarks)
 }

@@ -221,6 +221,7 @@ async fn found(env: &Env, steps: &Steps, options: &Init, server: &Server) -> any
     } else {
         &[Part::Server, Part::Agent]
     };
+    // Record the existing files before writing any, so that `leave` can tell the user's files from ours.
     let mut ownership = Ownership::survey(directories, parts)?;
     ownership.save()?;
     let mut server = server.clone();

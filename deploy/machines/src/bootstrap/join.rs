@@ -315,6 +315,8 @@ impl<'a> Joining<'a> {
                 getting,
             )
             .await?;
+        // Add the member only now, so that a failed check or missing keys leave the store's membership
+        // unchanged.
         if server.external.is_ours() {
             let joining = self.join_store(&pki, &server, store);
             server.external.urls = steps.step("joining the store", joining).await?;
@@ -325,6 +327,7 @@ impl<'a> Joining<'a> {
             let agent = init::agent(self.machine, &server);
             setup::prepare_node_of_server(self.machine, &server, &agent)?;
         }
+        // This comes last, because a repeated `join` skips the preparation once the file exists.
         directories.write(Part::Server, &server)
     }
 

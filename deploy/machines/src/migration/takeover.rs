@@ -54,6 +54,7 @@ pub async fn take_over(env: &Env, options: &Import) -> anyhow::Result<()> {
             steps.finish("the cluster can be imported; nothing was changed");
             return Ok(());
         }
+        // Save this before stopping anything, so that a repeated import knows that it must start etcd again.
         Progress::Importing.save(directory)?;
     }
 
@@ -75,6 +76,7 @@ pub async fn take_over(env: &Env, options: &Import) -> anyhow::Result<()> {
         result => return result,
     };
     let undoing = async {
+        // Stop our server before kubeadm's starts, so that two control planes never run with different data.
         if is_installed.get() || is_installing() {
             handover::retire_server(directories).await?;
         }
@@ -133,6 +135,7 @@ impl Source<'_> {
     /// Stops the control plane, and translates its data with the last writes.
     async fn stop(&self) -> anyhow::Result<Translated> {
         let (steps, pods) = (self.steps, StaticPods(&self.options.from));
+        // Stop the writers before reading the data, so that no acknowledged write is lost.
         let stopping = pods.stop(&WRITERS);
         steps
             .step(

@@ -29,6 +29,7 @@ pub async fn remove(options: &Remove) -> anyhow::Result<()> {
         options.force || !is_running,
         "{name} is still running, and so may its pods; run `trireme leave` on it first, or add --force"
     );
+    // Revoke first, because an agent with a valid certificate would register the Node again.
     revoke_node(&notes, name).await?;
     let deleted = api::forget_node(&client, name).await;
     deleted.context("failed to remove the Node object")?;

@@ -132,6 +132,7 @@ fn prepare(env: &Env, server: &Server, shared: &Files, step: Step) -> anyhow::Re
             .with_validity(server.certificate_validity)
             .issue_anew(holders, &server.names()?, env.clock.now())?;
     }
+    // The marker comes last, so that `finish` never installs a partial set after a crash.
     files::write(&next.join(COMPLETE), b"", files::PUBLIC)
 }
 
@@ -163,6 +164,7 @@ pub fn is_unfinished(pki: &Path) -> bool {
 pub fn discard(pki: &Path) -> anyhow::Result<()> {
     let next = pki.join(NEXT);
     if next.is_dir() && !next.is_symlink() {
+        // Remove the marker first, so that an interruption leaves no partial set that looks complete.
         let mut names = [COMPLETE, "renewal.lock"]
             .map(str::to_owned)
             .into_iter()

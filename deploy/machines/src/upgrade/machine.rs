@@ -101,6 +101,7 @@ impl Machine {
                     .step("waiting for this machine's turn", self.wait())
                     .await?;
             }
+            // Install only after the wait. Otherwise, a restart during it would run the release out of turn.
             self.install(release)
         };
         let installed = match installing.await {
@@ -119,6 +120,7 @@ impl Machine {
             let step = format!("upgrading its {}", service.part.role());
             if let Err(error) = self.steps.step(&step, service.restart(wanted)).await {
                 eprintln!("{}", service.last_words());
+                // Roll back before ending the turn, so that no other machine restarts while this one is down.
                 let back = self.roll_back(&installed, &self.services[..=index], goal).await;
                 self.tell(Outcome::Failed, TELLING).await;
                 let now = back.unwrap_or_else(|error| explain(&error));
@@ -195,6 +197,7 @@ impl Machine {
 
     async fn ask(&self) -> anyhow::Result<Permission> {
         let boards = self.boards()?;
+        // Take the turn before checking the cluster's health, so that two servers can't both pass the check.
         let permission = boards[0].take(&self.attempt).await?;
         if let (Permission::Go, Config::Server(server)) = (&permission, &self.services[0].config) {
             let overview = overview(&self.env, server).await?;
