@@ -1,7 +1,7 @@
 //! The error of a request that has failed at every store member.
 
 use std::time::Duration;
-use tonic::{Code, Status};
+use tonic::Status;
 
 // etcd's API distinguishes errors with the same code only by these messages.
 const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
@@ -28,10 +28,12 @@ impl StoreError {
     pub(crate) fn of_status(endpoint: &str, status: &Status) -> Self {
         let endpoint = endpoint.to_owned();
         let message = status.message().to_owned();
-        match status.code() {
-            Code::ResourceExhausted if message.contains(NO_SPACE) => Self::NoSpace { endpoint, message },
-            Code::Unavailable if message.contains(UNHEALTHY) => Self::Unhealthy { endpoint, message },
-            _ => Self::Other { endpoint, message },
+        if message.contains(NO_SPACE) {
+            Self::NoSpace { endpoint, message }
+        } else if message.contains(UNHEALTHY) {
+            Self::Unhealthy { endpoint, message }
+        } else {
+            Self::Other { endpoint, message }
         }
     }
 
