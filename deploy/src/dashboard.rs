@@ -21,7 +21,7 @@ use trireme_machines::access::Access;
 use trireme_machines::cli::Target;
 
 /// How long to wait for the browser's request. A browser that has to start first needs a few seconds.
-const BROWSER: Duration = Duration::from_secs(20);
+const BROWSER_TIMEOUT: Duration = Duration::from_secs(20);
 /// The maximum size of the browser's request, in bytes.
 const MOST_REQUEST: u64 = 32 << 10;
 const OPENER: &str = "xdg-open";
@@ -125,7 +125,7 @@ async fn show(url: &str) -> anyhow::Result<()> {
     tokio::select! {
         done = serve(&listener, redirect) => done.map_err(Into::into),
         failed = failed => failed,
-        () = tokio::time::sleep(BROWSER) => bail!("the browser didn't request the page in time"),
+        () = tokio::time::sleep(BROWSER_TIMEOUT) => bail!("the browser didn't request the page in time"),
     }
 }
 

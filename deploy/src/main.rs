@@ -93,7 +93,7 @@ fn run(
         Command::Minikube(command) => minikube::run(command).map(|()| ExitCode::SUCCESS),
         Command::Debug(command) => debug::run(&command).map(|()| ExitCode::SUCCESS),
         Command::Manual(command) => manual::run(&command, Cli::with_help()).map(|()| ExitCode::SUCCESS),
-        Command::Role(flags::Command::Server(ServerRole::LookAfter(ServerAction::List { directories }))) => {
+        Command::Role(flags::Command::Server(ServerRole::Manage(ServerAction::List { directories }))) => {
             output::end_with_reader();
             operations::list_servers(&directories, listing).map(|()| ExitCode::SUCCESS)
         }

@@ -31,7 +31,7 @@ use trireme_machines::cli::Target;
 
 const INCOMPLETE: u8 = 6;
 /// How long the API server may take to serve a CRD.
-const ESTABLISHING: Duration = Duration::from_secs(60);
+const CRD_ESTABLISHED_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Args)]
 #[command(
@@ -123,7 +123,7 @@ async fn return_resources(client: &kube::Client, aim: &Aim, options: &Undo) -> a
             .then_some(catalog)
             .ok_or_else(|| "the CRD isn't served".to_owned()))
     };
-    let catalog = api::wait_for(ESTABLISHING, &served).await?;
+    let catalog = api::wait_for(CRD_ESTABLISHED_TIMEOUT, &served).await?;
     let plans = survey::plans(client, &catalog, aim).await?;
     for (namespace, plan) in &plans {
         let lines = preview::lines(plan)?;

@@ -14,15 +14,15 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 /// The interval at which leaders and health are polled.
-const POLL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long to wait for an election before injecting a fault that targets a leader. A recovered cluster has leaders, so
 /// the wait is short. A fault that overlaps another one is injected without waiting.
-const LEADER_PATIENCE: Duration = Duration::from_secs(10);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// A fault counts as isolated if no other fault was active for this long before it.
-const QUIET: Duration = Duration::from_secs(2);
+const QUIET_PERIOD: Duration = Duration::from_secs(2);
 
 /// The application has recovered once no probe or check has failed for this long in a healthy cluster.
-const STEADY: Duration = Duration::from_secs(5);
+const STABLE_PERIOD: Duration = Duration::from_secs(5);
 
 /// The interface through which faults are injected into a cluster's machines.
 pub trait Machines {
@@ -71,7 +71,7 @@ pub enum Ending {
     Interrupted,
 }
 
-/// Executes the plan until it is over or `interrupt` completes. `patience` is how long the cluster may take to recover
+/// Executes the plan until it is over or `interrupt` completes. `time_limit` is how long the cluster may take to recover
 /// from each fault.
 ///
 /// The machines are healed before this returns, also after an error or a panic.
@@ -82,7 +82,7 @@ pub async fn conduct<M: Machines>(
     plan: &Plan,
     (layout, machines): (&Layout, &M),
     journal: &Journal,
-    patience: Duration,
+    time_limit: Duration,
     interrupt: impl Future<Output = ()>,
 ) -> Result<Ending, M::Error> {
     journal.with(|record| record.is_drawn = plan.is_drawn);
@@ -90,7 +90,7 @@ pub async fn conduct<M: Machines>(
         layout,
         machines,
         journal,
-        patience,
+        time_limit,
         active: Vec::new(),
         last_begin: journal.now(),
         last_end: journal.now(),
@@ -128,7 +128,7 @@ async fn follow_leaders<T>(layout: &Layout, machines: &impl Machines, journal: &
             journal.with(|record| record.leaders.push((journal.now(), leaders.clone())));
             known = leaders;
         }
-        sleep(POLL).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -136,7 +136,7 @@ struct Conductor<'a, M> {
     layout: &'a Layout,
     machines: &'a M,
     journal: &'a Journal,
-    patience: Duration,
+    time_limit: Duration,
     active: Vec<Active>,
     last_begin: Duration,
     last_end: Duration,
@@ -153,19 +153,19 @@ impl<M: Machines> Conductor<'_, M> {
     async fn play(&mut self, plan: &Plan) -> Result<Ending, M::Error> {
         let end = self.journal.now() + plan.duration;
         for (number, step) in (1..).zip(&plan.steps) {
-            let (begin, patience) = match step.start {
+            let (begin, time_limit) = match step.start {
                 Start::Overlap(offset) => (self.last_begin + offset, Duration::ZERO),
                 Start::Rest(rest) => {
                     if let Some(ending) = self.settle().await? {
                         return Ok(ending);
                     }
-                    (self.last_end + rest, LEADER_PATIENCE)
+                    (self.last_end + rest, LEADER_TIMEOUT)
                 }
             };
             self.end_faults_until(begin).await?;
             self.sleep_until(begin).await;
             self.last_begin = self.journal.now();
-            match self.aim(step, patience).await {
+            match self.aim(step, time_limit).await {
                 Ok((hit, leaders)) => {
                     self.begin((number, plan.steps.len()), step, hit, &leaders)
                         .await?
@@ -185,8 +185,8 @@ impl<M: Machines> Conductor<'_, M> {
     }
 
     /// Resolves the step's targets to machines or pods. What already has such a fault doesn't get another.
-    async fn aim(&self, step: &Step, patience: Duration) -> Result<(Hit, Leaders), String> {
-        let deadline = self.journal.now() + patience;
+    async fn aim(&self, step: &Step, time_limit: Duration) -> Result<(Hit, Leaders), String> {
+        let deadline = self.journal.now() + time_limit;
         let (mut hit, leaders) = loop {
             let leaders = self.machines.leaders();
             let pods = match step.pods() {
@@ -196,7 +196,7 @@ impl<M: Machines> Conductor<'_, M> {
             match pods.and_then(|pods| step.resolve(self.layout, &leaders, &pods)) {
                 Ok(hit) => break (hit, leaders),
                 Err(reason) if self.journal.now() >= deadline => return Err(reason),
-                Err(_) => sleep(POLL).await,
+                Err(_) => sleep(POLL_INTERVAL).await,
             }
         };
         let active = self.effects();
@@ -238,7 +238,7 @@ impl<M: Machines> Conductor<'_, M> {
             duties: Duty::ALL.into_iter().filter(is_hit).collect(),
             machines: victims.clone(),
             effects: hit.effects.clone(),
-            alone: is_first || (self.active.is_empty() && at >= self.last_end + QUIET),
+            alone: is_first || (self.active.is_empty() && at >= self.last_end + QUIET_PERIOD),
             at,
             until: None,
             recovered: None,
@@ -336,13 +336,13 @@ impl<M: Machines> Conductor<'_, M> {
     /// Returns whether `check` has succeeded in the time for recovery.
     async fn await_cluster<F: Future<Output = Result<(), String>>>(&self, check: impl Fn() -> F) -> bool {
         while let Err(trouble) = check().await {
-            if self.journal.now() >= self.last_end + self.patience {
+            if self.journal.now() >= self.last_end + self.time_limit {
                 self.journal
                     .tell(&format!("the cluster doesn't recover: {trouble}"));
                 self.journal.with(|record| record.unrecovered = Some(trouble));
                 return false;
             }
-            sleep(POLL).await;
+            sleep(POLL_INTERVAL).await;
         }
         true
     }
@@ -355,7 +355,7 @@ impl<M: Machines> Conductor<'_, M> {
                 .of_source(Source::Application)
                 .filter_map(|series| series.failed().next_back());
             let failed_at = failures.map(|sample| sample.period.to).max().unwrap_or_default();
-            if failed_at > self.last_end + self.patience {
+            if failed_at > self.last_end + self.time_limit {
                 return Some(false);
             }
             let since = failed_at.max(healthy_at);
@@ -366,7 +366,7 @@ impl<M: Machines> Conductor<'_, M> {
                     .is_some_and(|last| last.period.from >= since);
                 match series.source {
                     Source::Writes => true,
-                    Source::Application => has_run && self.journal.now() >= since + STEADY,
+                    Source::Application => has_run && self.journal.now() >= since + STABLE_PERIOD,
                     Source::Invariant => has_run,
                 }
             };
@@ -375,7 +375,7 @@ impl<M: Machines> Conductor<'_, M> {
         loop {
             match self.journal.with(outcome) {
                 Some(has_recovered) => return has_recovered,
-                None => sleep(POLL).await,
+                None => sleep(POLL_INTERVAL).await,
             }
         }
     }

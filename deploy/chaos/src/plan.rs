@@ -100,7 +100,7 @@ impl Plan {
         }
         Self {
             steps,
-            duration: pace.last_end + scenario::REST,
+            duration: pace.last_end + scenario::REST_PERIOD,
             is_drawn: false,
         }
     }
@@ -192,7 +192,7 @@ impl Step {
     pub(crate) fn following(self, follows: bool) -> Self {
         match self.start {
             Start::Overlap(_) if !follows => Self {
-                start: Start::Rest(scenario::REST),
+                start: Start::Rest(scenario::REST_PERIOD),
                 ..self
             },
             _ => self,

@@ -33,10 +33,10 @@ pub struct Series {
 }
 
 /// Writes are attempted several times a second, so a gap of this length is an outage even if no attempt failed.
-const SILENCE: Duration = Duration::from_secs(1);
+const OUTAGE_THRESHOLD: Duration = Duration::from_secs(1);
 
 /// The minimum length of the window, from the start of an outage, in which an active fault counts as its cause.
-pub(crate) const UNDER_WAY: Duration = Duration::from_secs(1);
+pub(crate) const MIN_CAUSE_WINDOW: Duration = Duration::from_secs(1);
 
 impl Series {
     /// The periods in which the service was down, in a run that ended at `end`.
@@ -44,7 +44,7 @@ impl Series {
         match self.source {
             Source::Writes => {
                 let mut gaps = self.gaps(end);
-                gaps.retain(|gap| gap.length() >= SILENCE);
+                gaps.retain(|gap| gap.length() >= OUTAGE_THRESHOLD);
                 gaps
             }
             Source::Application | Source::Invariant => self.failures(end),
@@ -91,7 +91,7 @@ impl Series {
         let failed_at = self.samples.iter().find(is_first).map(|sample| sample.period.to);
         Period {
             from: outage.from,
-            to: failed_at.unwrap_or_default().max(outage.from + UNDER_WAY),
+            to: failed_at.unwrap_or_default().max(outage.from + MIN_CAUSE_WINDOW),
         }
     }
 

@@ -4,7 +4,7 @@ use serde::{Serialize, Serializer};
 use std::time::Duration;
 
 /// The maximum length of a run. It is limited because a run keeps every attempt in memory.
-pub(crate) const LONGEST: Duration = Duration::from_secs(24 * 60 * 60);
+pub(crate) const MAX_RUN_DURATION: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// The time between two moments.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
@@ -44,7 +44,7 @@ pub fn parse_duration(text: &str) -> Result<Duration, DurationError> {
     let parsed = duration::parse_setting(text).map_err(|_| DurationError::Syntax(text.to_owned()))?;
     let duration = Duration::try_from(parsed).ok();
     duration
-        .filter(|duration| *duration <= LONGEST)
+        .filter(|duration| *duration <= MAX_RUN_DURATION)
         .ok_or_else(|| DurationError::Range(text.to_owned()))
 }
 

@@ -21,11 +21,11 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const SERVER_TIMEOUT: Duration = Duration::from_secs(60);
 /// How many times a command retries a request after a server error.
 const RETRIES: usize = 5;
-const RETRY_PAUSE: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// The shortest and longest pause between two polls. The pause grows as the wait goes on, so that polling doesn't slow
 /// a busy machine.
-const MIN_POLL: Duration = Duration::from_millis(50);
-const MAX_POLL: Duration = Duration::from_secs(2);
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(50);
+const MAX_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The readiness path without the `stored-objects` check. One unreadable stored value fails that check on all servers,
 /// and must not keep the cluster from starting.
@@ -122,7 +122,7 @@ pub fn ready_condition<'a>(
 }
 
 /// Deletes the Node object. Succeeds if it is already gone.
-pub async fn forget_node(client: &kube::Client, name: &str) -> anyhow::Result<()> {
+pub async fn delete_node(client: &kube::Client, name: &str) -> anyhow::Result<()> {
     let nodes: Api<Node> = Api::all(client.clone());
     match bounded(nodes.delete(name, &DeleteParams::default())).await {
         Err(error) if is_status(&error, 404) => Ok(()),
@@ -170,12 +170,12 @@ pub async fn has_endpoint(client: &kube::Client, namespace: &str, service: &str)
         }))
 }
 
-/// Polls `attempt` until it returns a value, for at most `patience`.
+/// Polls `attempt` until it returns a value, for at most `time_limit`.
 ///
 /// # Errors
 /// Fails if the timeout expires, with the last reason that `attempt` gave. An outer error from `attempt` is returned at
 /// once.
-pub async fn wait_for<T, F>(patience: Duration, mut attempt: impl FnMut() -> F) -> anyhow::Result<T>
+pub async fn wait_for<T, F>(time_limit: Duration, mut attempt: impl FnMut() -> F) -> anyhow::Result<T>
 where
     F: Future<Output = anyhow::Result<Result<T, String>>>,
 {
@@ -183,10 +183,12 @@ where
     loop {
         match attempt().await? {
             Ok(value) => return Ok(value),
-            Err(reason) if start.elapsed() >= patience => {
-                bail!("timed out after {} s: {reason}", patience.as_secs())
+            Err(reason) if start.elapsed() >= time_limit => {
+                bail!("timed out after {} s: {reason}", time_limit.as_secs())
             }
-            Err(_) => tokio::time::sleep((start.elapsed() / 20).clamp(MIN_POLL, MAX_POLL)).await,
+            Err(_) => {
+                tokio::time::sleep((start.elapsed() / 20).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL)).await
+            }
         }
     }
 }
@@ -198,7 +200,7 @@ pub async fn bounded<T>(request: impl Future<Output = kube::Result<T>>) -> anyho
 
 /// Sends an idempotent request whose failure would end the command. Uses the API server's own long timeout, because a
 /// busy machine is slow. Retries after status 429 and 5xx, which a server returns while the store changes its leader.
-pub async fn patiently<T, F>(request: impl Fn() -> F) -> anyhow::Result<T>
+pub async fn with_retries<T, F>(request: impl Fn() -> F) -> anyhow::Result<T>
 where
     F: Future<Output = kube::Result<T>>,
 {
@@ -207,7 +209,7 @@ where
             Err(error) if [429, 500, 503, 504].iter().any(|code| is_status(&error, *code)) => {}
             result => return result,
         }
-        tokio::time::sleep(RETRY_PAUSE).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
     within(SERVER_TIMEOUT, request()).await
 }
@@ -221,7 +223,7 @@ async fn within<T>(limit: Duration, request: impl Future<Output = kube::Result<T
 
 #[cfg(test)]
 mod tests {
-    use super::{StoreError, is_full, is_status, patiently};
+    use super::{StoreError, is_full, is_status, with_retries};
     use kube::core::Status;
     use std::cell::Cell;
     use std::time::Duration;
@@ -267,7 +269,7 @@ mod tests {
                 None => Ok(()),
             }
         };
-        (patiently(request).await, attempts.get())
+        (with_retries(request).await, attempts.get())
     }
 
     #[tokio::test(start_paused = true)]

@@ -67,14 +67,14 @@ pub enum Command {
 #[derive(Debug, Clone)]
 pub enum ServerRole {
     Run(Box<Server>),
-    LookAfter(ServerAction),
+    Manage(ServerAction),
 }
 
 // Implemented by hand, because clap's derive would require the server's flags even when a subcommand is given.
 impl FromArgMatches for ServerRole {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         match matches.subcommand() {
-            Some(_) => ServerAction::from_arg_matches(matches).map(Self::LookAfter),
+            Some(_) => ServerAction::from_arg_matches(matches).map(Self::Manage),
             None => Server::from_arg_matches(matches).map(|server| Self::Run(Box::new(server))),
         }
     }

@@ -29,11 +29,11 @@ pub const CLIENT_PORT: u16 = 2379;
 /// Port on which members talk to each other.
 pub const PEER_PORT: u16 = 2380;
 /// Timeout for one request to one member.
-const ANSWER: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for a membership change. The store rejects changes for five seconds after the last one, and an election may
 /// add to that.
-const CHANGE: Duration = Duration::from_secs(60);
-const PAUSE: Duration = Duration::from_millis(250);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
+const RETRY_DELAY: Duration = Duration::from_millis(250);
 /// Name prefix of members that run on dedicated machines.
 pub const DEDICATED: &str = "store/";
 
@@ -65,7 +65,7 @@ impl Members {
     /// Fails if no member responds, or there is no quorum.
     pub fn list(&self) -> BoxFuture<'_, anyhow::Result<Vec<Member>>> {
         Box::pin(async move {
-            let response = self.ask(|channel| async move {
+            let response = self.send(|channel| async move {
                 let request = MemberListRequest { linearizable: true };
                 ClusterClient::new(channel).member_list(request).await
             });
@@ -91,7 +91,7 @@ impl Members {
     pub fn status<'a>(&'a self, endpoint: &'a str) -> BoxFuture<'a, anyhow::Result<StatusResponse>> {
         Box::pin(async move {
             let mut client = MaintenanceClient::new(self.channel(endpoint));
-            Ok(timeout(ANSWER, client.status(StatusRequest {}))
+            Ok(timeout(REQUEST_TIMEOUT, client.status(StatusRequest {}))
                 .await??
                 .into_inner())
         })
@@ -120,7 +120,7 @@ impl Members {
 
     /// Changes a member's peer URL.
     pub async fn update(&self, id: u64, peer_url: &str) -> anyhow::Result<()> {
-        let response = self.ask(|channel| {
+        let response = self.send(|channel| {
             let peer_ur_ls = vec![peer_url.to_owned()];
             async move {
                 let request = MemberUpdateRequest { id, peer_ur_ls };
@@ -147,7 +147,7 @@ impl Members {
                 return Ok(members);
             }
             let urls = vec![peer_url.to_owned()];
-            let response = self.ask(|channel| {
+            let response = self.send(|channel| {
                 let request = MemberAddRequest {
                     peer_ur_ls: urls.clone(),
                     is_learner: false,
@@ -185,7 +185,7 @@ impl Members {
             if !all.list().await?.iter().any(|member| member.id == id) {
                 return Ok(());
             }
-            let response = all.ask(|channel| async move {
+            let response = all.send(|channel| async move {
                 ClusterClient::new(channel)
                     .member_remove(MemberRemoveRequest { id })
                     .await
@@ -201,7 +201,7 @@ impl Members {
     where
         F: Future<Output = anyhow::Result<T>>,
     {
-        let until = Instant::now() + CHANGE;
+        let until = Instant::now() + CHANGE_TIMEOUT;
         loop {
             match attempt().await {
                 Ok(done) => return Ok(done),
@@ -211,23 +211,23 @@ impl Members {
                         error = format!("{error:#}"),
                         "the store doesn't accept the membership change yet"
                     );
-                    sleep(PAUSE).await;
+                    sleep(RETRY_DELAY).await;
                 }
             }
         }
     }
 
     /// Sends a request to each member in turn until one succeeds.
-    async fn ask<T, F>(&self, question: impl Fn(Channel) -> F) -> anyhow::Result<T>
+    async fn send<T, F>(&self, request: impl Fn(Channel) -> F) -> anyhow::Result<T>
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
         let mut last = StoreError::NoMembers;
         for endpoint in &self.endpoints {
-            match timeout(ANSWER, question(self.channel(endpoint))).await {
+            match timeout(REQUEST_TIMEOUT, request(self.channel(endpoint))).await {
                 Ok(Ok(response)) => return Ok(response.into_inner()),
                 Ok(Err(status)) => last = StoreError::of_status(endpoint, &status),
-                Err(_) => last = StoreError::of_timeout(endpoint, ANSWER),
+                Err(_) => last = StoreError::of_timeout(endpoint, REQUEST_TIMEOUT),
             }
         }
         Err(last.into())

@@ -247,15 +247,15 @@ impl Pki {
 
     /// Returns the validity period of each leaf certificate in the directory.
     pub fn ends(&self) -> Vec<Validity> {
-        self.lives(OF_SERVERS.iter().map(|holder| holder.file()))
+        self.validities(OF_SERVERS.iter().map(|holder| holder.file()))
     }
 
     /// Returns the validity periods of the CAs, which aren't renewed automatically.
     pub fn authorities(&self) -> Vec<Validity> {
-        self.lives(["ca", "store-ca"].into_iter())
+        self.validities(["ca", "store-ca"].into_iter())
     }
 
-    fn lives(&self, names: impl Iterator<Item = &'static str>) -> Vec<Validity> {
+    fn validities(&self, names: impl Iterator<Item = &'static str>) -> Vec<Validity> {
         let life = |name: &'static str| {
             let text = files::read(&self.path(&format!("{name}.crt"))).ok()?;
             let certificate = Certificate::parse(&text).ok()?;

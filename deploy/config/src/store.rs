@@ -33,16 +33,16 @@ pub const ORDER: &str = "/registry/trireme/release";
 pub const UPGRADES: &str = "/registry/trireme/upgrades/";
 
 /// Timeout for one request to one member.
-const ANSWER: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a linearizable read is repeated. etcd fails the reads that are pending when its leader changes.
-const ELECTION: Duration = Duration::from_secs(5);
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
 /// Page size for listing keys. A key may have a few hundred bytes, and a response is limited to a few MiB.
 const PAGE: i64 = 2000;
 /// Page size for reading values, each of which may have more than a MiB.
 const PAGE_OF_VALUES: i64 = 100;
 
 /// A record and the revision at which it was written.
-pub struct Note<T> {
+pub struct StoreEntry<T> {
     pub key: String,
     pub content: T,
     pub revision: i64,
@@ -50,12 +50,12 @@ pub struct Note<T> {
 
 type Visitor<'a> = &'a mut (dyn FnMut(&str, &Bytes) + Send);
 
-pub struct Notes {
+pub struct StoreClient {
     /// Channels to the store members, with their addresses.
     members: Vec<(String, Channel)>,
 }
 
-impl Notes {
+impl StoreClient {
     /// Creates a store client from a server's configuration.
     pub fn new(env: &Env, server: &Server) -> anyhow::Result<Self> {
         let options = server.apiserver(&members::known(&server.keys.pki)?)?;
@@ -73,20 +73,24 @@ impl Notes {
     ///
     /// # Errors
     /// Fails if no member responds, or the record can't be decoded, for example because another release wrote it.
-    pub async fn read<T: DeserializeOwned>(&self, key: &str) -> anyhow::Result<Option<Note<T>>> {
+    pub async fn read<T: DeserializeOwned>(&self, key: &str) -> anyhow::Result<Option<StoreEntry<T>>> {
         Ok(self.range(key, Vec::new()).await?.pop())
     }
 
     /// Reads all records below `prefix`, which must end in a slash. The prefix is stripped from the returned keys.
-    pub async fn below<T: DeserializeOwned>(&self, prefix: &str) -> anyhow::Result<Vec<Note<T>>> {
+    pub async fn below<T: DeserializeOwned>(&self, prefix: &str) -> anyhow::Result<Vec<StoreEntry<T>>> {
         self.range(prefix, after(prefix)).await
     }
 
-    async fn range<T: DeserializeOwned>(&self, key: &str, end: Vec<u8>) -> anyhow::Result<Vec<Note<T>>> {
+    async fn range<T: DeserializeOwned>(
+        &self,
+        key: &str,
+        end: Vec<u8>,
+    ) -> anyhow::Result<Vec<StoreEntry<T>>> {
         let found = self.stale_range(key, end);
         let note = |kv: proto::mvccpb::KeyValue| {
             let full = String::from_utf8_lossy(&kv.key).into_owned();
-            Ok(Note {
+            Ok(StoreEntry {
                 key: full.strip_prefix(key).unwrap_or(&full).to_owned(),
                 content: serde_json::from_slice(&kv.value)?,
                 revision: kv.mod_revision,
@@ -97,7 +101,7 @@ impl Notes {
 
     fn stale_range<'a>(&'a self, key: &'a str, end: Vec<u8>) -> BoxFuture<'a, anyhow::Result<RangeResponse>> {
         Box::pin(async move {
-            let found = self.ask(|mut client| {
+            let found = self.send(|mut client| {
                 let request = RangeRequest {
                     key: key.to_owned().into(),
                     range_end: end.clone().into(),
@@ -117,7 +121,7 @@ impl Notes {
 
     fn write_bytes<'a>(&'a self, key: &'a str, value: Vec<u8>) -> BoxFuture<'a, anyhow::Result<()>> {
         Box::pin(async move {
-            self.ask(|mut client| {
+            self.send(|mut client| {
                 let request = put(key, &value);
                 async move { client.put(request).await }
             })
@@ -136,7 +140,7 @@ impl Notes {
             .await
     }
 
-    /// Like [`Notes::replace`], but writes raw bytes, for values that the API server owns.
+    /// Like [`StoreClient::replace`], but writes raw bytes, for values that the API server owns.
     pub fn replace_bytes<'a>(
         &'a self,
         key: &'a str,
@@ -144,7 +148,7 @@ impl Notes {
         value: &'a [u8],
     ) -> BoxFuture<'a, anyhow::Result<bool>> {
         Box::pin(async move {
-            let answer = self.ask(|mut client| {
+            let answer = self.send(|mut client| {
                 let request = TxnRequest {
                     compare: vec![Compare {
                         result: CompareResult::Equal.into(),
@@ -177,7 +181,7 @@ impl Notes {
             // One range for both would include siblings such as `KEY-x`.
             let (mut success, below) = (vec![delete(key, Vec::new())], format!("{key}/"));
             success.extend(and_below.then(|| delete(&below, after(&below))));
-            self.ask(|mut client| {
+            self.send(|mut client| {
                 let request = TxnRequest {
                     success: success.clone(),
                     ..TxnRequest::default()
@@ -202,7 +206,7 @@ impl Notes {
         })
     }
 
-    /// Like [`Notes::keys`], but passes each key with its raw value to `visit`.
+    /// Like [`StoreClient::keys`], but passes each key with its raw value to `visit`.
     pub fn visit<'a>(&'a self, prefix: &'a str, visit: Visitor<'a>) -> BoxFuture<'a, anyhow::Result<()>> {
         Box::pin(self.scan(prefix, false, visit))
     }
@@ -232,7 +236,7 @@ impl Notes {
     }
 
     /// Reads the raw value of a key with a linearizable read.
-    pub fn bytes<'a>(&'a self, key: &'a str) -> BoxFuture<'a, anyhow::Result<Option<Note<Bytes>>>> {
+    pub fn bytes<'a>(&'a self, key: &'a str) -> BoxFuture<'a, anyhow::Result<Option<StoreEntry<Bytes>>>> {
         Box::pin(async move {
             let found = self.send_read(|mut client| {
                 let request = RangeRequest {
@@ -241,7 +245,7 @@ impl Notes {
                 };
                 async move { client.range(request).await }
             });
-            let note = |kv: proto::mvccpb::KeyValue| Note {
+            let note = |kv: proto::mvccpb::KeyValue| StoreEntry {
                 key: key.to_owned(),
                 content: kv.value,
                 revision: kv.mod_revision,
@@ -250,7 +254,7 @@ impl Notes {
         })
     }
 
-    /// Returns the peer URLs of all members. Like [`Notes::read`], it needs no quorum.
+    /// Returns the peer URLs of all members. Like [`StoreClient::read`], it needs no quorum.
     pub fn peer_urls(&self) -> BoxFuture<'_, anyhow::Result<Vec<String>>> {
         Box::pin(async move {
             let request = |mut client: ClusterClient<Channel>| async move {
@@ -265,7 +269,7 @@ impl Notes {
     }
 
     /// Compacts the store at its current revision, which discards all earlier values.
-    pub async fn forget_history(&self) -> anyhow::Result<()> {
+    pub async fn compact(&self) -> anyhow::Result<()> {
         let newest = self.send_read(|mut client| async move {
             let request = RangeRequest {
                 key: "/".into(),
@@ -279,7 +283,7 @@ impl Notes {
             .header
             .context("the store's response has no header")?
             .revision;
-        let compacted = self.ask(|mut client| async move {
+        let compacted = self.send(|mut client| async move {
             let request = CompactionRequest {
                 revision,
                 physical: false,
@@ -294,21 +298,24 @@ impl Notes {
     }
 
     /// Sends a request to each member in turn until one succeeds. A write may therefore be applied twice.
-    async fn ask<T, F>(&self, question: impl Fn(KvClient<Channel>) -> F) -> anyhow::Result<T>
+    async fn send<T, F>(&self, request: impl Fn(KvClient<Channel>) -> F) -> anyhow::Result<T>
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        let result = self.try_members(KvClient::new, &question).await;
+        let result = self.try_members(KvClient::new, &request).await;
         result.map_err(|error| error.last.into())
     }
 
-    /// Like [`Notes::ask`], but begins again during an election.
+    /// Like [`StoreClient::send`], but begins again during an election.
     async fn send_read<T, F>(&self, request: impl Fn(KvClient<Channel>) -> F) -> anyhow::Result<T>
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
         let may_pass = |error: &MembersError| error.is_transient;
-        let result = repeat_while(ELECTION, may_pass, || self.try_members(KvClient::new, &request)).await;
+        let result = repeat_while(ELECTION_TIMEOUT, may_pass, || {
+            self.try_members(KvClient::new, &request)
+        })
+        .await;
         result.map_err(|error| error.last.into())
     }
 
@@ -325,13 +332,13 @@ impl Notes {
             is_transient: false,
         };
         for (endpoint, channel) in &self.members {
-            match timeout(ANSWER, request(client(channel.clone()))).await {
+            match timeout(REQUEST_TIMEOUT, request(client(channel.clone()))).await {
                 Ok(Ok(response)) => return Ok(response.into_inner()),
                 Ok(Err(status)) => {
                     error.is_transient |= is_transient(&status);
                     error.last = StoreError::of_status(endpoint, &status);
                 }
-                Err(_) => error.last = StoreError::of_timeout(endpoint, ANSWER),
+                Err(_) => error.last = StoreError::of_timeout(endpoint, REQUEST_TIMEOUT),
             }
         }
         Err(error)
@@ -364,26 +371,26 @@ fn after(prefix: &str) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Channel, KvClient, Notes, Response, Status};
+    use super::{Channel, KvClient, Response, Status, StoreClient};
     use std::cell::Cell;
 
     #[tokio::test(start_paused = true)]
     async fn a_read_is_repeated_after_a_change_of_the_leader_and_a_write_is_not() {
         // The channel is never used, so it doesn't connect.
         let channel = Channel::from_static("http://member.invalid").connect_lazy();
-        let notes = Notes {
+        let store = StoreClient {
             members: vec![("member".to_owned(), channel)],
         };
         let has_failed = Cell::new(false);
-        let question = |_: KvClient<Channel>| {
+        let request = |_: KvClient<Channel>| {
             std::future::ready(if has_failed.replace(true) {
                 Ok(Response::new(()))
             } else {
                 Err(Status::unavailable("etcdserver: leader changed"))
             })
         };
-        assert!(notes.send_read(question).await.is_ok());
+        assert!(store.send_read(request).await.is_ok());
         has_failed.set(false);
-        assert!(notes.ask(question).await.is_err());
+        assert!(store.send(request).await.is_err());
     }
 }

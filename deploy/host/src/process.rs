@@ -26,7 +26,7 @@ use tokio::time::Instant;
 const LOG_LIMIT_BYTES: u64 = 32 << 20;
 /// The limit on open files that the systemd units also set.
 const OPEN_FILES: u64 = 1 << 20;
-const POLL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Identifies a process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -185,7 +185,7 @@ impl Processes {
             bail!(
                 "{} exited right after its start{}",
                 launch.name,
-                self.last_words(launch.name)
+                self.log_tail(launch.name)
             );
         };
         let record = serde_json::to_vec(&identity)?;
@@ -200,13 +200,13 @@ impl Processes {
         }
     }
 
-    /// Sends SIGTERM, and SIGKILL after `patience`. Returns when the process is gone.
+    /// Sends SIGTERM, and SIGKILL after `time_limit`. Returns when the process is gone.
     ///
     /// # Errors
     /// Fails if the process survives SIGKILL.
-    pub async fn stop(&self, name: &str, patience: Duration) -> anyhow::Result<()> {
+    pub async fn stop(&self, name: &str, time_limit: Duration) -> anyhow::Result<()> {
         if let Some(identity) = self.find(name) {
-            end(&[identity], patience)
+            end(&[identity], time_limit)
                 .await
                 .with_context(|| format!("failed to stop {name}"))?;
         }
@@ -219,7 +219,7 @@ impl Processes {
     }
 
     /// Returns the last lines of the process's log, formatted for an error message.
-    pub fn last_words(&self, name: &str) -> String {
+    pub fn log_tail(&self, name: &str) -> String {
         let log = self.log(name);
         match std::fs::read(&log) {
             Ok(bytes) => {
@@ -267,15 +267,15 @@ pub fn allow_many_open_files() {
     let _refused = setrlimit(Resource::Nofile, limit);
 }
 
-/// Terminates processes: sends SIGTERM, and SIGKILL after `patience`.
+/// Terminates processes: sends SIGTERM, and SIGKILL after `time_limit`.
 ///
 /// # Errors
 /// Fails in the same cases as [`kill`].
-pub async fn end(processes: &[Identity], patience: Duration) -> anyhow::Result<()> {
+pub async fn end(processes: &[Identity], time_limit: Duration) -> anyhow::Result<()> {
     for process in processes {
         process.signal(Signal::TERM);
     }
-    if gone(processes, patience).await {
+    if gone(processes, time_limit).await {
         return Ok(());
     }
     kill(processes).await
@@ -296,20 +296,20 @@ pub async fn kill(processes: &[Identity]) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn gone(processes: &[Identity], patience: Duration) -> bool {
-    let deadline = Instant::now() + patience;
+async fn gone(processes: &[Identity], time_limit: Duration) -> bool {
+    let deadline = Instant::now() + time_limit;
     while processes.iter().any(|process| process.is_alive()) {
         if Instant::now() >= deadline {
             return false;
         }
-        tokio::time::sleep(POLL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     true
 }
 
 /// Returns every process in the named network namespace and all their descendants: a node's agent, its container
 /// runtime, the shims and the containers.
-pub fn inhabitants(namespace: &str) -> Vec<Identity> {
+pub fn namespace_processes(namespace: &str) -> Vec<Identity> {
     let Ok(inode) = std::fs::metadata(format!("/run/netns/{namespace}")).map(|m| m.ino()) else {
         return Vec::new();
     };

@@ -8,9 +8,9 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// After this time, a step prints what it is waiting for.
-const TELL: Duration = Duration::from_secs(10);
+const PROGRESS_DELAY: Duration = Duration::from_secs(10);
 /// Pause between two attempts.
-const PAUSE: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Prints a command's progress. Steps must not overlap, because each keeps its output line open.
 pub struct Steps {
@@ -79,12 +79,12 @@ fn print_waiting(reason: &str) {
     let _closed_output = std::io::stdout().flush();
 }
 
-/// Retries `attempt` until it succeeds or `patience` expires, and prints what it is waiting for.
+/// Retries `attempt` until it succeeds or `time_limit` expires, and prints what it is waiting for.
 pub async fn until<T>(
-    patience: Duration,
+    time_limit: Duration,
     mut attempt: impl AsyncFnMut() -> anyhow::Result<T>,
 ) -> anyhow::Result<T> {
-    let mut waiting = Waiting::new(patience);
+    let mut waiting = Waiting::new(time_limit);
     loop {
         match attempt().await {
             Ok(done) => return Ok(done),
@@ -97,15 +97,15 @@ pub async fn until<T>(
 /// that reason changes.
 pub struct Waiting {
     start: Instant,
-    patience: Duration,
+    time_limit: Duration,
     told: String,
 }
 
 impl Waiting {
-    pub fn new(patience: Duration) -> Self {
+    pub fn new(time_limit: Duration) -> Self {
         Self {
             start: Instant::now(),
-            patience,
+            time_limit,
             told: String::new(),
         }
     }
@@ -115,14 +115,14 @@ impl Waiting {
     /// # Errors
     /// Fails if the timeout has expired. The message includes `reason`.
     pub async fn because(&mut self, reason: &str) -> anyhow::Result<()> {
-        if self.start.elapsed() >= self.patience {
-            bail!("timed out after {} s: {reason}", self.patience.as_secs());
+        if self.start.elapsed() >= self.time_limit {
+            bail!("timed out after {} s: {reason}", self.time_limit.as_secs());
         }
-        if self.start.elapsed() >= TELL && self.told != reason {
+        if self.start.elapsed() >= PROGRESS_DELAY && self.told != reason {
             print_waiting(reason);
             reason.clone_into(&mut self.told);
         }
-        sleep(PAUSE).await;
+        sleep(RETRY_DELAY).await;
         Ok(())
     }
 }

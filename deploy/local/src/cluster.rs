@@ -51,9 +51,9 @@ use trireme_machines::access::Access;
 use trireme_machines::setup::wait_for_serving_certificate;
 
 /// The startup timeout. It allows for a first start on a slow, busy machine, and is as long as that of `init` and `join`.
-const START_PATIENCE: Duration = Duration::from_secs(180);
+const START_TIMEOUT: Duration = Duration::from_secs(180);
 /// The timeout for nodes with a CNI plugin, whose images may have to be pulled first.
-const PLUGIN_PATIENCE: Duration = Duration::from_secs(300);
+const PLUGIN_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// A handle to a local cluster: its profile and its processes.
 pub struct Cluster {
@@ -166,7 +166,7 @@ impl Cluster {
         let Some(own) = self.processes.find(name).and_then(program) else {
             return Vec::new();
         };
-        let mut processes = fault::inhabitants(&self.profile, name);
+        let mut processes = fault::namespace_processes(&self.profile, name);
         processes.retain(|process| program(*process).as_ref() == Some(&own));
         processes
     }
@@ -198,7 +198,7 @@ impl Cluster {
         pause::resume(self);
         let outage = Outage::of(self);
         self.launch_machines(steps, &outage).await?;
-        trireme_machines::leaders::wait(&self.client()?, START_PATIENCE).await?;
+        trireme_machines::leaders::wait(&self.client()?, START_TIMEOUT).await?;
         self.launch_simulators(steps).await?;
         outage.wait_for_pods(steps, &self.client()?).await;
         steps.finish(&format!(
@@ -298,11 +298,11 @@ impl Cluster {
         node: &Machine,
         outage: &Outage,
     ) -> anyhow::Result<()> {
-        let patience = match self.network_plugin {
-            Some(_) => PLUGIN_PATIENCE,
-            None => START_PATIENCE,
+        let time_limit = match self.network_plugin {
+            Some(_) => PLUGIN_TIMEOUT,
+            None => START_TIMEOUT,
         };
-        api::wait_for(patience, || async {
+        api::wait_for(time_limit, || async {
             self.must_run(&node.name)?;
             let found = api::ready_condition(client, &node.name).await;
             // Keep waiting if the API server is briefly unavailable.
@@ -326,7 +326,7 @@ impl Cluster {
             format!(
                 "failed to wait for node {}{}",
                 node.name,
-                self.processes.last_words(&node.name)
+                self.processes.log_tail(&node.name)
             )
         })?;
         let ca_file = self.profile.pki().join("ca.crt");
@@ -336,7 +336,7 @@ impl Cluster {
 
     fn must_run(&self, name: &str) -> anyhow::Result<()> {
         if self.processes.find(name).is_none() {
-            bail!("the process {name} has ended{}", self.processes.last_words(name));
+            bail!("the process {name} has ended{}", self.processes.log_tail(name));
         }
         Ok(())
     }
@@ -485,7 +485,7 @@ fn plan_places(profile: &mut Profile, options: &Up) -> anyhow::Result<()> {
     if let Some(names) = new_regions {
         profile.regions = Some(Regions {
             names: names.clone(),
-            round_trip_ms: milliseconds(regions::ROUND_TRIP)?,
+            round_trip_ms: milliseconds(regions::DEFAULT_RTT)?,
         });
     }
     if let Some(round_trip) = options.region_rtt {

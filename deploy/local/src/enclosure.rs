@@ -68,7 +68,7 @@ pub enum Command {
 pub fn run(command: &Command) -> anyhow::Result<()> {
     match command {
         Command::Keep { name } => keeper::keep(name),
-        Command::Furnish { directory, delegated } => namespaces::furnish(directory, *delegated),
+        Command::Furnish { directory, delegated } => namespaces::set_up_namespaces(directory, *delegated),
         Command::Hold => holder::hold(),
     }
 }

@@ -12,7 +12,7 @@ use trireme_host::process::Processes;
 
 /// How many bytes at the end of a log are searched for its last lines.
 const WINDOW_BYTES: u64 = 4 << 20;
-const POLL: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Prints the last lines of each log. With `--follow`, keeps printing new lines.
 ///
@@ -74,7 +74,7 @@ async fn print(processes: &Processes, names: Vec<String>, options: &Logs) -> any
         return Ok(());
     }
     loop {
-        tokio::time::sleep(POLL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         for (log, tail) in &mut tails {
             if log.exists() {
                 tail.more(log)?;

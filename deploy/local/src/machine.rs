@@ -55,7 +55,7 @@ const SET_UP: &str = "\
 /// Creates the node's mount and UTS namespaces unless they exist.
 pub fn make(profile: &Profile, node: &Machine) -> anyhow::Result<()> {
     let files = Files::of(profile, node);
-    let in_use = !process::inhabitants(&profile.namespace_of(node)).is_empty();
+    let in_use = !process::namespace_processes(&profile.namespace_of(node)).is_empty();
     if is_namespace(&files.mounts) || in_use {
         return Ok(());
     }

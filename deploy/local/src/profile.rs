@@ -240,7 +240,7 @@ impl Profile {
     /// When all slots are taken or the state directory can't be written.
     pub fn create(name: &str, topology: Option<Topology>) -> anyhow::Result<Self> {
         check_name(name)?;
-        state::refuse_remains(name)?;
+        state::refuse_orphaned_data(name)?;
         files::private_directory(Path::new(STATE_ROOT))?;
         let _slots = lock_file(&Path::new(STATE_ROOT).join("slots.lock"), "assigning a subnet")?;
         let taken: Vec<u8> = list()?.iter().map(|profile| profile.slot).collect();

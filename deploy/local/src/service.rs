@@ -22,7 +22,7 @@ use trireme_machines::access::Access;
 use trireme_machines::cli::{DEFAULT_PROFILE, Output};
 
 /// The connect timeout. A node on this machine responds within milliseconds, unless a fault was injected.
-const CONNECT: Duration = Duration::from_secs(1);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Waits until a node forwards connections to a ready endpoint, then prints the URL of each port on that node. On a
 /// desktop, also opens the first URL in the browser.
@@ -188,7 +188,7 @@ fn connect(name: &str) -> anyhow::Result<kube::Client> {
 /// a delay, and with `externalTrafficPolicy: Local` only nodes that run one of the Service's pods accept connections.
 async fn answering(way: &Way, nodes: &[Ipv4Addr], port: u16) -> Result<Ipv4Addr, String> {
     for node in nodes {
-        if let Ok(true) = timeout(CONNECT, way.connects(SocketAddrV4::new(*node, port))).await {
+        if let Ok(true) = timeout(CONNECT_TIMEOUT, way.connects(SocketAddrV4::new(*node, port))).await {
             return Ok(*node);
         }
     }

@@ -114,7 +114,7 @@ impl Shelf {
     pub fn finish_restore(&self) -> anyhow::Result<()> {
         let [incoming, placing] = [INCOMING, PLACING].map(|name| self.directory().join(name));
         if incoming.exists() {
-            move_entries(self.entries, &self.cluster, &self.new_scrap()?)?;
+            move_entries(self.entries, &self.cluster, &self.new_scratch_directory()?)?;
             rename(&incoming, &placing)?;
         }
         if placing.exists() {
@@ -128,7 +128,7 @@ impl Shelf {
 
     pub fn remove(&self, name: &str) -> anyhow::Result<()> {
         // Half a snapshot must not keep its name.
-        rename(&self.find(name)?, &self.new_scrap()?.join(name))?;
+        rename(&self.find(name)?, &self.new_scratch_directory()?.join(name))?;
         self.sweep()
     }
 
@@ -162,7 +162,7 @@ impl Shelf {
     /// Copies the state in `source` to a new directory, and waits until that is on disk.
     fn copy(&self, source: &Path) -> anyhow::Result<PathBuf> {
         self.sweep()?;
-        let target = self.new_scrap()?;
+        let target = self.new_scratch_directory()?;
         let entries = self.entries.iter().map(|entry| source.join(entry));
         let sources = entries
             .filter(|path| path.exists())
@@ -188,7 +188,7 @@ impl Shelf {
     }
 
     /// Creates a directory with a name of its own, because the `cp` of a killed command may still write to an earlier one.
-    fn new_scrap(&self) -> anyhow::Result<PathBuf> {
+    fn new_scratch_directory(&self) -> anyhow::Result<PathBuf> {
         let path = self
             .directory()
             .join(format!("{SCRAP}{}", support::Random::from_os().uuid()));
@@ -259,7 +259,10 @@ mod tests {
         for done in 0..=6 {
             let directory = tempfile::tempdir().unwrap();
             let shelf = changed(&directory);
-            let (copy, scrap) = (shelf.take_out("one").unwrap(), shelf.new_scrap().unwrap());
+            let (copy, scrap) = (
+                shelf.take_out("one").unwrap(),
+                shelf.new_scratch_directory().unwrap(),
+            );
             let [incoming, placing] = [INCOMING, PLACING].map(|name| shelf.directory().join(name));
             let steps: [&dyn Fn() -> anyhow::Result<()>; 6] = [
                 &|| rename(&copy, &incoming),

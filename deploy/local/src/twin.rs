@@ -12,7 +12,7 @@ use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt as _;
 use kube::api::{Api, PostParams};
 use std::collections::BTreeSet;
-use trireme_config::api::{bounded, is_status, patiently};
+use trireme_config::api::{bounded, is_status, with_retries};
 use trireme_config::config_file::cluster::{ClusterFile, Flags, ListedMachine, Role, values};
 use trireme_config::flags::node_taints;
 
@@ -95,7 +95,7 @@ async fn register(client: &kube::Client, name: &str, flags: &Flags) -> anyhow::R
     let taints = node_taints(&Vec::from_iter(taints)).context("register-with-taints")?;
     let nodes: Api<Node> = Api::all(client.clone());
     loop {
-        let present = patiently(|| nodes.get(name)).await?;
+        let present = with_retries(|| nodes.get(name)).await?;
         let mut node = present.clone();
         for key in ["region", "zone"] {
             for value in values(flags, key) {

@@ -22,7 +22,7 @@ use trireme_machines::cli::operations::Upgrade;
 use trireme_machines::overview::Overview;
 use trireme_machines::processes;
 use trireme_machines::upgrade::release::{self, Release};
-use trireme_machines::upgrade::{PATIENCE, TURN, crashes};
+use trireme_machines::upgrade::{READY_TIMEOUT, TURN_TIMEOUT, crashes};
 
 /// Upgrades a local cluster or this machine.
 ///
@@ -31,7 +31,7 @@ use trireme_machines::upgrade::{PATIENCE, TURN, crashes};
 pub async fn upgrade(options: &Upgrade) -> anyhow::Result<()> {
     sudo::require_root()?;
     if let Some(order) = &options.order {
-        return trireme_machines::commands::carry_out(&options.target.pki, order).await;
+        return trireme_machines::commands::execute_order(&options.target.pki, order).await;
     }
     let program = match &options.binary {
         Some(program) => std::path::absolute(program)?,
@@ -104,7 +104,7 @@ async fn replace(
         )
         .await;
     let Err(error) = restarted else { return Ok(()) };
-    eprintln!("{}", cluster.processes.last_words(name).trim_start());
+    eprintln!("{}", cluster.processes.log_tail(name).trim_start());
     let Some(previous) = previous else {
         return Err(error);
     };
@@ -173,7 +173,7 @@ async fn ready(access: &Access, machine: &Machine, address: &str) -> anyhow::Res
                 .members()?
                 .context("the store's client certificate is missing")?;
             let endpoint = format!("{address}:{CLIENT_PORT}");
-            api::wait_for(PATIENCE, || async {
+            api::wait_for(READY_TIMEOUT, || async {
                 Ok(match members.status(&endpoint).await {
                     Ok(_) => Overview::of_control_plane(access).await.0.is_well(address),
                     Err(error) => Err(explain(&error)),
@@ -205,7 +205,7 @@ async fn wait(access: &Access, server: &str) -> anyhow::Result<()> {
     } else {
         "/healthz"
     };
-    api::wait_for(PATIENCE, || async {
+    api::wait_for(READY_TIMEOUT, || async {
         let response = api::get(&client, path).await;
         Ok(response.map(drop).map_err(|error| format!("{server}: {error:#}")))
     })
@@ -215,7 +215,7 @@ async fn wait(access: &Access, server: &str) -> anyhow::Result<()> {
 /// Waits until the store and the API would stay available without the machine at this address. A cluster that is too
 /// small to tolerate any failure isn't waited for.
 async fn spare(access: &Access, address: &str) -> anyhow::Result<()> {
-    api::wait_for(TURN, || async {
+    api::wait_for(TURN_TIMEOUT, || async {
         Ok(Overview::of_control_plane(access).await.0.can_spare(address))
     })
     .await

@@ -26,8 +26,8 @@ use trireme_host::{files, yaml_edit};
 
 /// File that records the auto-detected address. During a change, it holds the old and the new address, one per line.
 const DETECTED: &str = "detected-address";
-const LOOK: Duration = Duration::from_secs(2);
-const CONNECTING: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Records a worker's auto-detected address. `None` records that the user chose the address.
 pub fn note_detected(pki: &Path, address: Option<IpAddr>) -> anyhow::Result<()> {
@@ -74,7 +74,7 @@ pub async fn follow(agent: &Agent) -> Restart {
                 }
             }
         }
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -103,7 +103,7 @@ async fn change(pki: &Path, agent: &Agent) -> anyhow::Result<IpAddr> {
 async fn source(agent: &Agent) -> Option<IpAddr> {
     let network = &agent.network;
     for server in api_servers(agent) {
-        if let Ok(Ok(stream)) = timeout(CONNECTING, TcpStream::connect(&server)).await
+        if let Ok(Ok(stream)) = timeout(CONNECT_TIMEOUT, TcpStream::connect(&server)).await
             && let IpAddr::V4(address) = stream.local_addr().ok()?.ip()
             && !network.pod_cidr.v4.contains(&address)
             && !network.service_cidr.v4.contains(&address)

@@ -26,7 +26,7 @@ mod stored;
 use crate::access::Access;
 use crate::cli::Target;
 use crate::cli::operations::Save;
-use crate::desired::local::{Local, TRIAL_PATIENCE};
+use crate::desired::local::{Local, TRIAL_TIMEOUT};
 use crate::quorum;
 use anyhow::{Context as _, bail, ensure};
 use archive::Contents;
@@ -49,10 +49,10 @@ use trireme_host::files;
 use trireme_host::steps::Steps;
 
 /// How long to wait for a quorum. This is long enough for an election.
-const ELECTION: Duration = Duration::from_secs(10);
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait for a trial of new settings. This covers the server's restart, and its wait for readiness.
-const TRIAL: Duration = TRIAL_PATIENCE.saturating_add(Duration::from_secs(60));
-const PAUSE: Duration = Duration::from_millis(500);
+const TRIAL_WAIT_TIMEOUT: Duration = TRIAL_TIMEOUT.saturating_add(Duration::from_secs(60));
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// What a backup leaves free on the store's disk.
 const MARGIN_BYTES: u64 = 512 << 20;
 /// ConfigMap that records the last backup.
@@ -186,7 +186,10 @@ pub async fn write(
 /// Reads the server's keys and settings, but waits for the end of a trial. A restored server might not start with settings
 /// that are being tried.
 async fn proven_contents(access: &Access, keys: &Path) -> anyhow::Result<Contents> {
-    let (local, deadline) = (Local::new(keys, Part::Server), Instant::now() + TRIAL);
+    let (local, deadline) = (
+        Local::new(keys, Part::Server),
+        Instant::now() + TRIAL_WAIT_TIMEOUT,
+    );
     let mut has_waited = false;
     loop {
         let is_late = Instant::now() >= deadline;
@@ -205,7 +208,7 @@ async fn proven_contents(access: &Access, keys: &Path) -> anyhow::Result<Content
                 return contents;
             }
         }
-        sleep(PAUSE).await;
+        sleep(RETRY_DELAY).await;
     }
 }
 
@@ -238,13 +241,13 @@ fn path_of(file: &File) -> PathBuf {
 
 /// Finds a member that has every acknowledged write. Returns `None` if there is no quorum.
 pub(crate) async fn current(access: &Access, keys: &Path) -> anyhow::Result<Option<String>> {
-    let deadline = Instant::now() + ELECTION;
+    let deadline = Instant::now() + ELECTION_TIMEOUT;
     loop {
         let found = quorum::find(&access.env, &Pki::new(keys), &access.stores).await?;
         if found.is_some() || Instant::now() >= deadline {
             return Ok(found.map(|found| found.endpoint));
         }
-        sleep(PAUSE).await;
+        sleep(RETRY_DELAY).await;
     }
 }
 

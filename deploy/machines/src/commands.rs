@@ -24,8 +24,8 @@ pub fn follow<'a>(access: &'a Access, file: &'a ClusterFile, is_dry_run: bool) -
 }
 
 /// Upgrades this machine as `trireme apply` has ordered.
-pub fn carry_out<'a>(pki: &'a Path, order: &'a str) -> Running<'a> {
-    Box::pin(crate::convergence::release::carry_out(pki, order))
+pub fn execute_order<'a>(pki: &'a Path, order: &'a str) -> Running<'a> {
+    Box::pin(crate::convergence::release::execute_order(pki, order))
 }
 
 /// Runs `trireme backup schedule`.

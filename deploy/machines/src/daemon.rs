@@ -62,8 +62,8 @@ pub fn run(command: Command) -> anyhow::Result<ExitCode> {
         return restart();
     }
     let ended = match command {
-        Command::Server(ServerRole::LookAfter(action)) => {
-            runtime::multi_threaded()?.block_on(look_after(&action))
+        Command::Server(ServerRole::Manage(action)) => {
+            runtime::multi_threaded()?.block_on(manage_servers(&action))
         }
         Command::Server(ServerRole::Run(options)) => {
             let traces = traces::export(
@@ -87,7 +87,7 @@ pub fn run(command: Command) -> anyhow::Result<ExitCode> {
         }),
         Command::Agent(options) => {
             let _pages = SmallPages::prefer();
-            until_stopped_on(&runtime::frugal()?, traces::export("agent", None), |cancel| {
+            until_stopped_on(&runtime::for_agent()?, traces::export("agent", None), |cancel| {
                 agent(options, cancel)
             })
         }
@@ -111,7 +111,7 @@ pub fn run(command: Command) -> anyhow::Result<ExitCode> {
 fn end_trial(local: &Local, ended: anyhow::Result<()>) -> anyhow::Result<()> {
     match &ended {
         Err(error) if !error.is::<Restart>() && !is_removed(error) => {
-            if local.go_back(&explain(error)).unwrap_or(false) {
+            if local.roll_back(&explain(error)).unwrap_or(false) {
                 return Err(Restart.into());
             }
         }
@@ -125,7 +125,7 @@ fn end_trial(local: &Local, ended: anyhow::Result<()>) -> anyhow::Result<()> {
 }
 
 /// Runs a subcommand of `trireme server`.
-async fn look_after(action: &ServerAction) -> anyhow::Result<()> {
+async fn manage_servers(action: &ServerAction) -> anyhow::Result<()> {
     match action {
         ServerAction::List { directories } => servers::list(directories, Output::Text).await,
         ServerAction::Remove { name, directories } => servers::remove(name, directories).await,
@@ -176,7 +176,7 @@ where
     let _traces = traces?
         .map(|traces| traces.start(&Env::production()))
         .transpose()?;
-    support::spawn(readiness::at_last());
+    support::spawn(readiness::notify_after_timeout());
     runtime.block_on(async { role(support::shutdown_signal()?).await })
 }
 

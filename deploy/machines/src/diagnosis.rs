@@ -16,7 +16,7 @@ pub const CLUSTER: &str = "scope=cluster";
 pub const EVERYTHING: &str = "";
 /// The API server waits up to 10 s for a turn, and then works for up to 20 s.
 const TIMEOUT: Duration = Duration::from_secs(35);
-const PAUSE: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
@@ -75,7 +75,7 @@ pub async fn get(client: &kube::Client, path: &str, accept: &str) -> Result<Stri
                 Err(kube::Error::Api(status)) => return Err(Error::from(&*status)),
                 Err(error) => return Err(Error::Unavailable(explain(&error.into()))),
             }
-            sleep(PAUSE).await;
+            sleep(RETRY_DELAY).await;
         }
     };
     let result = timeout(TIMEOUT, attempts).await;

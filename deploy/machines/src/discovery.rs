@@ -19,7 +19,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use x509_parser::extensions::GeneralName;
 
-const PATIENCE: Duration = Duration::from_secs(5);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Only API servers have certificates for this name.
 const OF_API_SERVERS: &str = "kubernetes.default.svc";
 
@@ -59,9 +59,14 @@ impl UnverifiedServer {
     /// Connects to `address` (`host:port`) and records the server's certificate chain.
     pub async fn at(address: &str) -> anyhow::Result<Self> {
         let greet = async { handshake(address, TcpStream::connect(address).await?).await };
-        let stream = timeout(PATIENCE, greet)
+        let stream = timeout(HANDSHAKE_TIMEOUT, greet)
             .await
-            .with_context(|| format!("{address} does not answer within {} s", PATIENCE.as_secs()))?
+            .with_context(|| {
+                format!(
+                    "{address} does not answer within {} s",
+                    HANDSHAKE_TIMEOUT.as_secs()
+                )
+            })?
             .with_context(|| format!("failed to connect to {address}"))?;
         let (stream, session) = stream.get_ref();
         let chain = session.peer_certificates().filter(|chain| !chain.is_empty());

@@ -14,9 +14,9 @@ use trireme_config::machine::{Directories, Part};
 use trireme_roles::member::REMOVED;
 
 /// Delay before a restart. It equals `RestartSec` in the systemd units.
-const RESTART: Duration = Duration::from_secs(2);
+const RESTART_DELAY: Duration = Duration::from_secs(2);
 /// How long to wait before SIGKILL. A server stops in several stages, each with its own timeout.
-const STOP: Duration = Duration::from_secs(30);
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 /// Environment variable that makes a child exit with its parent. It contains the parent's process id.
 pub(crate) const PARENT: &str = "TRIREME_PARENT";
 
@@ -95,7 +95,7 @@ async fn supervise(part: Part, mut command: Command, agent_run: &Path, stop: Can
         tokio::select! {
             biased;
             () = stop.cancelled() => return,
-            () = sleep(RESTART) => {}
+            () = sleep(RESTART_DELAY) => {}
         }
     }
 }
@@ -105,7 +105,7 @@ async fn end(child: &mut Child, agent_run: &Path) {
         // Ignore the error, because the child may have just exited.
         let _gone = kill_process(pid, Signal::TERM);
     }
-    while timeout(STOP, child.wait()).await.is_err() {
+    while timeout(STOP_TIMEOUT, child.wait()).await.is_err() {
         // In a shutdown, the agent waits for its pods. Whoever gave the notice limits that time.
         if !ShutdownNotice::is_given(agent_run) {
             let _gone = child.kill().await;

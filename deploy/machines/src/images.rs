@@ -171,7 +171,7 @@ fn why(error: &anyhow::Error) -> String {
 
 async fn nodes(access: &Access) -> anyhow::Result<Vec<Node>> {
     let (nodes, real): (Api<Node>, _) = (Api::all(access.client.clone()), real_nodes());
-    Ok(api::patiently(|| nodes.list(&real)).await?.items)
+    Ok(api::with_retries(|| nodes.list(&real)).await?.items)
 }
 
 /// Returns the directory in which a server keeps image archives.

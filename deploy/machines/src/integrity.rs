@@ -97,7 +97,7 @@ fn check_store(server: &Server) -> anyhow::Result<StoreState> {
 }
 
 /// Checks that a command that creates missing keys and a missing store would replace nothing that was lost.
-pub fn check_before_founding(pki: &Path, data: &Path) -> anyhow::Result<()> {
+pub fn check_before_bootstrap(pki: &Path, data: &Path) -> anyhow::Result<()> {
     if holds_store(data) {
         if let Err(error) = Pki::new(pki).require_shared() {
             bail!(

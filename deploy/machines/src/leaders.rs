@@ -13,8 +13,8 @@ use trireme_config::api;
 use trireme_host::output::explain;
 
 /// A normal leader change completes within this time.
-pub const HANDOVER: Duration = Duration::from_secs(3);
-const POLL: Duration = Duration::from_millis(100);
+pub const HANDOVER_TIMEOUT: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Each component's display name and upstream name.
 const COMPONENTS: [(&str, &str); 2] = [("scheduler", "scheduler"), ("controllers", "controller-manager")];
 
@@ -44,21 +44,21 @@ impl std::fmt::Display for Leader {
     }
 }
 
-/// Returns the leaders once all are healthy, or in their current state after `patience`.
-pub async fn within(client: &kube::Client, patience: Duration) -> Vec<Leader> {
-    let deadline = Instant::now() + patience;
+/// Returns the leaders once all are healthy, or in their current state after `time_limit`.
+pub async fn within(client: &kube::Client, time_limit: Duration) -> Vec<Leader> {
+    let deadline = Instant::now() + time_limit;
     loop {
         let leaders = futures::future::join_all(COMPONENTS.map(|names| leader(client, names))).await;
         if leaders.iter().all(|leader| leader.healthy) || Instant::now() >= deadline {
             return leaders;
         }
-        sleep(POLL).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Waits until all leaders are healthy.
-pub async fn wait(client: &kube::Client, patience: Duration) -> anyhow::Result<()> {
-    for leader in within(client, patience).await {
+pub async fn wait(client: &kube::Client, time_limit: Duration) -> anyhow::Result<()> {
+    for leader in within(client, time_limit).await {
         ensure!(leader.healthy, "{leader}");
     }
     Ok(())

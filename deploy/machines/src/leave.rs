@@ -32,7 +32,7 @@ use trireme_config::flags::{Agent, Server};
 use trireme_config::machine::{Directories, Part};
 use trireme_config::members::{self, KnownMember, Members};
 use trireme_config::pki::Pki;
-use trireme_config::store::Notes;
+use trireme_config::store::StoreClient;
 use trireme_host::output::explain;
 use trireme_host::steps::Steps;
 use trireme_host::{files, sudo};
@@ -40,9 +40,9 @@ use verdict::{Copies, Membership};
 
 const WITHOUT_RUNTIME: &str = "the container runtime has to remove the pods; --force leaves without it";
 /// How long to wait for another server to accept a connection.
-const CONNECTING: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for deleting the Node. The remaining servers may have to elect a leader first.
-const FORGETTING: Duration = Duration::from_secs(20);
+const NODE_DELETION_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Leaves the cluster.
 ///
@@ -225,11 +225,11 @@ impl Leaving {
     }
 
     async fn other_server_answers(&self, server: &Server) -> bool {
-        let listed = async { records::all(&Notes::new(&self.env, server)?).await };
+        let listed = async { records::all(&StoreClient::new(&self.env, server)?).await };
         let machines = listed.await.unwrap_or_default();
         let others = machines.iter().filter(|other| other.name != server.name);
         let addresses = others.filter_map(|other| other.api.as_deref());
-        let attempts = addresses.map(|address| timeout(CONNECTING, self.env.net.connect(address)));
+        let attempts = addresses.map(|address| timeout(CONNECT_TIMEOUT, self.env.net.connect(address)));
         join_all(attempts)
             .await
             .iter()
@@ -268,7 +268,7 @@ impl Leaving {
             let is_removed = match &self.server {
                 Some(server) => {
                     let removed = steps
-                        .step("removing the node", self.forget_node(server, agent))
+                        .step("removing the node", self.delete_node(server, agent))
                         .await;
                     removed
                         .inspect_err(|error| println!("  {}", explain(error)))
@@ -293,7 +293,7 @@ impl Leaving {
     }
 
     /// Deletes the Node through the other API servers, because the local one has stopped.
-    async fn forget_node(&self, server: &Server, agent: &Agent) -> anyhow::Result<()> {
+    async fn delete_node(&self, server: &Server, agent: &Agent) -> anyhow::Result<()> {
         let known = members::known(&server.keys.pki)?;
         let beside_members = known.iter().filter(|member| !member.is_dedicated());
         let beside_members = beside_members.filter_map(KnownMember::endpoint);
@@ -308,11 +308,11 @@ impl Leaving {
             // Compare addresses, because a replacement machine may have taken over the name.
             let address = node.as_ref().and_then(api::internal_address);
             if address.is_none_or(|address| address == agent.address.to_string()) {
-                api::forget_node(&client, &agent.name).await?;
+                api::delete_node(&client, &agent.name).await?;
             }
             anyhow::Ok(())
         };
-        api::wait_for(FORGETTING, || async {
+        api::wait_for(NODE_DELETION_TIMEOUT, || async {
             Ok(forget().await.map_err(|error| explain(&error)))
         })
         .await

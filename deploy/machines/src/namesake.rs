@@ -15,9 +15,9 @@ use trireme_config::flags::Agent;
 use trireme_host::ip::is_local;
 
 /// How long a Node may stay ready after its machine has gone: the default grace period, and a margin.
-const GRACE: Duration = Duration::from_secs(20);
+const NODE_GRACE_PERIOD: Duration = Duration::from_secs(20);
 /// An agent must start without the cluster, so it doesn't wait longer for it.
-const AT_START: Duration = Duration::from_secs(2);
+const START_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Another machine runs as the node.
 #[derive(Debug, thiserror::Error)]
@@ -50,7 +50,7 @@ pub async fn refuse_at_start(env: &Env, agent: &Agent) -> Result<(), Namesake> {
         let nodes: Api<Node> = Api::all(as_node(env, agent).ok()??);
         reporting_address(&nodes.get(&agent.name).await.ok()?)
     };
-    match timeout(AT_START, asking).await {
+    match timeout(START_CHECK_TIMEOUT, asking).await {
         Ok(Some(address)) => refuse_running(&agent.name, &address).await,
         _ => Ok(()),
     }
@@ -60,7 +60,7 @@ pub async fn refuse_at_start(env: &Env, agent: &Agent) -> Result<(), Namesake> {
 pub async fn refuse_at_join(client: &kube::Client, name: &str, own: IpAddr) -> anyhow::Result<()> {
     let nodes: Api<Node> = Api::all(client.clone());
     let other = async || {
-        let node = match api::patiently(|| nodes.get_opt(name)).await {
+        let node = match api::with_retries(|| nodes.get_opt(name)).await {
             // The tokens of servers and of earlier releases may not read Nodes.
             Err(error) if is_status(&error, 403) => None,
             node => node?,
@@ -75,11 +75,11 @@ pub async fn refuse_at_join(client: &kube::Client, name: &str, own: IpAddr) -> a
     let start = tokio::time::Instant::now();
     while let Some(address) = other().await? {
         refuse_running(name, &address.to_string()).await?;
-        if start.elapsed() >= GRACE {
+        if start.elapsed() >= NODE_GRACE_PERIOD {
             let name = name.to_owned();
             return Err(Namesake { name, address }.into());
         }
-        tokio::time::sleep(GRACE / 20).await;
+        tokio::time::sleep(NODE_GRACE_PERIOD / 20).await;
     }
     Ok(())
 }

@@ -176,7 +176,7 @@ impl Overview {
         match &client {
             Ok(client) => {
                 let (leaders, nodes, backup, schedule) = tokio::join!(
-                    leaders::within(client, leaders::HANDOVER),
+                    leaders::within(client, leaders::HANDOVER_TIMEOUT),
                     nodes(client),
                     backup::last(client),
                     backup::progress::examine(client)
@@ -215,7 +215,7 @@ impl Overview {
     pub fn of_control_plane(access: &Access) -> BoxFuture<'_, (Self, Result<kube::Client, &'static str>)> {
         Box::pin(async move {
             let mut overview = Self::default();
-            let (health, listed) = tokio::join!(store::health(access), servers::ask_listed(access));
+            let (health, listed) = tokio::join!(store::health(access), servers::probe_listed(access));
             let health = overview.or_unknown(Section::Store, health.map(Some));
             overview.servers =
                 servers::complete(access, listed.as_deref().unwrap_or_default(), health.as_ref()).await;

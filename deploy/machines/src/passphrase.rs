@@ -29,8 +29,8 @@ impl Passphrase {
                 std::fs::read(file).with_context(|| format!("failed to read {}", file.display()))?
             }
             None => {
-                let typed = ask("passphrase of the backup: ")?;
-                ensure!(!new || ask("once more: ")? == typed, "the passphrases differ");
+                let typed = prompt("passphrase of the backup: ")?;
+                ensure!(!new || prompt("once more: ")? == typed, "the passphrases differ");
                 typed.into_bytes()
             }
         };
@@ -47,7 +47,7 @@ impl Passphrase {
 }
 
 /// Prompts for a line with terminal echo turned off.
-fn ask(question: &str) -> anyhow::Result<String> {
+fn prompt(question: &str) -> anyhow::Result<String> {
     let stdin = std::io::stdin();
     let saved = stdin.is_terminal().then(|| stty(&["-g"])).transpose()?;
     if saved.is_some() {

@@ -16,7 +16,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use trireme_config::api::bounded;
-use trireme_config::api::{is_status, patiently};
+use trireme_config::api::{is_status, with_retries};
 use trireme_config::flags::{CLUSTER_DOMAIN, ClusterNetwork, Cni, Server};
 
 /// The group that a client belongs to when it authenticates with a node join token.
@@ -52,7 +52,7 @@ pub async fn publish(client: &kube::Client, server: &Server) -> anyhow::Result<(
     create::<ConfigMap>(&Api::namespaced(client.clone(), SYSTEM), settings).await?;
     let rules = json!([{"apiGroups": [""], "resources": ["configmaps"], "resourceNames": [SETTINGS], "verbs": ["get"]}]);
     let joiners = json!([{"apiGroup": RBAC, "kind": "Group", "name": "system:bootstrappers"}]);
-    let_read(client, SETTINGS, &Value::Null, &rules, &joiners).await?;
+    grant_role(client, SETTINGS, &Value::Null, &rules, &joiners).await?;
     kubeadm::publish(client, server).await
 }
 
@@ -60,7 +60,7 @@ pub async fn publish(client: &kube::Client, server: &Server) -> anyhow::Result<(
 pub async fn publish_store(client: &kube::Client, endpoints: &[String]) -> anyhow::Result<()> {
     let maps: Api<ConfigMap> = Api::namespaced(client.clone(), SYSTEM);
     let text = endpoints.join(",");
-    let Some(map) = patiently(|| maps.get_opt(SETTINGS)).await? else {
+    let Some(map) = with_retries(|| maps.get_opt(SETTINGS)).await? else {
         // `trireme init` or `trireme token create` will create the ConfigMap.
         return Ok(());
     };
@@ -68,7 +68,7 @@ pub async fn publish_store(client: &kube::Client, endpoints: &[String]) -> anyho
         return Ok(());
     }
     let patch = Patch::Merge(json!({"data": {STORE: text}}));
-    patiently(|| async { maps.patch(SETTINGS, &PatchParams::default(), &patch).await })
+    with_retries(|| async { maps.patch(SETTINGS, &PatchParams::default(), &patch).await })
         .await
         .map(drop)
 }
@@ -76,7 +76,7 @@ pub async fn publish_store(client: &kube::Client, endpoints: &[String]) -> anyho
 /// Returns the published settings, or the defaults if there are none.
 pub async fn settings(client: &kube::Client) -> anyhow::Result<Settings> {
     let maps: Api<ConfigMap> = Api::namespaced(client.clone(), SYSTEM);
-    let map = match patiently(|| maps.get(SETTINGS)).await {
+    let map = match with_retries(|| maps.get(SETTINGS)).await {
         Ok(map) => map,
         Err(error) if is_status(&error, 401) => {
             bail!(
@@ -118,7 +118,7 @@ pub async fn settings(client: &kube::Client) -> anyhow::Result<Settings> {
 }
 
 /// Creates a Role with `rules` in `kube-system`, and binds it to `subjects`.
-pub async fn let_read(
+pub async fn grant_role(
     client: &kube::Client,
     name: &str,
     owners: &Value,
@@ -156,7 +156,7 @@ pub async fn show_to_nodes(
             let verbs = ["get", "list", "watch"];
             let rules = json!([{"apiGroups": [""], "resources": ["configmaps"], "resourceNames": [name], "verbs": verbs}]);
             let nodes = json!([{"apiGroup": RBAC, "kind": "Group", "name": "system:nodes"}]);
-            let_read(admin, name, &Value::Null, &rules, &nodes).await?;
+            grant_role(admin, name, &Value::Null, &rules, &nodes).await?;
             create(
                 &maps,
                 json!({"metadata": {"name": name, "namespace": SYSTEM}, "data": data}),
@@ -174,7 +174,7 @@ where
 {
     let name = object["metadata"]["name"].as_str().unwrap_or_default().to_owned();
     let object = kubeclient::from_value::<K>(&object).with_context(|| format!("failed to create {name}"))?;
-    match patiently(|| async { api.create(&PostParams::default(), &object).await }).await {
+    match with_retries(|| async { api.create(&PostParams::default(), &object).await }).await {
         Err(error) if !is_status(&error, 409) => {
             Err(error).with_context(|| format!("failed to create {name}"))
         }

@@ -17,7 +17,7 @@ use trireme_config::machine::{Directories, Part, config};
 use trireme_host::process::{self, Identity};
 
 /// Time for the server and the agent to shut down gracefully.
-pub const STOP: Duration = Duration::from_secs(40);
+pub const STOP_TIMEOUT: Duration = Duration::from_secs(40);
 const LAST_BYTES: u64 = 16 << 10;
 /// The commands that may run a machine's server and agent as child processes.
 const SUPERVISING: [&str; 4] = ["import", "init", "join", "restore"];
@@ -61,7 +61,7 @@ impl Running {
     }
 
     /// Returns the last lines of the process's standard error, if that goes to a file.
-    pub fn last_words(&self) -> Option<String> {
+    pub fn log_tail(&self) -> Option<String> {
         let log = self.entry("fd/2");
         let size = log.metadata().ok().filter(|found| found.is_file())?.len();
         let (mut file, mut end) = (std::fs::File::open(log).ok()?, Vec::new());
@@ -181,14 +181,14 @@ pub fn supervisor(pki: &Path) -> Option<Running> {
 /// Stops the machine's server and agent, and the supervisor that would restart them. Pods keep running.
 pub async fn stop(pki: &Path) -> anyhow::Result<()> {
     if let Some(supervisor) = supervisor(pki) {
-        process::end(&[supervisor.identity], STOP).await?;
+        process::end(&[supervisor.identity], STOP_TIMEOUT).await?;
     }
     for part in [Part::Agent, Part::Server] {
         if systemd::program(pki, part).is_some() {
             systemd::stop(part)?;
         }
         if let Some(running) = of_part(pki, part) {
-            process::end(&[running.identity], STOP).await?;
+            process::end(&[running.identity], STOP_TIMEOUT).await?;
         }
     }
     Ok(())

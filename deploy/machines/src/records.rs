@@ -6,48 +6,48 @@ use support::Env;
 use tokio::time::sleep;
 use trireme_config::flags::Server;
 use trireme_config::members::{self, KnownMember};
-use trireme_config::store::{Notes, UPGRADES};
+use trireme_config::store::{StoreClient, UPGRADES};
 
 /// The key that an API server writes to claim a store. Machine records are written only once this key exists.
 const TAKEN: &str = "/registry/trireme/store";
 /// The prefix of the servers' reports on their settings. An address follows it.
 pub const REPORTS: &str = "/registry/trireme/reports/";
-const RETRY: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// Interval between checks of this machine's record. The record must be rewritten after the store migrates to dedicated
 /// machines, and after a restore deletes it.
-const LOOK: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Keeps this machine's record up to date, until dropped.
 pub async fn keep(env: &Env, server: &Server) {
-    let mut notes = None;
+    let mut store = None;
     loop {
-        let pause = match update(env, server, &mut notes).await {
-            Ok(()) => LOOK,
+        let pause = match update(env, server, &mut store).await {
+            Ok(()) => POLL_INTERVAL,
             Err(error) => {
                 // Rebuild the client, because the store members may have changed.
-                notes = None;
+                store = None;
                 tracing::debug!(
                     error = format!("{error:#}"),
                     "failed to update this machine's record in the store"
                 );
-                RETRY
+                RETRY_DELAY
             }
         };
         sleep(pause).await;
     }
 }
 
-async fn update(env: &Env, server: &Server, notes: &mut Option<Notes>) -> anyhow::Result<()> {
-    let notes = match notes {
-        Some(notes) => notes,
-        None => notes.insert(Notes::new(env, server)?),
+async fn update(env: &Env, server: &Server, store: &mut Option<StoreClient>) -> anyhow::Result<()> {
+    let store = match store {
+        Some(store) => store,
+        None => store.insert(StoreClient::new(env, server)?),
     };
-    let (own, present) = (record(server)?, all(notes).await?);
+    let (own, present) = (record(server)?, all(store).await?);
     if present.contains(&own) {
         return Ok(());
     }
     anyhow::ensure!(
-        notes.bytes(TAKEN).await?.is_some(),
+        store.bytes(TAKEN).await?.is_some(),
         "no API server has used the store yet"
     );
     // Member names are unique, so a record with the same name describes this machine at an earlier address.
@@ -55,9 +55,9 @@ async fn update(env: &Env, server: &Server, notes: &mut Option<Notes>) -> anyhow
         own.member && other.member && other.name == own.name && other.address != own.address
     };
     for former in present.iter().filter(is_former) {
-        remove(notes, &former.address).await?;
+        remove(store, &former.address).await?;
     }
-    notes.write(&format!("{MACHINES}{}", own.address), &own).await
+    store.write(&format!("{MACHINES}{}", own.address), &own).await
 }
 
 fn record(server: &Server) -> anyhow::Result<Machine> {
@@ -78,18 +78,18 @@ fn record(server: &Server) -> anyhow::Result<Machine> {
 }
 
 /// Returns the records of all machines.
-pub async fn all(notes: &Notes) -> anyhow::Result<Vec<Machine>> {
-    let found = notes.below::<Machine>(MACHINES).await?;
+pub async fn all(store: &StoreClient) -> anyhow::Result<Vec<Machine>> {
+    let found = store.below::<Machine>(MACHINES).await?;
     Ok(found.into_iter().map(|note| note.content).collect())
 }
 
 /// Returns the records of the machines that still belong to the cluster. `leave` and `reset-quorum` remove
 /// store members, but not their records.
-pub async fn current(notes: &Notes) -> anyhow::Result<Vec<Machine>> {
+pub async fn current(store: &StoreClient) -> anyhow::Result<Vec<Machine>> {
     // The records are read first, because a member is added before its machine writes one.
-    let mut machines = all(notes).await?;
+    let mut machines = all(store).await?;
     if machines.iter().any(|machine| machine.member) {
-        let peer_urls = notes.peer_urls().await?;
+        let peer_urls = store.peer_urls().await?;
         machines.retain(|machine| is_current(machine, &peer_urls));
     }
     Ok(machines)
@@ -100,10 +100,10 @@ fn is_current(machine: &Machine, peer_urls: &[String]) -> bool {
 }
 
 /// Removes the record of the machine at this address. If that machine is still running, it writes a new one.
-pub async fn remove(notes: &Notes, address: &str) -> anyhow::Result<()> {
-    notes.remove(&format!("{REPORTS}{address}"), false).await?;
-    notes.remove(&format!("{UPGRADES}{address}"), false).await?;
-    notes.remove(&format!("{MACHINES}{address}"), false).await
+pub async fn remove(store: &StoreClient, address: &str) -> anyhow::Result<()> {
+    store.remove(&format!("{REPORTS}{address}"), false).await?;
+    store.remove(&format!("{UPGRADES}{address}"), false).await?;
+    store.remove(&format!("{MACHINES}{address}"), false).await
 }
 
 /// Removes this machine's record after it has stopped. Does nothing if the machine has a store member, because such a
@@ -112,7 +112,7 @@ pub async fn withdraw(env: &Env, server: &Server) {
     if server.external.urls.is_empty() {
         return;
     }
-    let removing = async { remove(&Notes::new(env, server)?, &server.address.to_string()).await };
+    let removing = async { remove(&StoreClient::new(env, server)?, &server.address.to_string()).await };
     if let Err(error) = removing.await {
         println!(
             "  the cluster still counts this server ({error:#}); `trireme server remove {}` on another one removes it",

@@ -17,9 +17,9 @@ use trireme_host::steps::{Steps, until};
 use trireme_host::sudo;
 
 /// How long the others may take to elect a leader.
-const ELECTION: Duration = Duration::from_secs(10);
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a large store may take to arrive.
-const TRANSFER: Duration = Duration::from_secs(1800);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1800);
 
 /// Runs `trireme server rejoin`.
 ///
@@ -39,7 +39,7 @@ pub async fn rejoin(directories: &Directories) -> anyhow::Result<()> {
     integrity::prepare(&server)?;
     let config = configuration::member(&server)?;
     let steps = Steps::begin("replacing this member's data:");
-    let asking = until(ELECTION, async || is_dispensable(&env, &server).await);
+    let asking = until(ELECTION_TIMEOUT, async || is_dispensable(&env, &server).await);
     steps
         .step("asking the other members", asking)
         .await
@@ -64,7 +64,7 @@ pub async fn rejoin(directories: &Directories) -> anyhow::Result<()> {
         Some(Children::start(directories, &directories.parts())?)
     };
     let ready = async {
-        let waiting = until(TRANSFER, async || serves(&env, &server).await);
+        let waiting = until(TRANSFER_TIMEOUT, async || serves(&env, &server).await);
         steps.step("receiving the data", waiting).await?;
         println!(
             "  you can delete the former files in {}",
@@ -73,7 +73,7 @@ pub async fn rejoin(directories: &Directories) -> anyhow::Result<()> {
         steps.finish("ready");
         Ok(())
     };
-    setup::attend(children, "server", ready, support::shutdown_signal()?).await
+    setup::supervise_children(children, "server", ready, support::shutdown_signal()?).await
 }
 
 /// Checks that this member may be stopped. It may still be running, and be needed for the quorum.

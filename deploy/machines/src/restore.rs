@@ -83,7 +83,7 @@ pub async fn restore(options: &Restore) -> anyhow::Result<()> {
     steps.step("restoring the store", staging).await?;
     let others = others(server, &former, &contents)?;
     if !others.is_empty() {
-        let looking = refuse_living(&env, &exchange, server, &others, may_replace);
+        let looking = refuse_if_quorum(&env, &exchange, server, &others, may_replace);
         steps.step("looking for the former servers", looking).await?;
     }
 
@@ -195,7 +195,7 @@ fn others(server: &Server, former: &PreviousConfig, contents: &Contents) -> anyh
 
 /// Fails if the former cluster still has a quorum. The exception is a cluster that this restore will stop, if
 /// `may_replace` is set.
-async fn refuse_living(
+async fn refuse_if_quorum(
     env: &Env,
     exchange: &Exchange,
     server: &Server,

@@ -26,7 +26,7 @@ use trireme_config::kubeconfig;
 use trireme_config::machine::{Part, config};
 use trireme_config::pki::{Pki, is_issued_by};
 use trireme_config::saved::server_of;
-use trireme_config::store::Notes;
+use trireme_config::store::StoreClient;
 use trireme_host::files;
 use trireme_host::output::print_json;
 
@@ -38,21 +38,21 @@ pub async fn run(command: &Command) -> anyhow::Result<()> {
         Command::Revoke(options) => revoke(options).await,
         Command::Revoked { pki, output } => show(&stored::read(&open(pki)?.1).await?.0, *output),
         Command::Unrevoke { selection, all, pki } => {
-            let (_, notes) = open(pki)?;
+            let (_, store) = open(pki)?;
             if *all {
-                notes
+                store
                     .write(RevocationList::KEY, &RevocationList::default())
                     .await?;
                 println!("no certificate is revoked any more");
                 return Ok(());
             }
-            unrevoke(&notes, selection).await
+            unrevoke(&store, selection).await
         }
     }
 }
 
 /// Returns this machine's server, and a client of its store.
-fn open(pki: &Path) -> anyhow::Result<(Server, Notes)> {
+fn open(pki: &Path) -> anyhow::Result<(Server, StoreClient)> {
     let file = config(pki, Part::Server);
     let text = files::read(&file).context("run this command as root on a server")?;
     let server = server_of(&text).with_context(|| format!("in {}", file.display()))?;
@@ -60,12 +60,12 @@ fn open(pki: &Path) -> anyhow::Result<(Server, Notes)> {
         !server.store_only,
         "this machine is only a store member; run this command on a server"
     );
-    let notes = Notes::new(&Env::production(), &server)?;
-    Ok((server, notes))
+    let store = StoreClient::new(&Env::production(), &server)?;
+    Ok((server, store))
 }
 
 async fn revoke(options: &Revoke) -> anyhow::Result<()> {
-    let (server, notes) = open(&options.pki)?;
+    let (server, store) = open(&options.pki)?;
     let pki = Pki::new(&server.keys.pki);
     let (revoked, certificate) = options.selection.read()?;
     if let Some((certificate, text)) = &certificate {
@@ -91,11 +91,11 @@ async fn revoke(options: &Revoke) -> anyhow::Result<()> {
     own::check(&pki, &revoked, user)?;
     if let Some(node) = user.and_then(|user| user.strip_prefix(NODE_PREFIX)) {
         ensure!(
-            !is_server(&notes, node).await?,
+            !is_server(&store, node).await?,
             "{node} is a server of the cluster; `trireme server remove {node}` removes it and revokes its node's certificate"
         );
     }
-    let list = stored::add(&notes, &revoked, revocation).await?;
+    let list = stored::add(&store, &revoked, revocation).await?;
     println!("revoked: {}", describe(&revoked));
     if own::replace_revoked(&server, &list)? {
         println!("this server has a new admin.conf");
@@ -111,10 +111,10 @@ async fn revoke(options: &Revoke) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn unrevoke(notes: &Notes, selection: &Selection) -> anyhow::Result<()> {
+async fn unrevoke(store: &StoreClient, selection: &Selection) -> anyhow::Result<()> {
     let (revoked, certificate) = selection.read()?;
     let mut was_listed = false;
-    let list = stored::change(notes, |list| was_listed |= list.remove(&revoked)).await?;
+    let list = stored::change(store, |list| was_listed |= list.remove(&revoked)).await?;
     if let Some((certificate, _)) = certificate.filter(|(certificate, _)| list.revokes(certificate)) {
         bail!(
             "the certificate stays revoked, because all certificates of its user are; see `trireme keys unrevoke --user {}`",
@@ -128,8 +128,8 @@ async fn unrevoke(notes: &Notes, selection: &Selection) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn is_server(notes: &Notes, name: &str) -> anyhow::Result<bool> {
-    Ok(records::all(notes)
+async fn is_server(store: &StoreClient, name: &str) -> anyhow::Result<bool> {
+    Ok(records::all(store)
         .await?
         .iter()
         .any(|machine| machine.name == name))

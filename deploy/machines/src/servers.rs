@@ -16,11 +16,11 @@ use trireme_config::flags::Server;
 use trireme_config::machine::Directories;
 use trireme_config::members::{DEDICATED, Members};
 use trireme_config::pki::Pki;
-use trireme_config::store::Notes;
+use trireme_config::store::StoreClient;
 use trireme_host::output::print_json;
 
 /// Connect timeout for checking that a server to be removed is really down.
-const CONNECTING: Duration = Duration::from_secs(2);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns a store membership client with this server's configuration. It tries the local member first.
 ///
@@ -156,7 +156,7 @@ pub fn address(member: &Member) -> &str {
 pub(crate) async fn remove(name: &str, directories: &Directories) -> anyhow::Result<()> {
     let env = Env::production();
     let server = directories.server()?;
-    let notes = Notes::new(&env, &server)?;
+    let notes = StoreClient::new(&env, &server)?;
     let dedicated = format!("{DEDICATED}{name}");
     let is_meant = |own: &str, address: &str| own == name || own == dedicated || address == name;
     let store = server
@@ -195,7 +195,7 @@ pub(crate) async fn remove(name: &str, directories: &Directories) -> anyhow::Res
     } else if let Some(api) = machines.iter().find_map(|machine| machine.api.as_ref()) {
         // Check that the API server is down: unlike a store member, an API server doesn't notice that it was removed.
         ensure!(
-            !matches!(timeout(CONNECTING, env.net.connect(api)).await, Ok(Ok(_))),
+            !matches!(timeout(CONNECT_TIMEOUT, env.net.connect(api)).await, Ok(Ok(_))),
             "{name} is still running; run `trireme leave` on it"
         );
     }
@@ -208,7 +208,7 @@ pub(crate) async fn remove(name: &str, directories: &Directories) -> anyhow::Res
     if !name.starts_with(DEDICATED) {
         crate::revocation::of_removed_server(&notes, name).await?;
         let client = client_of(&env, &directories.admin())?;
-        api::forget_node(&client, name)
+        api::delete_node(&client, name)
             .await
             .context("failed to remove the server's Node object")?;
         println!("node {name} is removed");

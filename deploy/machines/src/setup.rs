@@ -31,15 +31,15 @@ pub const NOT_ADMITTED: &str = "the cluster hasn't admitted this node: its token
 /// Annotation that marks a server's node to be tainted once a worker is ready.
 pub const PENDING: &str = "trireme.io/taint-when-workers-join";
 /// Readiness timeout. It allows for a first start on a slow, busy machine.
-const PATIENCE: Duration = Duration::from_secs(180);
+const READY_TIMEOUT: Duration = Duration::from_secs(180);
 /// The controllers sign a node's serving certificate within a second.
-const CERTIFICATE_PATIENCE: Duration = Duration::from_secs(10);
+const CERTIFICATE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The label for control plane nodes, as in kubeadm.
 pub const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
 
 /// Waits for `ready`, and then supervises the `children` until a signal arrives. If a signal interrupts the wait, the
 /// error calls the machine `what`.
-pub(crate) async fn attend(
+pub(crate) async fn supervise_children(
     children: Option<Children>,
     what: &str,
     ready: impl Future<Output = anyhow::Result<()>>,
@@ -116,7 +116,7 @@ pub fn write_kubeconfig(directory: &Path, server: &Server) -> anyhow::Result<()>
 /// Waits until this machine's API server is ready. Returns an administrator's client for it.
 pub async fn wait_for_server(env: &Env, steps: &Steps, server: &Server) -> anyhow::Result<kube::Client> {
     let client = api::as_admin(env, &[server.api_address()], &Pki::new(&server.keys.pki))?;
-    let ready = api::wait_for(PATIENCE, || async {
+    let ready = api::wait_for(READY_TIMEOUT, || async {
         Ok(api::ready(&client).await.map_err(|error| explain(&error)))
     });
     steps
@@ -154,7 +154,7 @@ pub async fn wait_for_member(env: &Env, steps: &Steps, server: &Server) -> anyho
         }
         anyhow::Ok(())
     };
-    let waiting = api::wait_for(PATIENCE, || async {
+    let waiting = api::wait_for(READY_TIMEOUT, || async {
         Ok(attempt().await.map_err(|error| explain(&error)))
     });
     steps
@@ -184,7 +184,7 @@ pub fn tell_if_no_pod_starts(steps: &Steps, message: &str) {
 /// Waits briefly until an agent has its serving certificate. A node can be ready before that, but logs, exec and
 /// `image load` fail until then. A timeout is no error, because the CSR may need an administrator's approval.
 pub async fn wait_for_serving_certificate(data: &Path, ca_file: &Path) {
-    let stored = api::wait_for(CERTIFICATE_PATIENCE, || async {
+    let stored = api::wait_for(CERTIFICATE_TIMEOUT, || async {
         let ca_pem = read_trusted(ca_file)?;
         Ok(match CertificatePurpose::Serving.stored(data, &ca_pem) {
             Ok(Some(_)) => Ok(()),
@@ -213,7 +213,7 @@ pub async fn node_is_ready(
             .parent()
             .is_some_and(|pki| systemd::is_starting(pki, Part::Agent))
     };
-    api::wait_for(PATIENCE, || async {
+    api::wait_for(READY_TIMEOUT, || async {
         Ok(if is_starting() {
             Err("its unit is still starting".to_owned())
         } else {
@@ -231,7 +231,7 @@ pub async fn node_reports(
     since: Timestamp,
     steps: Option<&Steps>,
 ) -> anyhow::Result<()> {
-    let client = api::wait_for(PATIENCE, || async {
+    let client = api::wait_for(READY_TIMEOUT, || async {
         match as_node(env, agent) {
             // With a token, the agent replaces a damaged certificate.
             Err(error) if agent.token_file.as_ref().is_some_and(|file| file.exists()) => {
@@ -241,7 +241,7 @@ pub async fn node_reports(
         }
     });
     let client = client.await?;
-    api::wait_for(PATIENCE, || async {
+    api::wait_for(READY_TIMEOUT, || async {
         let condition = api::ready_condition(&client, &agent.name).await;
         anyhow::ensure!(
             !condition.as_ref().is_err_and(|error| explain(error).contains("certificate has been revoked")),
@@ -290,7 +290,7 @@ pub(crate) fn as_node_at(
 /// that an administrator's later changes to the node are kept.
 pub async fn mark_server(client: &kube::Client, node: &str) -> anyhow::Result<()> {
     let nodes: Api<Node> = Api::all(client.clone());
-    if api::patiently(|| nodes.get(node))
+    if api::with_retries(|| nodes.get(node))
         .await?
         .labels()
         .contains_key(CONTROL_PLANE)
@@ -298,7 +298,7 @@ pub async fn mark_server(client: &kube::Client, node: &str) -> anyhow::Result<()
         return Ok(());
     }
     let patch = json!({"metadata": {"labels": {CONTROL_PLANE: ""}, "annotations": {PENDING: "true"}}});
-    api::patiently(|| async {
+    api::with_retries(|| async {
         nodes
             .patch(node, &PatchParams::default(), &Patch::Merge(&patch))
             .await
@@ -309,7 +309,7 @@ pub async fn mark_server(client: &kube::Client, node: &str) -> anyhow::Result<()
 
 #[cfg(test)]
 mod tests {
-    use super::{CERTIFICATE_PATIENCE, CertificatePurpose, Pki, Timestamp, wait_for_serving_certificate};
+    use super::{CERTIFICATE_TIMEOUT, CertificatePurpose, Pki, Timestamp, wait_for_serving_certificate};
     use tokio::time::timeout;
 
     #[tokio::test(start_paused = true)]
@@ -320,15 +320,15 @@ mod tests {
         pki.ensure(&[], &support::Random::from_os(), now).unwrap();
         let ca_file = data.path().join("ca.crt");
         let within = |limit| timeout(limit, wait_for_serving_certificate(data.path(), &ca_file));
-        assert!(within(CERTIFICATE_PATIENCE / 2).await.is_err());
-        assert!(within(CERTIFICATE_PATIENCE * 2).await.is_ok());
+        assert!(within(CERTIFICATE_TIMEOUT / 2).await.is_err());
+        assert!(within(CERTIFICATE_TIMEOUT * 2).await.is_ok());
         let file = CertificatePurpose::Serving.file(data.path());
         std::fs::create_dir_all(file.parent().unwrap()).unwrap();
         std::fs::write(&file, "damaged").unwrap();
-        assert!(within(CERTIFICATE_PATIENCE / 2).await.is_err());
+        assert!(within(CERTIFICATE_TIMEOUT / 2).await.is_err());
         let address = "192.0.2.1".parse().unwrap();
         let identity = pki.node_serving_identity("w1", address, now).unwrap();
         std::fs::write(&file, format!("{}{}", identity.cert_pem, identity.key_pem)).unwrap();
-        assert!(within(CERTIFICATE_PATIENCE / 2).await.is_ok());
+        assert!(within(CERTIFICATE_TIMEOUT / 2).await.is_ok());
     }
 }

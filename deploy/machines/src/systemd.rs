@@ -118,7 +118,7 @@ pub fn is_starting(pki: &Path, part: Part) -> bool {
 }
 
 /// Returns the last lines of the server's or the agent's journal.
-pub fn last_words(part: Part) -> Option<String> {
+pub fn log_tail(part: Part) -> Option<String> {
     let (unit, lines) = (part.unit(), LAST_LINES.to_string());
     let flags = [
         "--unit",
@@ -152,7 +152,7 @@ fn file(part: Part) -> PathBuf {
 /// Renders the server's or the agent's unit file.
 pub fn unit(part: Part, program: &Path, config: &Path) -> String {
     let (role, score) = (part.role(), oom_score(part));
-    let (what, special) = particulars(part);
+    let (what, special) = unit_settings(part);
     let after = match part {
         Part::Server => "",
         // Units stop in reverse order, so the API server and the runtime stay available while pods terminate.
@@ -192,7 +192,7 @@ const COMMON: &str = "Restart=always\nRestartSec=2\nTimeoutStartSec=infinity\nTi
 const INSTALL: &str = "\n[Install]\nWantedBy=multi-user.target\n";
 
 /// Returns the description of the server's or the agent's unit, and the settings that only this unit has.
-fn particulars(part: Part) -> (&'static str, String) {
+fn unit_settings(part: Part) -> (&'static str, String) {
     match part {
         Part::Server => ("Trireme server", format!("RestartPreventExitStatus={REMOVED}\n")),
         // Pods are child processes of the agent. They must survive its restart, after which it finds them again.
@@ -220,7 +220,7 @@ fn is_unedited(text: &str, part: Part, program: &Path, config: &Path) -> bool {
         return written == digest(body);
     }
     // Units from earlier releases have no digest, so compare the whole text.
-    let (role, (what, special)) = (part.role(), particulars(part));
+    let (role, (what, special)) = (part.role(), unit_settings(part));
     let (program, config) = (program.display(), config.display());
     text == format!(
         "[Unit]\nDescription={what}\nWants=network-online.target\nAfter=network-online.target\n\n[Service]\nType=notify\n\

@@ -17,7 +17,7 @@ use kube::api::{Api, DeleteParams, ListParams};
 use serde_json::json;
 use std::path::Path;
 use support::Random;
-use trireme_config::api::{is_status, patiently};
+use trireme_config::api::{is_status, with_retries};
 use trireme_config::pki::{EXTERNAL, SHARED, SHARED_BY_STORES, VOUCHED};
 use trireme_config::saved::server_of;
 use trireme_host::files;
@@ -108,7 +108,7 @@ pub async fn put(
     let (Some(key), Some(source)) = (&token.key, source) else {
         return Ok(());
     };
-    let owner = patiently(|| secrets.get(&name)).await?.metadata.uid;
+    let owner = with_retries(|| secrets.get(&name)).await?.metadata.uid;
     let owners = json!([{"apiVersion": "v1", "kind": "Secret", "name": name, "uid": owner}]);
     let bundle = bundle(right, source)?.seal(key, &token.id, random)?;
     let shared = format!("{SHARED_SECRETS}{}", token.id);
@@ -121,7 +121,7 @@ pub async fn put(
         json!([{"apiGroups": [""], "resources": ["secrets"], "resourceNames": [shared], "verbs": ["get"]}]);
     let user = format!("system:bootstrap:{}", token.id);
     let subjects = json!([{"apiGroup": "rbac.authorization.k8s.io", "kind": "User", "name": user}]);
-    permissions::let_read(client, &shared, &owners, &rules, &subjects).await
+    permissions::grant_role(client, &shared, &owners, &rules, &subjects).await
 }
 
 fn bundle(right: TokenRole, source: &Source<'_>) -> anyhow::Result<Bundle> {
@@ -156,7 +156,7 @@ pub async fn fetch(client: &kube::Client, token: &Token, right: TokenRole) -> an
     };
     let secrets: Api<Secret> = Api::namespaced(client.clone(), SYSTEM);
     let secret =
-        match patiently(|| async { secrets.get(&format!("{SHARED_SECRETS}{}", token.id)).await }).await {
+        match with_retries(|| async { secrets.get(&format!("{SHARED_SECRETS}{}", token.id)).await }).await {
             Ok(secret) => secret,
             Err(error) if is_status(&error, 401) => {
                 bail!("the token has expired or was revoked; create one with `trireme token create --{word}`")
@@ -191,7 +191,7 @@ pub struct Listed {
 pub async fn list(client: &kube::Client) -> anyhow::Result<Vec<Listed>> {
     let secrets: Api<Secret> = Api::namespaced(client.clone(), SYSTEM);
     let tokens = ListParams::default().fields("type=bootstrap.kubernetes.io/token");
-    let found = patiently(|| secrets.list(&tokens)).await?;
+    let found = with_retries(|| secrets.list(&tokens)).await?;
     let listed = found.items.into_iter().map(|secret| {
         let data = secret.data.unwrap_or_default();
         let text = |key: &str| {
@@ -237,11 +237,11 @@ where
     G: Future<Output = kube::Result<T>>,
     D: Future<Output = kube::Result<U>>,
 {
-    match patiently(get).await {
+    match with_retries(get).await {
         Err(error) if is_status(&error, 404) => return Ok(false),
         response => response.map(drop)?,
     }
-    match patiently(delete).await {
+    match with_retries(delete).await {
         Err(error) if !is_status(&error, 404) => Err(error),
         _ => Ok(true),
     }

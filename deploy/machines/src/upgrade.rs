@@ -20,6 +20,6 @@ pub use turns::offer_to_nodes;
 
 /// How long a machine may take to become ready. After that, the upgrade stops and the remaining machines aren't
 /// changed.
-pub const PATIENCE: Duration = Duration::from_secs(180);
+pub const READY_TIMEOUT: Duration = Duration::from_secs(180);
 /// How long a machine waits for its turn, and for the cluster to become healthy again.
-pub const TURN: Duration = Duration::from_secs(1800);
+pub const TURN_TIMEOUT: Duration = Duration::from_secs(1800);

@@ -12,8 +12,8 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 /// A watch without events for this long is restarted.
-const SILENCE: Duration = Duration::from_secs(5);
-const PAUSE: Duration = Duration::from_millis(300);
+const WATCH_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
+const RETRY_DELAY: Duration = Duration::from_millis(300);
 
 /// What one watch received.
 #[derive(Debug, Clone)]
@@ -65,13 +65,13 @@ where
             match listed {
                 Ok(Ok(list)) => from = version(list.metadata.resource_version.as_ref()),
                 Ok(Err(_)) | Err(_) => {
-                    sleep(PAUSE).await;
+                    sleep(RETRY_DELAY).await;
                     continue;
                 }
             }
         }
         from = listen(user, &objects, (api, prefix), from, sessions).await;
-        sleep(PAUSE).await;
+        sleep(RETRY_DELAY).await;
     }
 }
 
@@ -102,7 +102,7 @@ where
     let mut stream = stream.boxed();
     let mut last = from;
     while !user.is_done() {
-        let Ok(Ok(Some(event))) = timeout(SILENCE, stream.try_next()).await else {
+        let Ok(Ok(Some(event))) = timeout(WATCH_IDLE_TIMEOUT, stream.try_next()).await else {
             return last;
         };
         let (object, deleted) = match event {

@@ -7,7 +7,7 @@ use apiserver_server::store_health::MACHINES;
 use controllers::NODE_RESTORED;
 use jiff::Timestamp;
 use serde_json::{Value, json};
-use trireme_config::store::{Notes, ORDER, TURN, UPGRADES};
+use trireme_config::store::{ORDER, StoreClient, TURN, UPGRADES};
 
 /// Key prefix of the API servers' endpoint leases.
 const API_SERVERS: &str = "/registry/masterleases";
@@ -19,7 +19,7 @@ const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
 
 /// Deletes the servers' leases and records, and marks the nodes as unreachable, so that no pod is bound to a node
 /// before it has reported again. The store must have no other clients. An empty store isn't changed.
-pub async fn forget(store: &Notes, codec: &Codec, now: Timestamp) -> anyhow::Result<()> {
+pub async fn forget(store: &StoreClient, codec: &Codec, now: Timestamp) -> anyhow::Result<()> {
     store.remove(API_SERVERS, true).await?;
     store.remove(MACHINES.trim_end_matches('/'), true).await?;
     // The backup may have been taken during a rollout, perhaps the very one that is being taken back.

@@ -34,10 +34,10 @@ use trireme_host::files;
 /// Maximum number of concurrent connections. Each uses two file descriptors. Further clients wait to be accepted.
 const CONNECTIONS: usize = 4096;
 /// Delay after a failed accept. Errors such as running out of file descriptors may be transient.
-const PAUSE: Duration = Duration::from_millis(50);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// Interval between checks whether the kubeconfig was replaced.
-const LOOK: Duration = Duration::from_secs(10);
+const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Runs the balancer until cancelled.
 ///
@@ -95,7 +95,7 @@ pub async fn run(options: flags::Balancer, cancel: CancellationToken) -> anyhow:
                 }
                 Err(error) => {
                     tracing::warn!(%error, "failed to accept connections");
-                    tokio::time::sleep(PAUSE).await;
+                    tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                 }
             }
         }
@@ -163,7 +163,7 @@ async fn renew(options: &flags::Balancer, handle: &ClientHandle) {
     let Some(file) = &options.kubeconfig else { return };
     let mut used = files::read(file).unwrap_or_default();
     loop {
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(RELOAD_INTERVAL).await;
         let Ok(text) = files::read(file) else { continue };
         if text == used {
             continue;

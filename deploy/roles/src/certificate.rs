@@ -10,7 +10,7 @@ use tokio::time::sleep;
 use trireme_config::pki::Pki;
 use trireme_host::files;
 
-const LOOK: Duration = Duration::from_secs(10);
+const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 const ENDS: &str = "trireme_certificate_expiration_timestamp_seconds";
 
 /// Returns the expiry of each certificate in `pki`, in the Prometheus text format.
@@ -32,7 +32,7 @@ pub fn ends(pki: &Pki) -> String {
 /// Keeps the text of [`ends`] up to date, until dropped.
 pub async fn follow_ends<T>(pki: &Pki, text: &watch::Sender<String>) -> T {
     loop {
-        sleep(LOOK).await;
+        sleep(RELOAD_INTERVAL).await;
         let pki = pki.clone();
         if let Ok(read) = spawn_blocking(move || ends(&pki)).await {
             text.send_replace(read);
@@ -45,7 +45,7 @@ pub async fn follow<T>(tls: ServerTls, from: IdentityFiles) -> T {
     // The file may have been renewed since the server read it, so the first round loads it in any case.
     let mut served = None;
     loop {
-        sleep(LOOK).await;
+        sleep(RELOAD_INTERVAL).await;
         let from = from.clone();
         let read = spawn_blocking(move || (files::read(&from.cert), files::read(&from.key)));
         let Ok((Ok(cert_pem), Ok(key_pem))) = read.await else {

@@ -14,7 +14,7 @@ use support::Env;
 use tokio_util::sync::CancellationToken;
 use trireme_config::configuration;
 use trireme_config::flags::{Server, StoreState};
-use trireme_config::store::Notes;
+use trireme_config::store::StoreClient;
 
 /// Exit status of a server whose member was removed from the store. Restarting it wouldn't help.
 pub const REMOVED: u8 = 64;
@@ -59,7 +59,7 @@ pub fn bootstrap_store(server: &Server, nodes: Nodes) -> LocalBoxFuture<'_, anyh
                 return Ok(());
             }
             let codec = server.codec(&env.random)?;
-            after_restore::forget(&Notes::new(&env, server)?, &codec, env.clock.now()).await
+            after_restore::forget(&StoreClient::new(&env, server)?, &codec, env.clock.now()).await
         };
         run_once(config, forgetting).await
     })

@@ -20,8 +20,8 @@ use trireme_config::pki::Pki;
 /// a new server isn't mistaken for a worker before it gets the control plane label.
 pub const SERVER_LABEL: &str = "trireme.io/server";
 
-const FIRST_RETRY: Duration = Duration::from_millis(250);
-const LONGEST_RETRY: Duration = Duration::from_secs(5);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(250);
+const MAX_BACKOFF: Duration = Duration::from_secs(5);
 
 /// Whether the agent runs on an API server's machine.
 pub fn is_on_server(agent: &Agent) -> bool {
@@ -31,7 +31,7 @@ pub fn is_on_server(agent: &Agent) -> bool {
 /// Sets the label as soon as the node is registered. Never returns.
 pub async fn apply(env: &Env, agent: &Agent) -> Infallible {
     if let Some(pki) = keys_of_server(agent) {
-        let mut backoff = Backoff::new(FIRST_RETRY, LONGEST_RETRY, env.random.fork());
+        let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF, env.random.fork());
         while let Err(error) = label(env, agent, &pki).await {
             tracing::debug!(error = format!("{error:#}"), "failed to label the server's node");
             tokio::time::sleep(backoff.delay()).await;

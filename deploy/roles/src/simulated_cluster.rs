@@ -24,7 +24,7 @@ use trireme_config::saved::server_of;
 use trireme_host::output::explain;
 use trireme_host::runtime;
 
-const API_PATIENCE: Duration = Duration::from_secs(180);
+const API_READY_TIMEOUT: Duration = Duration::from_secs(180);
 
 pub struct SimulatedCluster {
     /// The directory with the keys, which must exist.
@@ -81,7 +81,7 @@ impl SimulatedCluster {
             let client = client.clone();
             async move {
                 let ready = || async { Ok(api::ready(&client).await.map_err(|error| explain(&error))) };
-                api::wait_for(API_PATIENCE, ready).await
+                api::wait_for(API_READY_TIMEOUT, ready).await
             }
         };
         supervisor.start("scheduler", |stop| {

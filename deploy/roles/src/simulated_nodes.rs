@@ -15,8 +15,8 @@ use trireme_config::simulated_nodes::{COUNT_FILE, REQUEST_EXTENSION, SimulatedNo
 use trireme_host::{process, runtime};
 
 /// The pause between two nodes. Each begins with a handshake, and the last must renew its Lease before that expires.
-const PACE: Duration = Duration::from_millis(10);
-const REQUEST_POLL: Duration = Duration::from_millis(250);
+const NODE_START_INTERVAL: Duration = Duration::from_millis(10);
+const REQUEST_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The agents' directory, which exists only in their memory.
 const DIRECTORY: &str = "/var/lib/trireme-simulated";
 
@@ -65,7 +65,7 @@ async fn nodes(options: &SimulatedNodes) -> anyhow::Result<()> {
 fn indices(count: u16, count_file: Option<&Path>) -> impl Stream<Item = u16> {
     stream::unfold((0_u16, count), move |(index, mut count)| async move {
         while index >= count {
-            tokio::time::sleep(REQUEST_POLL).await;
+            tokio::time::sleep(REQUEST_POLL_INTERVAL).await;
             match accept_request(count_file?) {
                 Ok(requested) => count = requested,
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
@@ -116,7 +116,7 @@ pub(crate) async fn run_all(
         let serving = pki.node_serving_identity(&name, config.node_ip, now)?;
         let node = simulation.node(config, serving);
         nodes.spawn(async move { (name, node.await) });
-        tokio::time::sleep(PACE).await;
+        tokio::time::sleep(NODE_START_INTERVAL).await;
     };
     ended.with_context(|| format!("failed to run node {name}"))?;
     bail!("node {name} ended unexpectedly")
@@ -124,7 +124,7 @@ pub(crate) async fn run_all(
 
 #[cfg(test)]
 mod tests {
-    use super::{REQUEST_EXTENSION, REQUEST_POLL, indices};
+    use super::{REQUEST_EXTENSION, REQUEST_POLL_INTERVAL, indices};
     use futures::StreamExt as _;
     use tokio::time::timeout;
 
@@ -133,7 +133,12 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("count");
         let mut added = Box::pin(indices(1, Some(file.as_path())));
-        let mut next = async || timeout(REQUEST_POLL * 4, added.next()).await.ok().flatten();
+        let mut next = async || {
+            timeout(REQUEST_POLL_INTERVAL * 4, added.next())
+                .await
+                .ok()
+                .flatten()
+        };
         assert_eq!([next().await, next().await], [Some(0), None]);
         std::fs::write(file.with_extension(REQUEST_EXTENSION), "damaged").unwrap();
         assert_eq!(next().await, None);

@@ -7,7 +7,7 @@ use support::TaskSet;
 use tokio_util::sync::CancellationToken;
 
 /// How long to wait for one component to stop before stopping the next one anyway.
-const STAGE_PATIENCE: Duration = Duration::from_secs(4);
+const STAGE_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Supervises the components that run as tasks of this process.
 #[derive(Default)]
@@ -55,7 +55,7 @@ impl Supervisor {
         };
         for role in self.started.iter().rev() {
             role.stop.cancel();
-            if tokio::time::timeout(STAGE_PATIENCE, role.ended.cancelled())
+            if tokio::time::timeout(STAGE_TIMEOUT, role.ended.cancelled())
                 .await
                 .is_err()
             {

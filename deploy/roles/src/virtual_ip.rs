@@ -25,12 +25,12 @@ use trireme_config::flags::{Server, VirtualIp};
 
 const LEASE: &str = "trireme-virtual-ip";
 /// How often the address is renewed in the kernel.
-const REFRESH: Duration = Duration::from_millis(500);
+const REFRESH_INTERVAL: Duration = Duration::from_millis(500);
 /// The interval between gratuitous ARP announcements. During the first interval, a new holder announces the address at
 /// every refresh, because packets get lost and the former holder may still answer ARP requests.
-const ANNOUNCE: Duration = Duration::from_secs(5);
+const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a server that failed to hold the address waits before it competes again.
-const ABSTAIN: Duration = Duration::from_secs(2);
+const FAILURE_BACKOFF: Duration = Duration::from_secs(2);
 
 /// Checks that a new cluster can use the address.
 ///
@@ -97,7 +97,7 @@ async fn keep(address: &impl Address, client: &Client, name: &str, env: &Env, ca
             if logged != failure {
                 tracing::warn!(error, "failed to hold the virtual IP");
             }
-            cancel.run_until_cancelled(sleep(ABSTAIN)).await;
+            cancel.run_until_cancelled(sleep(FAILURE_BACKOFF)).await;
         }
         logged = failure;
     }
@@ -124,11 +124,11 @@ async fn hold(address: &impl Address, lease: &Informer<Lease>, identity: &str) -
                 () = sleep_until(valid_until) => break,
                 () = sleep_until(due) => {
                     address.hold().await?;
-                    if since.elapsed() < ANNOUNCE || announced_at.elapsed() >= ANNOUNCE {
+                    if since.elapsed() < ANNOUNCE_INTERVAL || announced_at.elapsed() >= ANNOUNCE_INTERVAL {
                         address.announce().await?;
                         announced_at = Instant::now();
                     }
-                    due = Instant::now() + REFRESH;
+                    due = Instant::now() + REFRESH_INTERVAL;
                 }
             }
         }

@@ -51,7 +51,7 @@ impl Query {
 
 pub async fn get<T: serde::de::DeserializeOwned>(client: &kube::Client, path: &str) -> anyhow::Result<T> {
     let request = http::Request::get(path).body(Vec::new())?;
-    let text = api::patiently(|| client.request_text(request.clone())).await?;
+    let text = api::with_retries(|| client.request_text(request.clone())).await?;
     serde_json::from_str(&text).context("failed to decode the API server's response")
 }
 

@@ -11,7 +11,7 @@ use tokio::time::{Instant, timeout_at};
 
 /// Without a quorum, the history has no answer, and the diagnosis is needed most.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
-const REACH: SignedDuration = SignedDuration::from_hours(24);
+const LOOKBACK_PERIOD: SignedDuration = SignedDuration::from_hours(24);
 /// The changes of so many problems are read, and so many are shown for each.
 const MOST_PROBLEMS: usize = 20;
 const MOST_SHOWN: usize = 3;
@@ -31,7 +31,7 @@ pub async fn changes(client: &kube::Client, problems: &[Problem]) -> Vec<Entry> 
     let deadline = Instant::now() + READ_TIMEOUT;
     for (namespace, names) in names {
         let query = Query {
-            since: Some(Timestamp::now() - REACH),
+            since: Some(Timestamp::now() - LOOKBACK_PERIOD),
             namespace: namespace.to_owned(),
             name: Vec::from_iter(names).join("/"),
             ..Query::default()

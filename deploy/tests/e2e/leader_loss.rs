@@ -11,7 +11,7 @@ use test_ports::free_port;
 
 const ROUNDS: usize = 5;
 /// The time that a candidate gets to fill its caches. Only the printed times depend on it.
-const WARM_UP: Duration = Duration::from_secs(3);
+const WARM_UP_PERIOD: Duration = Duration::from_secs(3);
 
 #[test]
 fn when_the_leading_scheduler_or_controllers_are_killed_others_act() {
@@ -45,7 +45,7 @@ fn kill_leaders(plane: &Plane, role: &'static str, acts: impl Fn(&str, &mut dyn 
     );
     let times = (0..ROUNDS).map(|round| {
         candidates.add(plane);
-        let warm = Instant::now() + WARM_UP;
+        let warm = Instant::now() + WARM_UP_PERIOD;
         acts(&format!("round-{round}"), &mut || {
             std::thread::sleep(warm.saturating_duration_since(Instant::now()));
             candidates.kill_leader();

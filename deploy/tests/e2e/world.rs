@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use trireme_host::process::Processes;
 
 /// Enough for a busy two-core machine; a healthy run needs a tenth.
-pub const PATIENCE: Duration = Duration::from_secs(120);
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Settings of the Go runtime that save a short run of kubectl a third of its CPU time.
 pub const GO_SETTINGS: [(&str, &str); 3] = [("GOMAXPROCS", "1"), ("GOGC", "off"), ("GOMEMLIMIT", "256MiB")];
@@ -233,14 +233,14 @@ pub fn get(url: &str) -> Result<String, String> {
     }
 }
 
-/// Polls until it is true; false after [`PATIENCE`].
+/// Polls until it is true; false after [`WAIT_TIMEOUT`].
 pub fn wait(mut condition: impl FnMut() -> bool) -> bool {
     let start = Instant::now();
     loop {
         if condition() {
             return true;
         }
-        if start.elapsed() >= PATIENCE {
+        if start.elapsed() >= WAIT_TIMEOUT {
             return false;
         }
         std::thread::sleep(test_machines::poll_interval(start.elapsed()));

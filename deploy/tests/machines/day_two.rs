@@ -7,7 +7,7 @@ use test_machines::run;
 
 const TRIREME: &str = env!("CARGO_BIN_EXE_trireme");
 /// Without a pause, the two writers' kubectl takes two cores. With it, they still write several times during each restart.
-const PAUSE: Duration = Duration::from_millis(250);
+const WRITE_INTERVAL: Duration = Duration::from_millis(250);
 
 fn check(report: &Report) {
     println!("{report}");
@@ -15,11 +15,11 @@ fn check(report: &Report) {
 }
 
 mod long {
-    use super::{PAUSE, Path, TRIREME, check, day_two};
+    use super::{Path, TRIREME, WRITE_INTERVAL, check, day_two};
 
     #[test]
     fn planned_work_fails_no_write_and_nothing_is_lost() {
-        check(&day_two(Path::new(TRIREME), PAUSE));
+        check(&day_two(Path::new(TRIREME), WRITE_INTERVAL));
     }
 }
 
@@ -33,6 +33,6 @@ fn a_cluster_of_77c4e30_becomes_highly_available_and_keeps_everything() {
     check(&grow_released(
         &directory.path().join("trireme"),
         Path::new(TRIREME),
-        PAUSE,
+        WRITE_INTERVAL,
     ));
 }

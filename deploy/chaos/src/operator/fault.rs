@@ -7,9 +7,9 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-pub(super) const LASTS: Duration = Duration::from_secs(1);
+pub(super) const DEFAULT_DURATION: Duration = Duration::from_secs(1);
 /// A request that waits for a fault to end must stay within the API server's timeout.
-const LONGEST: Duration = Duration::from_secs(30);
+const MAX_DURATION: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ApiKind {
@@ -188,9 +188,9 @@ impl Line {
             (false, ..) => return Err(format!("`{kind}` needs `write`, from 1, and no `resource`")),
         };
         let lasts = match self.lasts.as_deref().map(parse_duration) {
-            None => LASTS,
+            None => DEFAULT_DURATION,
             Some(_) if !kind.takes_time() => return Err(format!("`{kind}` takes no `for`")),
-            Some(Ok(lasts)) if !lasts.is_zero() && lasts <= LONGEST => lasts,
+            Some(Ok(lasts)) if !lasts.is_zero() && lasts <= MAX_DURATION => lasts,
             Some(_) => return Err("`for` must be a duration of up to 30s".to_owned()),
         };
         Ok(ApiFault {

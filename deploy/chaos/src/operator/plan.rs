@@ -4,7 +4,7 @@
 //! trials of its own, in which it hits every place that it can. Its slow trials come last.
 //! Later trials mix kinds, places and lengths.
 
-use super::fault::LASTS;
+use super::fault::DEFAULT_DURATION;
 use super::{Aim, ApiFault, ApiKind, Trace, resource_of};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -104,7 +104,7 @@ fn places(reference: &Trace) -> Vec<ApiFault> {
                 kind,
                 step,
                 aim: aim.clone(),
-                lasts: LASTS,
+                lasts: DEFAULT_DURATION,
             }));
         };
         let writes = stored().filter(|entry| entry.step == step && entry.is_of_operator);

@@ -6,20 +6,20 @@ use crate::kind::Kind;
 use crate::layout::Layout;
 use crate::pods::Choice;
 use crate::target::Target;
-use crate::time::{LONGEST, parse_duration, written};
+use crate::time::{MAX_RUN_DURATION, parse_duration, written};
 use serde::Deserialize;
 use serde_json::json;
 use std::time::Duration;
 
 /// The default pause before each fault and after the last one.
-pub(super) const REST: Duration = Duration::from_secs(10);
+pub(super) const REST_PERIOD: Duration = Duration::from_secs(10);
 const DELAY: Duration = Duration::from_millis(100);
 /// The delay is limited because delayed packets are buffered in memory.
 const LONGEST_DELAY: Duration = Duration::from_secs(10);
 const LOSS_PERCENT: u8 = 10;
 const IOPS: u32 = 20;
 const SHIFT_SECONDS: i32 = 600;
-const SHORTEST: Duration = Duration::from_millis(100);
+const MIN_FAULT_DURATION: Duration = Duration::from_millis(100);
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -69,7 +69,7 @@ impl Plan {
     ) -> Result<Self, PlanError> {
         let scenario: Scenario = yaml::from_slice_strict(text)?;
         let rest = optional(scenario.rest.as_deref()).map_err(PlanError::Rest)?;
-        let rest = rest.unwrap_or(REST);
+        let rest = rest.unwrap_or(REST_PERIOD);
         let (mut round, mut pace) = (Vec::<Step>::new(), Pace::default());
         for (number, entry) in (1..).zip(&scenario.faults) {
             let step = entry.step(rest).and_then(|step| match step.start {
@@ -87,7 +87,7 @@ impl Plan {
         }
         let once = pace.last_end + rest;
         let duration = repeat_for.unwrap_or(once);
-        if once > LONGEST {
+        if once > MAX_RUN_DURATION {
             return Err(PlanError::TooLong);
         }
         if duration < once {
@@ -135,7 +135,7 @@ fn keys(step: &Step) -> Vec<String> {
         Fault::Clock(seconds) => Some(format!("shift: {seconds}s")),
         _ => None,
     });
-    keys.push(format!("for: {}", written(step.lasts.max(SHORTEST))));
+    keys.push(format!("for: {}", written(step.lasts.max(MIN_FAULT_DURATION))));
     keys.push(match step.start {
         Start::Rest(rest) => format!("rest: {}", written(rest)),
         Start::Overlap(offset) => format!("overlap: {}", written(offset)),
@@ -167,7 +167,7 @@ impl Entry {
             (rest, None) => Start::Rest(rest.unwrap_or(usual_rest)),
         };
         let lasts = parse_duration(&self.lasts).map_err(|error| error.to_string())?;
-        if lasts < SHORTEST {
+        if lasts < MIN_FAULT_DURATION {
             return Err("`for` must be at least 100ms".to_owned());
         }
         let fault = self.fault()?;

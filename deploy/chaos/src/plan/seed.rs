@@ -20,7 +20,7 @@ const LOSS_PERCENT: Range<u64> = 2..16;
 const IOPS: Range<u64> = 10..41;
 const SHIFT_SECONDS: Range<u64> = 5..601;
 /// The pause before a fault that must run alone. Such a fault runs alone even in a plan that allows overlaps.
-const ALONE: Duration = Duration::from_secs(2);
+const ISOLATION_DELAY: Duration = Duration::from_secs(2);
 
 /// The parameters from which a random plan is generated.
 #[derive(Debug, Clone)]
@@ -290,7 +290,7 @@ impl<'a> Dealer<'a> {
         if kind == Kind::Wipe {
             // Wipe only once, and with no other fault active: no store survives the loss of most of its disks.
             self.kinds.all.retain(|kind| *kind != Kind::Wipe);
-            step.start = Start::Rest(ALONE.max(self.tempo.between.start));
+            step.start = Start::Rest(ISOLATION_DELAY.max(self.tempo.between.start));
         }
         Some(vec![step])
     }
@@ -299,7 +299,7 @@ impl<'a> Dealer<'a> {
         let machines = self.layout.select(|machine| !machine.node);
         let first = self.random.below(0..1 << 16) as usize;
         let restart = |machine| Step {
-            start: Start::Rest(ALONE),
+            start: Start::Rest(ISOLATION_DELAY),
             fault: Fault::Restart,
             groups: vec![vec![Target::Machine(self.layout.name(machine).to_owned())]],
             turn: 0,

@@ -13,7 +13,7 @@ const DEFAULT_PERCENT: f64 = 40.0;
 /// The default isn't applied to fewer attempts, whose share is a matter of luck.
 const FEWEST_ATTEMPTS: usize = 12;
 /// What the cluster noticed this long before a failure or after it may explain it.
-const AROUND: Duration = Duration::from_secs(3);
+const CAUSE_WINDOW: Duration = Duration::from_secs(3);
 const MOST_ERRORS: usize = 3;
 const MOST_OBSERVATIONS: usize = 8;
 const MOST_PROBLEMS: usize = 4;
@@ -224,7 +224,7 @@ pub(super) fn evidence(record: &Record, series: &Series, period: Period) -> Vec<
 }
 
 fn circumstances(record: &Record, period: Period) -> Vec<String> {
-    let (from, to) = (period.from.saturating_sub(AROUND), period.to + AROUND);
+    let (from, to) = (period.from.saturating_sub(CAUSE_WINDOW), period.to + CAUSE_WINDOW);
     let observed = record
         .observations
         .iter()

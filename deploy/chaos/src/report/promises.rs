@@ -4,7 +4,7 @@ use super::{Durability, Rules, application};
 use crate::journal::{Finding, Incident, Judgement, Record};
 use crate::layout::Layout;
 use crate::quorum;
-use crate::series::{Series, Source, UNDER_WAY};
+use crate::series::{MIN_CAUSE_WINDOW, Series, Source};
 use crate::time::{Period, clock, shown};
 use serde::Serialize;
 use std::time::Duration;
@@ -167,7 +167,7 @@ fn writes_are_kept(record: &Record, durability: &Durability) -> Promise {
                     &what,
                     Period {
                         from: at,
-                        to: at + UNDER_WAY,
+                        to: at + MIN_CAUSE_WINDOW,
                     },
                     &record.incidents,
                 ),

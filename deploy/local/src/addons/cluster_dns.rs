@@ -21,13 +21,13 @@ impl ClusterDns {
     /// No object has the domain, so one of the `nodes` is asked. It needn't be ready: its network plugin may be missing.
     pub async fn find(client: &kube::Client, nodes: &[Node]) -> anyhow::Result<Self> {
         let services = Api::<Service>::namespaced(client.clone(), "default");
-        let spec = api::patiently(|| services.get("kubernetes")).await?.spec;
+        let spec = api::with_retries(|| services.get("kubernetes")).await?.spec;
         let first = spec.and_then(|spec| spec.cluster_ip?.parse::<Ipv4Addr>().ok());
         let first = first.context("the Service default/kubernetes has no IPv4 address")?;
         let node = nodes.iter().max_by_key(|node| is_node_ready(node));
         let node = node.context("the cluster has no node")?.name_any();
         let request = Request::new("/api/v1/nodes").get_subresource("proxy/configz", &node)?;
-        let settings: Value = api::patiently(|| client.request(request.clone())).await?;
+        let settings: Value = api::with_retries(|| client.request(request.clone())).await?;
         let domain = settings["kubeletconfig"]["clusterDomain"].as_str();
         // The domain becomes part of the server's configuration.
         let domain = domain.filter(|domain| {

@@ -24,9 +24,9 @@ use trireme_config::simulated_nodes::SIMULATED_LABEL;
 use trireme_host::output::explain;
 
 const FIELD_MANAGER: &str = "trireme-addons";
-const POLL: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How often a wait tells what it waits for, if that has changed.
-const REPORT: Duration = Duration::from_secs(15);
+const REPORT_INTERVAL: Duration = Duration::from_secs(15);
 
 pub struct Installation {
     pub addon: &'static Addon,
@@ -79,7 +79,7 @@ impl Installation {
         let parameters = PatchParams::apply(FIELD_MANAGER).force().validation_strict();
         for object in writes {
             let (objects, patch) = (self.api(object), Patch::Apply(object.whole()?));
-            api::patiently(|| objects.patch(object.name(), &parameters, &patch))
+            api::with_retries(|| objects.patch(object.name(), &parameters, &patch))
                 .await
                 .with_context(|| format!("failed to apply {object}"))?;
         }
@@ -122,33 +122,33 @@ impl Installation {
     ///
     /// # Errors
     /// When the time is up. The error names the obstacle.
-    pub async fn wait(&self, patience: Duration) -> anyhow::Result<Working> {
+    pub async fn wait(&self, time_limit: Duration) -> anyhow::Result<Working> {
         let start = Instant::now();
-        let (mut next_report, mut reported) = (REPORT, String::new());
+        let (mut next_report, mut reported) = (REPORT_INTERVAL, String::new());
         loop {
             let obstacle = match self.observe().await.map(|observed| self.verdict(&observed)) {
                 Ok(Ok(working)) => return Ok(working),
                 Ok(Err(obstacle)) => obstacle,
                 Err(error) => Obstacle::plain(explain(&error)),
             };
-            if start.elapsed() >= patience {
+            if start.elapsed() >= time_limit {
                 let why = self.describe(obstacle).await;
-                bail!("timed out after {} s: {why}", patience.as_secs());
+                bail!("timed out after {} s: {why}", time_limit.as_secs());
             }
             if start.elapsed() >= next_report {
-                next_report += REPORT;
+                next_report += REPORT_INTERVAL;
                 let why = self.describe(obstacle).await;
                 if why != reported {
                     println!("waiting for `{}`: {why}", self.addon.name);
                     reported = why;
                 }
             }
-            tokio::time::sleep(POLL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
     /// Deletes the add-on's objects and waits until they are gone. Returns a note on each object that stays.
-    pub async fn remove(&self, delete_data: bool, patience: Duration) -> anyhow::Result<Vec<String>> {
+    pub async fn remove(&self, delete_data: bool, time_limit: Duration) -> anyhow::Result<Vec<String>> {
         let (mut doomed, mut notes) = (Vec::new(), Vec::new());
         for object in self.manifest.objects.iter().rev() {
             match self.find(object).await? {
@@ -167,26 +167,30 @@ impl Installation {
         let (workloads, others): (Vec<_>, Vec<_>) = doomed
             .into_iter()
             .partition(|(object, _)| object.template.is_some());
-        self.delete(&workloads, patience).await?;
-        api::wait_for(patience, || async {
+        self.delete(&workloads, time_limit).await?;
+        api::wait_for(time_limit, || async {
             let observed = self.observe().await?;
             let left = observed.reachable_pods().next().map(Pod::name_any);
             Ok(left.map_or(Ok(()), |pod| Err(format!("pod `{pod}` hasn't ended"))))
         })
         .await?;
-        self.delete(&others, patience).await?;
+        self.delete(&others, time_limit).await?;
         Ok(notes)
     }
 
     /// Deletes the objects with these UIDs, and waits for their finalizers.
-    async fn delete(&self, objects: &[(&Object, Option<String>)], patience: Duration) -> anyhow::Result<()> {
+    async fn delete(
+        &self,
+        objects: &[(&Object, Option<String>)],
+        time_limit: Duration,
+    ) -> anyhow::Result<()> {
         for (object, uid) in objects {
             let parameters = DeleteParams::background().preconditions(Preconditions {
                 uid: uid.clone(),
                 resource_version: None,
             });
             let of_kind = self.api(object);
-            match api::patiently(|| of_kind.delete(object.name(), &parameters)).await {
+            match api::with_retries(|| of_kind.delete(object.name(), &parameters)).await {
                 Err(error) if !api::is_status(&error, 404) => {
                     return Err(error.context(format!("failed to delete {object}")));
                 }
@@ -194,7 +198,7 @@ impl Installation {
             }
         }
         for (object, uid) in objects {
-            api::wait_for(patience, || async {
+            api::wait_for(time_limit, || async {
                 Ok(match self.find(object).await? {
                     Some(found) if found.metadata.uid == *uid => {
                         Err(format!("{object} waits for {}", found.finalizers().join(", ")))
@@ -270,7 +274,7 @@ impl Installation {
             Api::<IngressClass>::all(self.client.clone()),
             ListParams::default(),
         );
-        let classes = api::patiently(|| classes.list(&all)).await;
+        let classes = api::with_retries(|| classes.list(&all)).await;
         let classes = classes.context("failed to list the IngressClasses")?.items;
         let other = classes.iter().find(|class| {
             !self.owns(*class)
@@ -284,7 +288,7 @@ impl Installation {
 
     async fn find(&self, object: &Object) -> anyhow::Result<Option<DynamicObject>> {
         let of_kind = self.api(object);
-        let found = api::patiently(|| of_kind.get_opt(object.name())).await;
+        let found = api::with_retries(|| of_kind.get_opt(object.name())).await;
         found.with_context(|| format!("failed to read {object}"))
     }
 

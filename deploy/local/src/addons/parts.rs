@@ -19,7 +19,7 @@ pub enum Position {
 /// Returns the list with the resource version of its Namespace.
 pub async fn read(client: &kube::Client) -> anyhow::Result<(Disabled, Option<String>)> {
     let namespaces = namespaces(client);
-    let namespace = api::patiently(|| namespaces.get(NAMESPACE)).await;
+    let namespace = api::with_retries(|| namespaces.get(NAMESPACE)).await;
     let metadata = namespace
         .context("failed to read the list of disabled parts")?
         .metadata;
@@ -48,7 +48,7 @@ pub async fn turn(client: &kube::Client, parts: &[Part], position: Position) -> 
         // An empty list stays as an annotation, so that a server's `--disable` doesn't apply again.
         let metadata = json!({"resourceVersion": version, "annotations": {ANNOTATION: after.to_string()}});
         let patch = Patch::Merge(json!({"metadata": metadata}));
-        match api::patiently(|| namespaces.patch(NAMESPACE, &parameters, &patch)).await {
+        match api::with_retries(|| namespaces.patch(NAMESPACE, &parameters, &patch)).await {
             Ok(_) => break,
             Err(error) if api::is_status(&error, 409) && attempt < ATTEMPTS => {}
             Err(error) => return Err(error.context("failed to change the list of disabled parts")),

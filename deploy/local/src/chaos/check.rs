@@ -15,7 +15,7 @@ use trireme_host::process::is_group_alive;
 /// The minimum time from the start of one run to the start of the next.
 const INTERVAL: Duration = Duration::from_secs(1);
 const INVARIANT_INTERVAL: Duration = Duration::from_millis(500);
-const INVARIANT_PATIENCE: Duration = Duration::from_secs(30);
+const INVARIANT_TIMEOUT: Duration = Duration::from_secs(30);
 /// How many trailing bytes of standard error are kept.
 const LAST_BYTES: usize = 300;
 
@@ -23,7 +23,7 @@ pub struct Check {
     pub source: Source,
     command: String,
     profile: String,
-    patience: Duration,
+    time_limit: Duration,
 }
 
 impl Check {
@@ -33,21 +33,21 @@ impl Check {
             source: Source::Application,
             command: command.to_owned(),
             profile: profile.name.clone(),
-            patience: max_outage.max(INTERVAL),
+            time_limit: max_outage.max(INTERVAL),
         }
     }
 
     pub fn invariant(profile: &Profile, command: &str) -> Self {
         Self {
             source: Source::Invariant,
-            ..Self::new(profile, command, INVARIANT_PATIENCE)
+            ..Self::new(profile, command, INVARIANT_TIMEOUT)
         }
     }
 
     /// # Errors
-    /// Fails with the command's last error if the command doesn't succeed within `patience`.
-    pub async fn await_success(&self, patience: Duration) -> anyhow::Result<()> {
-        let deadline = Instant::now() + patience;
+    /// Fails with the command's last error if the command doesn't succeed within `time_limit`.
+    pub async fn await_success(&self, time_limit: Duration) -> anyhow::Result<()> {
+        let deadline = Instant::now() + time_limit;
         while let Err(failure) = self.attempt().await {
             if Instant::now() >= deadline {
                 bail!(failure);
@@ -74,7 +74,7 @@ impl Check {
     async fn attempt(&self) -> Result<(), String> {
         let mut shell = shell(&self.command);
         shell.env("TRIREME_PROFILE", &self.profile);
-        run(shell, self.patience).await
+        run(shell, self.time_limit).await
     }
 }
 
@@ -100,8 +100,8 @@ pub fn shell(command: &str) -> Command {
     shell
 }
 
-/// Runs a [`shell`], and kills it after `patience`. The error has its status and the last line of its standard error.
-pub async fn run(mut shell: Command, patience: Duration) -> Result<(), String> {
+/// Runs a [`shell`], and kills it after `time_limit`. The error has its status and the last line of its standard error.
+pub async fn run(mut shell: Command, time_limit: Duration) -> Result<(), String> {
     let spawned = shell.stderr(Stdio::piped()).spawn();
     let mut group = Group(spawned.map_err(|error| format!("failed to start sh: {error}"))?);
     let (errors, mut said) = (group.0.stderr.take(), Vec::new());
@@ -110,13 +110,13 @@ pub async fn run(mut shell: Command, patience: Duration) -> Result<(), String> {
     let ended = tokio::select! {
         biased;
         never = keep_end(errors, &mut said) => never,
-        ended = timeout(patience, group.0.wait()) => ended,
+        ended = timeout(time_limit, group.0.wait()) => ended,
     };
     let outcome = match ended {
         Ok(Ok(status)) if status.success() => return Ok(()),
         Ok(Ok(status)) => status.to_string(),
         Ok(Err(error)) => error.to_string(),
-        Err(_) => format!("killed after {patience:?}"),
+        Err(_) => format!("killed after {time_limit:?}"),
     };
     let said = String::from_utf8_lossy(&said);
     let last = said.lines().rfind(|line| !line.trim().is_empty());
@@ -170,12 +170,12 @@ impl Drop for Group {
 mod tests {
     use super::{Check, Duration};
 
-    async fn attempt(command: &str, patience: Duration) -> Result<(), String> {
+    async fn attempt(command: &str, time_limit: Duration) -> Result<(), String> {
         let check = Check {
             source: chaos_engine::Source::Application,
             command: command.to_owned(),
             profile: "blue".to_owned(),
-            patience,
+            time_limit,
         };
         check.attempt().await
     }

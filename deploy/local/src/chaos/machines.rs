@@ -29,8 +29,8 @@ use trireme_machines::diagnosis;
 use trireme_machines::overview::Overview;
 
 /// The interval at which each store member and API server is polled for the current leaders.
-const LOOK: Duration = Duration::from_millis(250);
-const ANSWER: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const NO_OWN_DISKS: &str = "the machines share the host's disk; `--store-disk` and `--volume-disk` of `trireme up` give \
                             those of a new cluster their own";
 const LEASES: [(Duty, &str); 2] = [
@@ -78,7 +78,7 @@ pub struct Machines<'a> {
     cluster: &'a Cluster,
     layout: &'a Layout,
     access: Access,
-    sightings: Sightings,
+    sightings: LeaderObservations,
     workloads: Workloads<'a>,
     /// The task by which the cluster shows that it works, once it is set up.
     pub work: OnceCell<Work>,
@@ -94,7 +94,7 @@ impl<'a> Machines<'a> {
             access: cluster.access()?,
             cluster,
             layout,
-            sightings: Sightings::default(),
+            sightings: LeaderObservations::default(),
             workloads: Workloads::new(cluster, layout)?,
             work: OnceCell::new(),
             stopping: RefCell::default(),
@@ -140,10 +140,10 @@ impl<'a> Machines<'a> {
     pub async fn await_leaders(&self) {
         let seen = async {
             while self.sightings.leaders().len() < Duty::ALL.len() {
-                sleep(LOOK).await;
+                sleep(POLL_INTERVAL).await;
             }
         };
-        let _one_has_no_leader = timeout(ANSWER * 2, seen).await;
+        let _one_has_no_leader = timeout(REQUEST_TIMEOUT * 2, seen).await;
     }
 
     fn address(&self, name: &str) -> Ipv4Addr {
@@ -390,9 +390,9 @@ impl chaos_engine::Machines for Machines<'_> {
 
 /// The leaders that each store member and API server last reported. Cheap to clone.
 #[derive(Clone, Default)]
-struct Sightings(Arc<Mutex<Vec<Sighting>>>);
+struct LeaderObservations(Arc<Mutex<Vec<LeaderObservation>>>);
 
-struct Sighting {
+struct LeaderObservation {
     duty: Duty,
     witness: usize,
     /// The Raft term, or the lease's resource version. If machines disagree about the leader, the highest value wins.
@@ -400,13 +400,13 @@ struct Sighting {
     leader: Option<usize>,
 }
 
-impl Sightings {
+impl LeaderObservations {
     /// Records which leader the machine `witness` reports, replacing its previous report. If `said` is `None`, the
     /// previous report is removed.
     fn note(&self, duty: Duty, witness: usize, said: Option<(u64, Option<usize>)>) {
         let mut all = self.0.lock();
         all.retain(|sighting| (sighting.duty, sighting.witness) != (duty, witness));
-        all.extend(said.map(|(recency, leader)| Sighting {
+        all.extend(said.map(|(recency, leader)| LeaderObservation {
             duty,
             witness,
             recency,
@@ -424,9 +424,13 @@ impl Sightings {
     }
 }
 
-async fn watch_member(members: Arc<Members>, (index, endpoint): (usize, String), sightings: Sightings) {
+async fn watch_member(
+    members: Arc<Members>,
+    (index, endpoint): (usize, String),
+    sightings: LeaderObservations,
+) {
     loop {
-        let status = timeout(ANSWER, members.status(&endpoint))
+        let status = timeout(REQUEST_TIMEOUT, members.status(&endpoint))
             .await
             .ok()
             .and_then(Result::ok);
@@ -439,15 +443,22 @@ async fn watch_member(members: Arc<Members>, (index, endpoint): (usize, String),
             index,
             leads.map(|status| (status.raft_term, Some(index))),
         );
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
-async fn watch_leases(client: kube::Client, (index, names): (usize, Vec<String>), sightings: Sightings) {
+async fn watch_leases(
+    client: kube::Client,
+    (index, names): (usize, Vec<String>),
+    sightings: LeaderObservations,
+) {
     let leases: Api<Lease> = Api::namespaced(client, "kube-system");
     loop {
         for (duty, name) in LEASES {
-            let lease = timeout(ANSWER, leases.get(name)).await.ok().and_then(Result::ok);
+            let lease = timeout(REQUEST_TIMEOUT, leases.get(name))
+                .await
+                .ok()
+                .and_then(Result::ok);
             let said = lease.and_then(|lease| {
                 let holder = lease.spec?.holder_identity.filter(|holder| !holder.is_empty());
                 // A holder identity is a server's name with a suffix. Earlier releases run `control-plane` under the
@@ -461,7 +472,7 @@ async fn watch_leases(client: kube::Client, (index, names): (usize, Vec<String>)
                 Some((lease.metadata.resource_version?.parse().ok()?, leader))
             });
             sightings.note(duty, index, said);
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 }

@@ -135,7 +135,7 @@ fn kinds(
     } else {
         asked.clone()
     };
-    if let Some(reason) = process.immortality() {
+    if let Some(reason) = process.why_unkillable() {
         let refusal = format!("`kill` isn't possible here: {reason}");
         if asked.contains(&ApiKind::Kill) {
             bail!(refusal);

@@ -28,10 +28,10 @@ use tokio::time::sleep;
 use trireme_host::output::explain;
 
 /// In a longer run, the editors are slower. Checking their calls takes the square of their number.
-const AT_FULL_SPEED: Duration = Duration::from_secs(5 * 60);
-const CALL_LIMIT: Duration = Duration::from_secs(5);
+const FULL_SPEED_DURATION: Duration = Duration::from_secs(5 * 60);
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time in which the scheduler must learn of a cordon, on a busy machine.
-const CORDON_IS_KNOWN: Duration = Duration::from_secs(5);
+const CORDON_GRACE_PERIOD: Duration = Duration::from_secs(5);
 const CENSUS_INTERVAL: Duration = Duration::from_secs(1);
 
 pub struct Oracles {
@@ -83,7 +83,7 @@ impl Oracles {
                 name: server.name.clone(),
                 random: Random::from_os(),
                 journal: journal.clone(),
-                slowness: (duration.as_secs() / AT_FULL_SPEED.as_secs()).max(1) as u32,
+                slowness: (duration.as_secs() / FULL_SPEED_DURATION.as_secs()).max(1) as u32,
             };
             let (calls, sessions) = (Arc::clone(&oracles.calls), oracles.sessions.clone());
             let prefix = format!("{CONFIG_MAPS}{namespace}/");
@@ -110,12 +110,12 @@ impl Oracles {
     }
 
     /// Ends the recording and judges it. `troubled_at` is the time of the first fault.
-    pub async fn finish(mut self, troubled_at: Option<Duration>, patience: Duration) -> Vec<Finding> {
+    pub async fn finish(mut self, troubled_at: Option<Duration>, time_limit: Duration) -> Vec<Finding> {
         let has_crashed = self.clients.try_join_next().is_some();
         self.clients.shutdown().await;
         let recorded = self
             .recorder
-            .finish(patience)
+            .finish(time_limit)
             .await
             .map_err(|error| explain(&error));
         let recorded = recorded.and_then(|history| {
@@ -159,7 +159,7 @@ impl Oracles {
             finding(
                 "a pod is bound once, to a node that takes it and has room",
                 &|history| {
-                    binding::check(&history.changes, troubled_at, CORDON_IS_KNOWN)?;
+                    binding::check(&history.changes, troubled_at, CORDON_GRACE_PERIOD)?;
                     capacity::check(&history.changes)?;
                     Ok(format!(
                         "{} bindings",
@@ -230,7 +230,7 @@ impl Actor for Client {
     }
 
     fn call_limit(&self) -> Duration {
-        CALL_LIMIT
+        CALL_TIMEOUT
     }
 
     fn think(&self, from: u64, to: u64) -> impl Future<Output = ()> {

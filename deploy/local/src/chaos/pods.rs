@@ -42,7 +42,7 @@ impl<'a> Workloads<'a> {
 
     /// Returns the matching pods that run, sorted by name. While the API is away, its last answer is used.
     pub async fn find(&self, wanted: &Pods) -> anyhow::Result<Vec<chaos_engine::Pod>> {
-        let pods = match self.ask(wanted).await {
+        let pods = match self.fetch(wanted).await {
             Ok(pods) => pods,
             Err(error) => self.known.borrow().get(wanted).cloned().ok_or(error)?,
         };
@@ -51,7 +51,7 @@ impl<'a> Workloads<'a> {
         Ok(found)
     }
 
-    async fn ask(&self, wanted: &Pods) -> anyhow::Result<Vec<Pod>> {
+    async fn fetch(&self, wanted: &Pods) -> anyhow::Result<Vec<Pod>> {
         if self.ranges.borrow().pods.is_empty() {
             let ranges = self.read_ranges().await?;
             self.ranges.replace(ranges);

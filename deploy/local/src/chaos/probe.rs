@@ -23,7 +23,7 @@ use trireme_host::output::explain;
 
 const INTERVAL: Duration = Duration::from_millis(200);
 /// The request timeout is `--max-outage`, clamped to this minimum and maximum.
-const PATIENCE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(3));
+const TIMEOUT_RANGE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(3));
 
 pub struct Probe {
     url: Uri,
@@ -32,7 +32,7 @@ pub struct Probe {
     addresses: Vec<(String, Option<usize>)>,
     turn: AtomicUsize,
     tls: Option<ClientTls>,
-    patience: Duration,
+    time_limit: Duration,
 }
 
 impl Probe {
@@ -51,7 +51,7 @@ impl Probe {
             addresses,
             turn: AtomicUsize::new(0),
             tls: tls.transpose()?,
-            patience: max_outage.clamp(PATIENCE.0, PATIENCE.1),
+            time_limit: max_outage.clamp(TIMEOUT_RANGE.0, TIMEOUT_RANGE.1),
         })
     }
 
@@ -86,9 +86,9 @@ impl Probe {
     }
 
     async fn attempt_at(&self, address: &str) -> Result<(), String> {
-        match timeout(self.patience, self.get(address)).await {
+        match timeout(self.time_limit, self.get(address)).await {
             Ok(answer) => answer.map_err(|error| format!("{address}: {}", explain(&error))),
-            Err(_) => Err(format!("{address}: no answer within {:?}", self.patience)),
+            Err(_) => Err(format!("{address}: no answer within {:?}", self.time_limit)),
         }
     }
 
@@ -183,7 +183,7 @@ mod tests {
             addresses: vec![(listener.local_addr().unwrap().to_string(), None)],
             turn: AtomicUsize::new(0),
             tls: None,
-            patience: Duration::from_secs(30),
+            time_limit: Duration::from_secs(30),
         };
         for (answer, succeeds) in [
             ("HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok", true),

@@ -6,7 +6,7 @@ use tokio::time::sleep;
 use trireme_host::output::printable;
 use trireme_machines::diagnosis::{self, EVERYTHING};
 
-const PAUSE: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Runs until it is dropped. Failed requests are skipped, because the writers record the API's outages.
 pub async fn watch(client: kube::Client, journal: Journal) {
@@ -25,6 +25,6 @@ pub async fn watch(client: kube::Client, journal: Journal) {
             });
             journal.note_problems(problems.collect());
         }
-        sleep(PAUSE).await;
+        sleep(POLL_INTERVAL).await;
     }
 }

@@ -34,12 +34,12 @@ use trireme_host::{files, sudo};
 
 const DURATION: Duration = Duration::from_secs(10 * 60);
 /// How long to wait for the cluster and the application before the first fault. They may have just been deployed.
-const START_PATIENCE: Duration = Duration::from_secs(15);
+const START_TIMEOUT: Duration = Duration::from_secs(15);
 /// After a run that ended early, the writes are checked only if the cluster responds within this time.
-const LAST_PATIENCE: Duration = Duration::from_secs(15);
+const FINAL_CHECK_TIMEOUT: Duration = Duration::from_secs(15);
 /// The interval between progress lines, which show how many writes, probes and checks have succeeded.
-const PROGRESS: Duration = Duration::from_secs(10);
-const RESET_PATIENCE: Duration = Duration::from_secs(10 * 60);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
+const RESET_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 const REPORTS: [&str; 3] = ["report.html", "report.json", "junit.xml"];
 
 /// Runs the chaos test. Returns `None` for a dry run, which has no verdict.
@@ -61,14 +61,7 @@ pub async fn test(options: &Run) -> anyhow::Result<Option<Verdict>> {
     }
     reports::remove(&options.report, &REPORTS)?;
     let mut interrupts = Interrupts::catch()?;
-    let report = execute(
-        options,
-        &cluster,
-        (&plan, source),
-        &mut interrupts,
-        START_PATIENCE,
-    )
-    .await?;
+    let report = execute(options, &cluster, (&plan, source), &mut interrupts, START_TIMEOUT).await?;
     for (file, text) in REPORTS
         .into_iter()
         .zip([report.html(), report.json(), report.junit()])
@@ -118,7 +111,7 @@ async fn reduce(options: &Run, failed: &Report, interrupts: &mut Interrupts) -> 
             let mut shell = check::shell(command);
             shell.env("TRIREME_PROFILE", name);
             tokio::select! {
-                reset = check::run(shell, RESET_PATIENCE) => reset.map_err(|error| anyhow!("--reset has failed: {error}"))?,
+                reset = check::run(shell, RESET_TIMEOUT) => reset.map_err(|error| anyhow!("--reset has failed: {error}"))?,
                 _ = interrupts.next() => bail!("it was interrupted"),
             }
         }
@@ -150,20 +143,20 @@ async fn reduce(options: &Run, failed: &Report, interrupts: &mut Interrupts) -> 
     Ok(())
 }
 
-/// Runs the plan once, and prints its report. The cluster and the application get `patience` to be ready for it.
+/// Runs the plan once, and prints its report. The cluster and the application get `time_limit` to be ready for it.
 async fn execute(
     options: &Run,
     cluster: &Cluster,
     (plan, source): (&Plan, String),
     interrupts: &mut Interrupts,
-    patience: Duration,
+    time_limit: Duration,
 ) -> anyhow::Result<Report> {
     let layout = machines::layout(&cluster.profile);
     let machines = Machines::new(cluster, &layout)?;
     let preparing = async {
-        ensure_healthy(cluster, &machines, patience).await?;
-        let application = Application::find(cluster, options, patience).await?;
-        ensure_pods(plan, &machines, patience).await?;
+        ensure_healthy(cluster, &machines, time_limit).await?;
+        let application = Application::find(cluster, options, time_limit).await?;
+        ensure_pods(plan, &machines, time_limit).await?;
         let writes = Writes::prepare(cluster).await?;
         let namespace = namespaces::create(&cluster.client()?, LABEL).await?;
         let work = Work::prepare(cluster, &namespace).await?;
@@ -211,7 +204,7 @@ async fn execute(
     observers.shutdown().await;
     let mut record = journal.record();
 
-    let (cut_short, patience) = match &ending {
+    let (cut_short, time_limit) = match &ending {
         Ok(Ending::Finished) => (None, options.max_recovery),
         Ok(Ending::Broken) if record.incidents.len() + record.skipped.len() == plan.steps.len() => {
             (None, options.max_recovery)
@@ -220,16 +213,16 @@ async fn execute(
             Some("the application has failed".to_owned()),
             options.max_recovery,
         ),
-        Ok(Ending::Unrecovered) => (Some("the cluster didn't recover".to_owned()), LAST_PATIENCE),
-        Ok(Ending::Interrupted) => (Some(reason.to_owned()), LAST_PATIENCE),
-        Err(error) => (Some(explain(error)), LAST_PATIENCE),
+        Ok(Ending::Unrecovered) => (Some("the cluster didn't recover".to_owned()), FINAL_CHECK_TIMEOUT),
+        Ok(Ending::Interrupted) => (Some(reason.to_owned()), FINAL_CHECK_TIMEOUT),
+        Err(error) => (Some(explain(error)), FINAL_CHECK_TIMEOUT),
     };
     journal.tell("checking the acknowledged writes and the history");
     let troubled_at = record.incidents.first().map(|incident| incident.at);
     let checking = async {
         tokio::join!(
-            writes.verify(cut_short.is_none(), patience),
-            oracles.finish(troubled_at, patience)
+            writes.verify(cut_short.is_none(), time_limit),
+            oracles.finish(troubled_at, time_limit)
         )
     };
     let durability;
@@ -327,9 +320,9 @@ fn setting(cluster: &Cluster, options: &Run, plan: String) -> Setting {
 }
 
 /// Refuses a plan with a target that matches no pod, which is most likely a mistake.
-async fn ensure_pods(plan: &Plan, machines: &Machines<'_>, patience: Duration) -> anyhow::Result<()> {
+async fn ensure_pods(plan: &Plan, machines: &Machines<'_>, time_limit: Duration) -> anyhow::Result<()> {
     for wanted in BTreeSet::from_iter(plan.steps.iter().filter_map(Step::pods)) {
-        let found = api::wait_for(patience, || async {
+        let found = api::wait_for(time_limit, || async {
             let pods = machines.pods(wanted).await.map_err(|error| anyhow!(error))?;
             Ok(pods
                 .first()
@@ -355,13 +348,13 @@ async fn keep_pods_known(plan: &Plan, machines: &Machines<'_>) {
 async fn ensure_healthy(
     cluster: &Cluster,
     machines: &Machines<'_>,
-    patience: Duration,
+    time_limit: Duration,
 ) -> anyhow::Result<()> {
     let advice = format!("`trireme fault heal -p {}` ends all faults", cluster.profile.name);
     if let Some(fault) = fault::list(&cluster.profile)?.first() {
         bail!("the cluster has a fault already: {fault}; {advice}");
     }
-    api::wait_for(patience, || async { Ok(machines.health().await) })
+    api::wait_for(time_limit, || async { Ok(machines.health().await) })
         .await
         .with_context(|| format!("the cluster isn't healthy; {advice}"))
 }
@@ -369,7 +362,7 @@ async fn ensure_healthy(
 async fn show_progress(journal: Journal) {
     loop {
         let since = journal.now();
-        sleep(PROGRESS).await;
+        sleep(PROGRESS_INTERVAL).await;
         journal.tell(&format!("  succeeded: {}", journal.summary(since)));
     }
 }
@@ -382,12 +375,12 @@ struct Application {
 
 impl Application {
     /// Creates the probes and checks, and waits until each has succeeded once.
-    async fn find(cluster: &Cluster, options: &Run, patience: Duration) -> anyhow::Result<Self> {
+    async fn find(cluster: &Cluster, options: &Run, time_limit: Duration) -> anyhow::Result<Self> {
         let failing = |what: &dyn std::fmt::Display| format!("{what} fails before any fault");
         let (mut probes, mut checks) = (Vec::new(), Vec::new());
         for url in &options.probes {
             let probe = Probe::new(cluster, url, options.max_outage).await?;
-            let answered = api::wait_for(patience, || async { Ok(probe.attempt().await) });
+            let answered = api::wait_for(time_limit, || async { Ok(probe.attempt().await) });
             answered.await.with_context(|| failing(&probe))?;
             probes.push(Arc::new(probe));
         }
@@ -403,7 +396,7 @@ impl Application {
                 .map(|command| Check::invariant(profile, command)),
         ) {
             check
-                .await_success(patience)
+                .await_success(time_limit)
                 .await
                 .with_context(|| failing(&check))?;
             checks.push(check);

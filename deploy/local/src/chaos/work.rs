@@ -15,8 +15,8 @@ use trireme_host::output::explain;
 
 const NAME: &str = "canary";
 /// The first pods of a node take longest, because their image may not be unpacked yet.
-const FIRST_PATIENCE: Duration = Duration::from_secs(120);
-const SERVICE_PATIENCE: Duration = Duration::from_secs(15);
+const FIRST_POD_TIMEOUT: Duration = Duration::from_secs(120);
+const SERVICE_TIMEOUT: Duration = Duration::from_secs(15);
 
 pub struct Work {
     sets: Api<DaemonSet>,
@@ -40,7 +40,7 @@ impl Work {
             "spec": {"type": "NodePort", "selector": {"app": NAME}, "ports": [{"port": 80}]}});
         let services: Api<Service> = Api::namespaced(client, namespace);
         api::bounded(services.patch(NAME, &applying(), &Patch::Apply(service))).await?;
-        let done = api::wait_for(FIRST_PATIENCE, || async {
+        let done = api::wait_for(FIRST_POD_TIMEOUT, || async {
             Ok(work.check(0).await.map_err(|error| explain(&error)))
         });
         done.await.context("the cluster doesn't work before any fault")?;
@@ -48,7 +48,7 @@ impl Work {
             .parse()
             .map_err(|error| anyhow!("{error}"))?;
         let probe = Probe::new(cluster, &url, Duration::MAX).await?;
-        let everywhere = api::wait_for(SERVICE_PATIENCE, || async { Ok(probe.attempt_all().await) }).await;
+        let everywhere = api::wait_for(SERVICE_TIMEOUT, || async { Ok(probe.attempt_all().await) }).await;
         match everywhere {
             Ok(()) => work.probe = Some(probe),
             Err(error) => {

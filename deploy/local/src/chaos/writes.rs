@@ -24,7 +24,7 @@ use trireme_machines::access::Access;
 /// The label that marks the namespaces of chaos runs.
 pub const LABEL: &str = "trireme.io/chaos-test";
 /// The pause of each writer between two writes.
-const PAUSE: Duration = Duration::from_millis(200);
+const WRITE_INTERVAL: Duration = Duration::from_millis(200);
 const KEYS_PER_MAP: u64 = 100;
 const MAPS_PER_PAGE: u32 = 200;
 
@@ -98,13 +98,13 @@ impl Writes {
             for series in &series {
                 journal.note(*series, from, error.clone());
             }
-            sleep(PAUSE).await;
+            sleep(WRITE_INTERVAL).await;
         }
     }
 
     /// Checks that every acknowledged write can be read at the API endpoint, and from each server if `everywhere` is
     /// set.
-    pub async fn verify(&self, everywhere: bool, patience: Duration) -> Durability {
+    pub async fn verify(&self, everywhere: bool, time_limit: Duration) -> Durability {
         let acknowledged = self.acknowledged.lock().clone();
         let mut lost = Vec::new();
         for address in self
@@ -113,7 +113,7 @@ impl Writes {
             .take(if everywhere { usize::MAX } else { 1 })
         {
             let read = || async { Ok(self.read(address).await.map_err(|error| explain(&error))) };
-            lost = match api::wait_for(patience, read).await {
+            lost = match api::wait_for(time_limit, read).await {
                 Ok(stored) => missing(&acknowledged, &stored),
                 Err(error) => return Durability::Unchecked(format!("failed to read at {address}: {error}")),
             };

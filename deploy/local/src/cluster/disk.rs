@@ -26,7 +26,7 @@ const DATA: &str = "root/var/lib/trireme-server";
 const BLOCK_BYTES: u64 = 1024;
 
 /// How long the kernel may take to release a loop device.
-const RELEASE_PATIENCE: Duration = Duration::from_secs(30);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A disk of one machine.
 pub struct Disk<'a> {
@@ -173,7 +173,7 @@ impl<'a> Disk<'a> {
             fs::remove_dir(point).with_context(|| format!("failed to remove {}", point.display()))?;
         }
         // While the old loop device exists, `mount` would reuse it with its dead file system.
-        let released = api::wait_for(RELEASE_PATIENCE, || async {
+        let released = api::wait_for(RELEASE_TIMEOUT, || async {
             let devices = run("losetup", &["--associated", &self.image().to_string_lossy()])?;
             Ok(if devices.is_empty() { Ok(()) } else { Err(devices) })
         });

@@ -35,7 +35,7 @@ pub const NO_DISKS: &str = "the store shares the host's disk; \
 pub async fn kill(profile: &Profile, machine: &str) -> anyhow::Result<()> {
     // A process that waits for a frozen disk can't exit.
     own_disks(profile, machine).iter().try_for_each(Disk::thaw)?;
-    process::kill(&inhabitants(profile, machine)).await?;
+    process::kill(&namespace_processes(profile, machine)).await?;
     set_forwarding(profile, machine, false);
     Ok(())
 }
@@ -99,7 +99,7 @@ pub fn has_own_clock(cluster: &Cluster, machine: &str) -> bool {
 
 /// Suspends all processes of a machine.
 pub fn pause(profile: &Profile, machine: &str) {
-    for process in inhabitants(profile, machine) {
+    for process in namespace_processes(profile, machine) {
         process.signal(Signal::STOP);
     }
     set_forwarding(profile, machine, false);
@@ -124,7 +124,7 @@ pub fn revive(cluster: &Cluster, machine: &str) -> anyhow::Result<()> {
 
 fn resume(profile: &Profile, machine: &str) {
     set_forwarding(profile, machine, true);
-    for process in inhabitants(profile, machine) {
+    for process in namespace_processes(profile, machine) {
         process.signal(Signal::CONT);
     }
 }
@@ -201,7 +201,7 @@ pub fn list(profile: &Profile) -> anyhow::Result<Vec<String>> {
             lines.extend(disk.is_slow().then(|| format!("the disk of {machine} is slow")));
         }
         // `trireme pause` also suspends processes, which must not be listed as a fault.
-        let processes = inhabitants(profile, &machine);
+        let processes = namespace_processes(profile, &machine);
         if !pause::is_paused(profile)
             && !processes.is_empty()
             && processes.iter().all(|process| process.is_stopped())
@@ -220,8 +220,8 @@ pub fn names(profile: &Profile) -> Vec<String> {
         .collect()
 }
 
-pub(super) fn inhabitants(profile: &Profile, name: &str) -> Vec<Identity> {
-    process::inhabitants(&match profile.machine(name) {
+pub(super) fn namespace_processes(profile: &Profile, name: &str) -> Vec<Identity> {
+    process::namespace_processes(&match profile.machine(name) {
         Some(machine) => profile.namespace_of(machine),
         None => profile.lan_namespace(),
     })

@@ -32,12 +32,12 @@ use trireme_host::process::Launch;
 pub const FORWARDER: &str = "forwarder";
 /// The name of the forwarder's TAP device, which is a port of the switch.
 pub const PORT: &str = "delay";
-const START_PATIENCE: Duration = Duration::from_secs(30);
+const START_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum number of queued frames: 75 MB at 1500 bytes each. Further frames are dropped, as by a router with a
 /// full queue.
 const MOST_FRAMES: usize = 50_000;
 /// How often the delay file is checked for changes.
-const RELOAD: Duration = Duration::from_millis(10);
+const RELOAD_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The delay for each pair of MAC addresses, sender first.
 pub type Delays = Vec<(String, String, Duration)>;
@@ -58,12 +58,12 @@ pub async fn configure(cluster: &Cluster, delays: &Delays) -> anyhow::Result<()>
             .into(),
         environment: Vec::new(),
     })?;
-    api::wait_for(START_PATIENCE, || async {
+    api::wait_for(START_TIMEOUT, || async {
         let processes = &cluster.processes;
         ensure!(
             processes.find(FORWARDER).is_some(),
             "the forwarder process has ended{}",
-            processes.last_words(FORWARDER)
+            processes.log_tail(FORWARDER)
         );
         let exists = network::interface_exists(Some(&lan), PORT);
         Ok(exists.then_some(()).ok_or_else(|| "it has no device".to_owned()))
@@ -192,7 +192,7 @@ impl Table {
         if now < self.next_check {
             return Ok(());
         }
-        self.next_check = now + RELOAD;
+        self.next_check = now + RELOAD_INTERVAL;
         let metadata = self
             .file
             .metadata()
@@ -219,7 +219,7 @@ impl Table {
 
 #[cfg(test)]
 mod tests {
-    use super::{RELOAD, Table};
+    use super::{RELOAD_INTERVAL, Table};
     use std::time::{Duration, Instant};
     use trireme_host::files;
 
@@ -235,7 +235,7 @@ mod tests {
         for delay in [40, 7].map(Duration::from_millis) {
             let delays = [("02:00:00:00:00:0a", "02:00:00:00:00:0b", delay)];
             files::write(&file, &serde_json::to_vec(&delays).unwrap(), files::PUBLIC).unwrap();
-            now += RELOAD;
+            now += RELOAD_INTERVAL;
             table.reload(now).unwrap();
             assert_eq!(
                 [table.delay_of(&there), table.delay_of(&back)],

@@ -1,7 +1,7 @@
 //! Stops the machines of a local cluster.
 
 use super::forwarder::FORWARDER;
-use super::launch::{BALANCER, MACHINE_PATIENCE};
+use super::launch::{BALANCER, MACHINE_STOP_TIMEOUT};
 use super::{Cluster, fault, pause};
 use crate::profile::{Machine, Role};
 use crate::{machine, network};
@@ -13,9 +13,9 @@ use trireme_host::steps::Steps;
 use trireme_machines::foreground::ShutdownNotice;
 
 /// How long a stopping process gets to release leases, finish requests and sync its data.
-pub(super) const STOP_PATIENCE: Duration = Duration::from_secs(10);
+pub(super) const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long containers get to exit if no agent has stopped them.
-const CONTAINER_PATIENCE: Duration = Duration::from_secs(5);
+const CONTAINER_STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Cluster {
     /// Like [`Self::halt`], but the agents first end their pods, as at the shutdown of a real machine. `most_seconds`
@@ -69,13 +69,13 @@ impl Cluster {
         }
         steps
             .step("removing the network", async {
-                self.processes.stop(BALANCER, STOP_PATIENCE).await?;
+                self.processes.stop(BALANCER, STOP_TIMEOUT).await?;
                 process::end(
-                    &process::inhabitants(&self.profile.lan_namespace()),
-                    CONTAINER_PATIENCE,
+                    &process::namespace_processes(&self.profile.lan_namespace()),
+                    CONTAINER_STOP_TIMEOUT,
                 )
                 .await?;
-                self.processes.stop(FORWARDER, STOP_PATIENCE).await?;
+                self.processes.stop(FORWARDER, STOP_TIMEOUT).await?;
                 fault::forget(&self.profile)?;
                 network::remove(&self.profile)
             })
@@ -90,16 +90,16 @@ impl Cluster {
     pub(super) async fn end_processes(&self, machine: &Machine) -> anyhow::Result<()> {
         let namespace = self.profile.namespace_of(machine);
         // Paused processes don't react to SIGTERM.
-        for process in process::inhabitants(&namespace) {
+        for process in process::namespace_processes(&namespace) {
             process.signal(Signal::CONT);
         }
-        let patience = if ShutdownNotice::is_given(&self.profile.run_directory_of(machine)) {
-            MACHINE_PATIENCE
+        let time_limit = if ShutdownNotice::is_given(&self.profile.run_directory_of(machine)) {
+            MACHINE_STOP_TIMEOUT
         } else {
-            STOP_PATIENCE
+            STOP_TIMEOUT
         };
         // Stop the agent first, or it would restart its containers.
-        self.processes.stop(&machine.name, patience).await?;
-        process::end(&process::inhabitants(&namespace), CONTAINER_PATIENCE).await
+        self.processes.stop(&machine.name, time_limit).await?;
+        process::end(&process::namespace_processes(&namespace), CONTAINER_STOP_TIMEOUT).await
     }
 }

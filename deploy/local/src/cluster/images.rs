@@ -61,7 +61,8 @@ impl Cluster {
 
     /// Returns the nodes that aren't stopped, and warns of the `consequence` for each other. If all are, returns all.
     pub fn running_nodes(&self, consequence: &str) -> Vec<&Machine> {
-        let is_stopped = |node: &&Machine| process::inhabitants(&self.profile.namespace_of(node)).is_empty();
+        let is_stopped =
+            |node: &&Machine| process::namespace_processes(&self.profile.namespace_of(node)).is_empty();
         let (stopped, running): (Vec<_>, Vec<_>) = self.profile.with_runtime().partition(is_stopped);
         if running.is_empty() {
             return stopped;

@@ -8,7 +8,7 @@
 
 use super::command_line::{self, Start};
 use super::outage::Outage;
-use super::{Cluster, START_PATIENCE};
+use super::{Cluster, START_TIMEOUT};
 use crate::machine;
 use crate::profile::{Machine, Role};
 use anyhow::{Context as _, bail, ensure};
@@ -33,7 +33,7 @@ use trireme_machines::setup::{CONTROL_PLANE, PENDING};
 /// The name of the load balancer process that listens on the API endpoint.
 pub const BALANCER: &str = "balancer";
 /// How long a machine gets to shut down. It covers the shutdown timeouts of its server and its agent.
-pub(super) const MACHINE_PATIENCE: Duration = Duration::from_secs(60);
+pub(super) const MACHINE_STOP_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Cluster {
     pub(super) async fn launch_machines(&self, steps: &Steps, outage: &Outage) -> anyhow::Result<()> {
@@ -180,7 +180,7 @@ impl Cluster {
             profile.name,
             profile.ways_out()
         );
-        integrity::check_before_founding(&profile.pki(), &store)?;
+        integrity::check_before_bootstrap(&profile.pki(), &store)?;
         let addresses = [profile.control_address().into()];
         Pki::new(&profile.pki()).ensure(&addresses, &self.env.random, Timestamp::now())
     }
@@ -213,7 +213,7 @@ impl Cluster {
                 let is_marked = node.labels().contains_key(CONTROL_PLANE) || !new.contains(&server);
                 is_marked && !node.annotations().contains_key(PENDING)
             };
-            api::wait_for(START_PATIENCE, || async {
+            api::wait_for(START_TIMEOUT, || async {
                 Ok(match api::bounded(nodes.get(&server.name)).await {
                     Ok(node) if is_done(&node) => Ok(()),
                     Ok(_) => Err(format!("{} has no taint", server.name)),
@@ -317,7 +317,7 @@ impl Cluster {
 
     /// Stops a machine's process gracefully. Its pods keep running.
     pub async fn stop_machine(&self, name: &str) -> anyhow::Result<()> {
-        self.processes.stop(name, MACHINE_PATIENCE).await
+        self.processes.stop(name, MACHINE_STOP_TIMEOUT).await
     }
 
     async fn wait_for_api(&self, client: &kube::Client) -> anyhow::Result<()> {
@@ -327,17 +327,17 @@ impl Cluster {
             ensure!(servers.iter().any(is_running), "no server is running");
             Ok(api::ready(client).await.map_err(|error| explain(&error)))
         };
-        api::wait_for(START_PATIENCE, ready).await.with_context(|| {
+        api::wait_for(START_TIMEOUT, ready).await.with_context(|| {
             let log = servers
                 .first()
-                .map(|server| self.processes.last_words(&server.name));
+                .map(|server| self.processes.log_tail(&server.name));
             format!("failed to wait for the control plane{}", log.unwrap_or_default())
         })
     }
 
     /// Waits until a server is part of the cluster, and its own API server is ready.
     pub(super) async fn wait_for_server(&self, server: &Machine) -> anyhow::Result<()> {
-        api::wait_for(START_PATIENCE, || async {
+        api::wait_for(START_TIMEOUT, || async {
             self.must_run(&server.name)?;
             if !self.is_made(server) {
                 return Ok(Err("it is still being set up".to_owned()));
@@ -346,13 +346,13 @@ impl Cluster {
             Ok(api::ready(&client).await.map_err(|error| explain(&error)))
         })
         .await
-        .with_context(|| format!("{}{}", server.name, self.processes.last_words(&server.name)))
+        .with_context(|| format!("{}{}", server.name, self.processes.log_tail(&server.name)))
     }
 
     /// Waits until the store has at least `wanted` members, all on dedicated machines, and the server uses them.
     /// `machines` are those that have just joined.
     async fn wait_for_store(&self, machines: &[&Machine], wanted: usize) -> anyhow::Result<()> {
-        api::wait_for(START_PATIENCE * 2, || async {
+        api::wait_for(START_TIMEOUT * 2, || async {
             for machine in machines {
                 self.must_run(&machine.name)?;
             }
@@ -372,7 +372,7 @@ impl Cluster {
         .with_context(|| {
             let last = machines
                 .iter()
-                .map(|machine| self.processes.last_words(&machine.name));
+                .map(|machine| self.processes.log_tail(&machine.name));
             last.collect::<String>()
         })
     }

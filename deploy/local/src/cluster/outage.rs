@@ -13,7 +13,7 @@ use trireme_host::output::explain;
 use trireme_host::process;
 use trireme_host::steps::Steps;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// What didn't run at one time.
 pub(super) struct Outage {
@@ -29,7 +29,7 @@ impl Outage {
         let profile = &cluster.profile;
         let off = profile
             .with_runtime()
-            .filter(|node| process::inhabitants(&profile.namespace_of(node)).is_empty());
+            .filter(|node| process::namespace_processes(&profile.namespace_of(node)).is_empty());
         let without_agent = profile
             .with_runtime()
             .filter(|node| cluster.processes.find(&node.name).is_none());
@@ -51,7 +51,7 @@ impl Outage {
         if self.check(&pods).await.is_ok() {
             return;
         }
-        let waiting = api::wait_for(PATIENCE, || async { Ok(self.check(&pods).await) });
+        let waiting = api::wait_for(RECOVERY_TIMEOUT, || async { Ok(self.check(&pods).await) });
         if let Err(error) = steps.step("waiting for the pods to start again", waiting).await {
             println!("  WARNING: {}; `trireme why -A` says more", explain(&error));
         }

@@ -15,7 +15,7 @@ use trireme_host::{command, sudo};
 use trireme_machines::overview::Overview;
 
 /// How long the node's pods get to end. It covers the default grace period of 30 seconds.
-const DRAIN_PATIENCE: Duration = Duration::from_secs(35);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(35);
 
 /// # Errors
 /// When there is no such node, the cluster needs it, or the API server rejects a request.
@@ -32,8 +32,8 @@ pub async fn remove_node(profile_name: &str, name: &str) -> anyhow::Result<()> {
     }
     cluster.halt_machine(&node).await?;
     // The API may be unavailable for a moment after a server has left.
-    api::wait_for(super::START_PATIENCE, || async {
-        Ok(api::forget_node(&client, &node.name)
+    api::wait_for(super::START_TIMEOUT, || async {
+        Ok(api::delete_node(&client, &node.name)
             .await
             .map_err(|error| explain(&error)))
     })
@@ -53,23 +53,23 @@ impl Cluster {
         let (nodes, pods) = (Api::<Node>::all(client.clone()), Api::<Pod>::all(client.clone()));
         let (patching, deleting) = (PatchParams::default(), DeleteParams::default());
         let cordon = Patch::Merge(json!({"spec": {"unschedulable": true}}));
-        match api::patiently(|| nodes.patch(&node.name, &patching, &cordon)).await {
+        match api::with_retries(|| nodes.patch(&node.name, &patching, &cordon)).await {
             Err(error) if api::is_status(&error, 404) => return Ok(()),
             cordoned => cordoned.with_context(|| format!("failed to cordon node {}", node.name))?,
         };
         let here = ListParams::default().fields(&format!("spec.nodeName={}", node.name));
-        let listed = api::patiently(|| pods.list(&here)).await?;
+        let listed = api::with_retries(|| pods.list(&here)).await?;
         for pod in listed.iter().filter(|pod| is_drained(pod)) {
             let (namespace, name) = (pod.namespace().unwrap_or_default(), pod.name_any());
             let pods = Api::<Pod>::namespaced(client.clone(), &namespace);
-            match api::patiently(|| pods.delete(&name, &deleting)).await {
+            match api::with_retries(|| pods.delete(&name, &deleting)).await {
                 Err(error) if !api::is_status(&error, 404) => {
                     eprintln!("failed to delete pod {namespace}/{name}: {}", explain(&error));
                 }
                 _ => println!("pod {namespace}/{name} is deleted"),
             }
         }
-        let ended = api::wait_for(DRAIN_PATIENCE, || async {
+        let ended = api::wait_for(DRAIN_TIMEOUT, || async {
             // Only an agent that works can end pods.
             if self.processes.find(&node.name).is_none()
                 || api::node_ready(client, &node.name).await?.is_err()

@@ -1,7 +1,7 @@
 //! Starts, resizes and removes the machines that run simulated nodes.
 
-use super::halt::STOP_PATIENCE;
-use super::{Cluster, START_PATIENCE};
+use super::halt::STOP_TIMEOUT;
+use super::{Cluster, START_TIMEOUT};
 use crate::machine;
 use crate::profile::{Machine, Role};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
@@ -21,9 +21,9 @@ use trireme_host::process::Launch;
 use trireme_host::steps::Steps;
 
 /// How much each node adds to the pause between two lists of all nodes.
-const PAUSE_FOR_EACH: Duration = Duration::from_millis(2);
+const POLL_DELAY_PER_NODE: Duration = Duration::from_millis(2);
 /// How long a simulator may take to accept more nodes. One of an earlier release never does.
-const GROWTH_PATIENCE: Duration = Duration::from_secs(5);
+const SCALE_UP_TIMEOUT: Duration = Duration::from_secs(5);
 const PARALLEL_DELETIONS: usize = 16;
 const LOG: &str = "TRIREME_LOG";
 
@@ -56,7 +56,7 @@ impl Cluster {
         for simulator in &self.profile.simulators {
             let count = self.profile.share_of(simulator);
             if !self.grow_simulator(simulator, count).await? {
-                self.processes.stop(&simulator.name, STOP_PATIENCE).await?;
+                self.processes.stop(&simulator.name, STOP_TIMEOUT).await?;
             }
             let since = self
                 .processes
@@ -86,7 +86,7 @@ impl Cluster {
         let request = file.with_extension(REQUEST_EXTENSION);
         files::write(&request, count.to_string().as_bytes(), files::PUBLIC)?;
         let accepted = || async { Ok(size().filter(|size| *size == count).ok_or_else(String::new)) };
-        Ok(api::wait_for(GROWTH_PATIENCE, accepted).await.is_ok())
+        Ok(api::wait_for(SCALE_UP_TIMEOUT, accepted).await.is_ok())
     }
 
     /// Starts a simulator's process unless it is running.
@@ -142,13 +142,13 @@ impl Cluster {
 
     /// Deletes the Nodes of this cluster's simulators that aren't wanted, and their pods.
     async fn delete_others(&self, nodes: &Api<Node>, wanted: &Wanted) -> anyhow::Result<()> {
-        let listed = api::patiently(|| async { nodes.list_metadata(&simulated()).await }).await?;
+        let listed = api::with_retries(|| async { nodes.list_metadata(&simulated()).await }).await?;
         let names = listed.items.iter().map(|node| node.name_any());
         let others =
             names.filter(|name| self.profile.names_simulated_node(name) && !wanted.contains_key(name));
         let delete = |name: String| async move {
             let params = DeleteParams::default();
-            match api::patiently(|| nodes.delete(&name, &params)).await {
+            match api::with_retries(|| nodes.delete(&name, &params)).await {
                 Err(error) if !api::is_status(&error, 404) => {
                     Err(error.context(format!("failed to delete node {name}")))
                 }
@@ -169,11 +169,11 @@ impl Cluster {
 
     async fn wait_for_simulated(&self, nodes: &Api<Node>, wanted: &Wanted) -> anyhow::Result<()> {
         let count = u32::try_from(wanted.len())?;
-        wait_while_progressing(START_PATIENCE, || async {
+        wait_while_progressing(START_TIMEOUT, || async {
             for simulator in &self.profile.simulators {
                 self.must_run(&simulator.name)?;
             }
-            let state = match api::patiently(|| async { nodes.list(&simulated()).await }).await {
+            let state = match api::with_retries(|| async { nodes.list(&simulated()).await }).await {
                 Ok(listed) => all_ready(listed.items, wanted, Timestamp::now()),
                 Err(error) => Err(Late {
                     count: usize::MAX,
@@ -181,7 +181,7 @@ impl Cluster {
                 }),
             };
             if state.is_err() {
-                tokio::time::sleep(PAUSE_FOR_EACH * count).await;
+                tokio::time::sleep(POLL_DELAY_PER_NODE * count).await;
             }
             Ok(state)
         })
@@ -189,15 +189,15 @@ impl Cluster {
     }
 }
 
-/// Repeats `check` until no node is late. The `patience` begins anew whenever fewer are late than ever before.
-async fn wait_while_progressing<F>(patience: Duration, check: impl Fn() -> F) -> anyhow::Result<()>
+/// Repeats `check` until no node is late. The `time_limit` begins anew whenever fewer are late than ever before.
+async fn wait_while_progressing<F>(time_limit: Duration, check: impl Fn() -> F) -> anyhow::Result<()>
 where
     F: Future<Output = anyhow::Result<Result<(), Late>>>,
 {
     let mut fewest = usize::MAX;
     while fewest > 0 {
         let before = fewest;
-        fewest = api::wait_for(patience, || async {
+        fewest = api::wait_for(time_limit, || async {
             Ok(match check().await? {
                 Ok(()) => Ok(0),
                 Err(late) if late.count < before => Ok(late.count),
@@ -214,7 +214,7 @@ where
 async fn delete_pods(client: &kube::Client, node: String) -> anyhow::Result<()> {
     let all = Api::<Pod>::all(client.clone());
     let here = ListParams::default().fields(&format!("spec.nodeName={node}"));
-    let listed = api::patiently(|| all.list(&here)).await?;
+    let listed = api::with_retries(|| all.list(&here)).await?;
     for pod in listed.items {
         let (namespace, name) = (pod.namespace().unwrap_or_default(), pod.name_any());
         let pods = Api::<Pod>::namespaced(client.clone(), &namespace);
@@ -225,7 +225,7 @@ async fn delete_pods(client: &kube::Client, node: String) -> anyhow::Result<()> 
                 uid: pod.uid(),
                 resource_version: None,
             });
-        match api::patiently(|| pods.delete(&name, &params)).await {
+        match api::with_retries(|| pods.delete(&name, &params)).await {
             Err(error) if !api::is_status(&error, 404) && !api::is_status(&error, 409) => {
                 return Err(error.context(format!("failed to delete pod {namespace}/{name}")));
             }

@@ -23,7 +23,7 @@ use trireme_host::{files, process};
 /// the shell also reaps orphans.
 pub const INIT: [&str; 2] = ["-c", "\"$0\" enclosure hold; exit"];
 /// A fault may drop the packets of a connection that its client has long given up.
-const CONNECT: Duration = Duration::from_secs(30);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub fn hold() -> anyhow::Result<()> {
     process::allow_many_open_files();
@@ -53,7 +53,13 @@ async fn answer(mut stream: UnixStream) -> anyhow::Result<()> {
         }
         (ToHolder::Describe, _) => return wire::reply(&mut stream, contents(), &[]).await,
         (ToHolder::Dial(target), _) => {
-            let dial = async { anyhow::Ok(timeout(CONNECT, TcpStream::connect(target)).await??.into_std()?) };
+            let dial = async {
+                anyhow::Ok(
+                    timeout(CONNECT_TIMEOUT, TcpStream::connect(target))
+                        .await??
+                        .into_std()?,
+                )
+            };
             dial.await.map(OwnedFd::from)
         }
         (ToHolder::Listen(port), _) => {

@@ -26,9 +26,9 @@ pub const API: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::new(10, 200, 0, 1), 64
 /// For each port. Further clients wait.
 const MOST_CONNECTIONS: usize = 4096;
 /// Clients send their request at once, but may be suspended.
-const REQUEST: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause after `accept` has failed, for example for lack of file descriptors.
-const AFTER_FAILURE: Duration = Duration::from_millis(100);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 pub fn keep(name: &str) -> anyhow::Result<()> {
     let mut enclosure = Enclosure::find(name)?.with_context(|| format!("no cluster `{name}`"))?;
@@ -85,7 +85,7 @@ async fn serve(
             accepted = listener.accept() => accepted.context("failed to accept a request")?.0,
             Err(_) = output.read_u8() => bail!("the enclosure has ended"),
         };
-        let Ok(Ok((request, _))) = timeout(REQUEST, wire::receive(&mut stream)).await else {
+        let Ok(Ok((request, _))) = timeout(REQUEST_TIMEOUT, wire::receive(&mut stream)).await else {
             continue;
         };
         let _client_is_gone = match request {
@@ -125,7 +125,7 @@ async fn relay(enclosure: Arc<Enclosure>, listener: TcpListener, target: SocketA
     let room = Arc::new(Semaphore::new(MOST_CONNECTIONS));
     while let Ok(place) = Arc::clone(&room).acquire_owned().await {
         let Ok((mut client, _)) = listener.accept().await else {
-            tokio::time::sleep(AFTER_FAILURE).await;
+            tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
             continue;
         };
         let enclosure = Arc::clone(&enclosure);
@@ -140,7 +140,7 @@ async fn relay(enclosure: Arc<Enclosure>, listener: TcpListener, target: SocketA
 }
 
 async fn socket(enclosure: &Enclosure, request: &ToHolder) -> anyhow::Result<OwnedFd> {
-    let ((), mut files) = wire::ask(enclosure, HOLDER, request).await?;
+    let ((), mut files) = wire::call(enclosure, HOLDER, request).await?;
     files.pop().context("the holder has sent no socket")
 }
 
@@ -154,7 +154,7 @@ impl Enclosure {
 
     /// Returns an address of this machine that leads to `target` until the cluster stops.
     pub async fn expose(&self, target: SocketAddrV4) -> anyhow::Result<SocketAddrV4> {
-        let (port, _) = wire::ask(self, KEEPER, &ToKeeper::Expose(target)).await?;
+        let (port, _) = wire::call(self, KEEPER, &ToKeeper::Expose(target)).await?;
         Ok(SocketAddrV4::new(Ipv4Addr::LOCALHOST, port))
     }
 }

@@ -89,7 +89,7 @@ fn connect(pid: u32) -> anyhow::Result<Child> {
 }
 
 /// Prepares the new namespaces, and starts the holder in a pid namespace. Returns only if that fails.
-pub fn furnish(directory: &Path, is_delegated: bool) -> anyhow::Result<()> {
+pub fn set_up_namespaces(directory: &Path, is_delegated: bool) -> anyhow::Result<()> {
     ensure!(doctor::is_rootless(), "this command is only for `trireme up`");
     let program = std::env::current_exe()?;
     mounts::make(directory).context(REFUSED)?;

@@ -48,7 +48,7 @@ impl Session {
         }
         Ok(Self {
             presence: lock(&enclosure.directory, FlockOperation::LockShared)?,
-            greeting: wire::ask(&enclosure, KEEPER, &ToKeeper::Greet).await?.0,
+            greeting: wire::call(&enclosure, KEEPER, &ToKeeper::Greet).await?.0,
             enclosure,
         })
     }
@@ -106,11 +106,11 @@ impl Session {
         if !(is_last || has_deleted) || !enclosure.is_open() {
             return Ok(());
         }
-        let (contents, _): (Contents, _) = wire::ask(enclosure, HOLDER, &ToHolder::Describe).await?;
+        let (contents, _): (Contents, _) = wire::call(enclosure, HOLDER, &ToHolder::Describe).await?;
         if contents.is_running {
             return Ok(());
         }
-        wire::ask::<()>(enclosure, KEEPER, &ToKeeper::Close).await?;
+        wire::call::<()>(enclosure, KEEPER, &ToKeeper::Close).await?;
         if !contents.has_files {
             remove_volume(enclosure)?;
             enclosure.forget()?;

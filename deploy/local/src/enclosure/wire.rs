@@ -78,7 +78,7 @@ pub fn connect(enclosure: &Enclosure, socket: &str) -> anyhow::Result<UnixStream
 }
 
 /// Sends a request on a new connection, and returns the reply with its file descriptors.
-pub async fn ask<T: DeserializeOwned>(
+pub async fn call<T: DeserializeOwned>(
     enclosure: &Enclosure,
     socket: &str,
     request: &(impl Serialize + Sync),

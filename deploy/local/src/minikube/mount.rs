@@ -22,7 +22,7 @@ use trireme_host::output::explain;
 use trireme_host::sudo;
 
 /// How often the command looks for new nodes, and for the end of the cluster.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Directories in which nothing may be mounted, besides those of [`machine::DIRECTORIES`].
 const RESERVED: [&str; 5] = ["/dev", "/proc", "/run", "/sys", "/var/lib/trireme"];
 /// Directories that a node can't work without.
@@ -70,7 +70,7 @@ pub async fn mount(options: &Mount) -> anyhow::Result<()> {
             _ = interrupt.recv() => break,
             _ = terminate.recv() => break,
             _ = hangup.recv() => break,
-            () = tokio::time::sleep(LOOK) => {}
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
         match Cluster::open(&profile.name) {
             Ok(cluster) if cluster.ensure_started().is_ok() => {

@@ -6,8 +6,8 @@ use std::time::Duration;
 use trireme_config::flags::location::label_value;
 
 /// The default round-trip time, about that between the coasts of North America.
-pub const ROUND_TRIP: Duration = Duration::from_millis(80);
-const LONGEST_ROUND_TRIP: Duration = Duration::from_secs(2);
+pub const DEFAULT_RTT: Duration = Duration::from_millis(80);
+const MAX_RTT: Duration = Duration::from_secs(2);
 const MOST: usize = 9;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -68,7 +68,7 @@ impl Names {
 pub fn round_trip(text: &str) -> Result<Duration, String> {
     let round_trip = chaos_engine::parse_duration(text).ok();
     round_trip
-        .filter(|round_trip| *round_trip <= LONGEST_ROUND_TRIP)
+        .filter(|round_trip| *round_trip <= MAX_RTT)
         .ok_or_else(|| "expected a duration from 0ms to 2s, such as 80ms".to_owned())
 }
 

@@ -33,7 +33,7 @@ pub(crate) fn snapshots(name: &str) -> Shelf {
 }
 
 /// Fails if a cluster has lost its profile. A new profile would give its data other addresses and machines.
-pub(super) fn refuse_remains(name: &str) -> anyhow::Result<()> {
+pub(super) fn refuse_orphaned_data(name: &str) -> anyhow::Result<()> {
     // The directory of a node may be an empty disk that the user has mounted for it.
     let nodes = files::entries(&directory(name).join("nodes"))?;
     for data in nodes.into_iter().chain([directory(name).join("store")]) {

@@ -27,8 +27,8 @@ use trireme_machines::{integrity, leaders};
 use trireme_roles::loopback::Reservation;
 use trireme_roles::simulated_cluster::{NodeSize, SimulatedCluster};
 
-const START_PATIENCE: Duration = Duration::from_secs(180);
-const STOP_PATIENCE: Duration = Duration::from_secs(20);
+const START_TIMEOUT: Duration = Duration::from_secs(180);
+const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 /// What a cluster creates in its directory, apart from its settings and snapshots.
 const ENTRIES: [&str; 4] = [STORE, PKI, LOGS, RUN];
 
@@ -138,11 +138,11 @@ impl Cluster {
         Ok(directory)
     }
 
-    async fn stop_within(&self, patience: Duration) -> anyhow::Result<()> {
+    async fn stop_within(&self, time_limit: Duration) -> anyhow::Result<()> {
         if self.process().is_none() {
             self.lock_for_serving()?;
         }
-        self.processes().stop(PROCESS, patience).await
+        self.processes().stop(PROCESS, time_limit).await
     }
 
     /// Starts the process unless it runs, and waits until the cluster is ready.
@@ -156,11 +156,11 @@ impl Cluster {
             format!(
                 "failed to start cluster `{}`{}",
                 self.name,
-                processes.last_words(PROCESS)
+                processes.log_tail(PROCESS)
             )
         };
         let client = Access::remote(&self.entry().with_context(failure)?)?.client;
-        let ready = api::wait_for(START_PATIENCE, || async {
+        let ready = api::wait_for(START_TIMEOUT, || async {
             ensure!(self.process().is_some(), "its process has ended");
             Ok(self
                 .check_ready(&client, since)
@@ -184,7 +184,7 @@ impl Cluster {
         let port = Reservation::preferring(self.settings.port)?;
         self.settings.port = port.address.port();
         self.settings.save(&self.directory)?;
-        integrity::check_before_founding(&self.directory.join(PKI), &self.directory.join(STORE))?;
+        integrity::check_before_bootstrap(&self.directory.join(PKI), &self.directory.join(STORE))?;
         self.pki().ensure(&[port.address.ip()], &Random::from_os(), now)?;
         self.processes().start(&Launch {
             name: PROCESS,
@@ -213,7 +213,7 @@ impl Cluster {
         }));
         let slices = Api::<EndpointSlice>::namespaced(client.clone(), "default");
         let applying = PatchParams::apply("trireme").force();
-        let applied = api::patiently(|| slices.patch(NAME, &applying, &slice)).await;
+        let applied = api::with_retries(|| slices.patch(NAME, &applying, &slice)).await;
         applied
             .map(drop)
             .context("failed to publish the API server's endpoint")
@@ -252,7 +252,7 @@ impl Subject for Cluster {
     }
 
     async fn rest(&self) -> anyhow::Result<()> {
-        self.stop_within(STOP_PATIENCE).await
+        self.stop_within(STOP_TIMEOUT).await
     }
 
     async fn abandon(&self) -> anyhow::Result<()> {

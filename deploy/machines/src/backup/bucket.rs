@@ -20,9 +20,9 @@ use trireme_config::config_file::cluster::backups::S3;
 use trireme_host::files;
 
 /// How long a signature is valid.
-const VALID: Duration = Duration::from_secs(3600);
+const SIGNATURE_VALIDITY: Duration = Duration::from_secs(3600);
 /// How long a server may be silent.
-const SILENCE: Duration = Duration::from_secs(20);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
 /// An upload gets this many bytes per second before it counts as silent.
 const SLOWEST: usize = 16 << 10;
 const PART: u64 = 8 << 20;
@@ -225,9 +225,9 @@ impl Bucket {
             .address
             .bucket
             .put_object(Some(&self.credentials), &self.key(name))
-            .sign(VALID);
+            .sign(SIGNATURE_VALIDITY);
         let written = self
-            .ask(Method::PUT, url.as_str(), content, LARGEST_DOCUMENT)
+            .send_with_retries(Method::PUT, url.as_str(), content, LARGEST_DOCUMENT)
             .await;
         written
             .map(drop)
@@ -238,13 +238,13 @@ impl Bucket {
         self.address
             .bucket
             .get_object(Some(&self.credentials), &self.key(name))
-            .sign(VALID)
+            .sign(SIGNATURE_VALIDITY)
             .into()
     }
 
     pub async fn get(&self, name: &str, limit: usize) -> anyhow::Result<Vec<u8>> {
         let found = self
-            .ask(Method::GET, &self.url_to_get(name), Bytes::new(), limit)
+            .send_with_retries(Method::GET, &self.url_to_get(name), Bytes::new(), limit)
             .await;
         Ok(found
             .with_context(|| format!("failed to read {}/{name}", self.url))?
@@ -264,9 +264,9 @@ impl Bucket {
             .address
             .bucket
             .delete_object(Some(&self.credentials), &self.key(name))
-            .sign(VALID);
+            .sign(SIGNATURE_VALIDITY);
         let deleted = self
-            .ask(Method::DELETE, url.as_str(), Bytes::new(), LARGEST_DOCUMENT)
+            .send_with_retries(Method::DELETE, url.as_str(), Bytes::new(), LARGEST_DOCUMENT)
             .await;
         deleted
             .map(drop)
@@ -287,9 +287,11 @@ impl Bucket {
         }
         let (bucket, credentials, key) = (&self.address.bucket, Some(&self.credentials), self.key(name));
         let context = || format!("failed to write {}/{name}", self.url);
-        let url = bucket.create_multipart_upload(credentials, &key).sign(VALID);
+        let url = bucket
+            .create_multipart_upload(credentials, &key)
+            .sign(SIGNATURE_VALIDITY);
         let created = self
-            .ask(Method::POST, url.as_str(), Bytes::new(), LARGEST_DOCUMENT)
+            .send_with_retries(Method::POST, url.as_str(), Bytes::new(), LARGEST_DOCUMENT)
             .await;
         let (_, created) = created.with_context(context)?;
         let created =
@@ -300,10 +302,10 @@ impl Bucket {
             for index in 0..length.div_ceil(size) {
                 let url = bucket
                     .upload_part(credentials, &key, u16::try_from(index + 1)?, id)
-                    .sign(VALID);
+                    .sign(SIGNATURE_VALIDITY);
                 let content = part(index * size)?;
                 tags.push(
-                    self.ask(Method::PUT, url.as_str(), content, LARGEST_DOCUMENT)
+                    self.send_with_retries(Method::PUT, url.as_str(), content, LARGEST_DOCUMENT)
                         .await?
                         .0,
                 );
@@ -311,20 +313,22 @@ impl Bucket {
             let (url, body) = {
                 let complete =
                     bucket.complete_multipart_upload(credentials, &key, id, tags.iter().map(String::as_str));
-                (complete.sign(VALID), complete.body())
+                (complete.sign(SIGNATURE_VALIDITY), complete.body())
             };
             let (_, answer) = self
-                .ask(Method::POST, url.as_str(), body.into(), LARGEST_DOCUMENT)
+                .send_with_retries(Method::POST, url.as_str(), body.into(), LARGEST_DOCUMENT)
                 .await?;
             // This request can fail after its status was sent.
-            complaint(&answer).map_or(Ok(()), |complaint| Err(anyhow!(complaint)))
+            error_code(&answer).map_or(Ok(()), |error_code| Err(anyhow!(error_code)))
         };
         let sent = sending.await;
         if sent.is_err() {
-            let url = bucket.abort_multipart_upload(credentials, &key, id).sign(VALID);
+            let url = bucket
+                .abort_multipart_upload(credentials, &key, id)
+                .sign(SIGNATURE_VALIDITY);
             // The first error says more.
             let _left = self
-                .ask(Method::DELETE, url.as_str(), Bytes::new(), LARGEST_DOCUMENT)
+                .send_with_retries(Method::DELETE, url.as_str(), Bytes::new(), LARGEST_DOCUMENT)
                 .await;
         }
         sent.with_context(context)
@@ -361,9 +365,9 @@ impl Bucket {
             None if !after.is_empty() => list.with_start_after(format!("{prefix}{after}")),
             None => {}
         }
-        let url = list.sign(VALID);
+        let url = list.sign(SIGNATURE_VALIDITY);
         let listed = self
-            .ask(Method::GET, url.as_str(), Bytes::new(), LARGEST_DOCUMENT)
+            .send_with_retries(Method::GET, url.as_str(), Bytes::new(), LARGEST_DOCUMENT)
             .await;
         let context = || format!("failed to list {}", self.url);
         let (_, listed) = listed.with_context(context)?;
@@ -380,7 +384,7 @@ impl Bucket {
     }
 
     /// Sends a request, and repeats it unless it is refused. Returns the entity tag and the body.
-    async fn ask(
+    async fn send_with_retries(
         &self,
         method: Method,
         url: &str,
@@ -413,7 +417,7 @@ impl Bucket {
             .port_u16()
             .unwrap_or(if self.tls.is_some() { 443 } else { 80 });
         let address = format!("{}:{port}", host.host());
-        let patience = SILENCE + Duration::from_secs((body.len() / SLOWEST) as u64);
+        let time_limit = IDLE_TIMEOUT + Duration::from_secs((body.len() / SLOWEST) as u64);
         let request = http::Request::builder()
             .method(method)
             .uri(uri.path_and_query().map_or("/", |target| target.as_str()))
@@ -432,12 +436,12 @@ impl Bucket {
             anyhow::Ok(sender.send_request(request).await?)
         };
         let silent = || format!("{address} doesn't respond");
-        let response = timeout(patience, asking).await.with_context(silent)?;
+        let response = timeout(time_limit, asking).await.with_context(silent)?;
         let (head, mut body) = response
             .with_context(|| format!("failed to reach {address}"))?
             .into_parts();
         let mut refusal = Limited(Vec::new(), LARGEST_DOCUMENT);
-        while let Some(frame) = timeout(SILENCE, body.frame()).await.with_context(silent)? {
+        while let Some(frame) = timeout(IDLE_TIMEOUT, body.frame()).await.with_context(silent)? {
             let data = frame?.into_data().unwrap_or_default();
             if head.status.is_success() {
                 out.write_all(&data)?;
@@ -446,7 +450,7 @@ impl Bucket {
             }
         }
         if !head.status.is_success() {
-            let reason = format!("{} {}", head.status, complaint(&refusal.0).unwrap_or_default());
+            let reason = format!("{} {}", head.status, error_code(&refusal.0).unwrap_or_default());
             if head.status.is_server_error() || head.status == http::StatusCode::TOO_MANY_REQUESTS {
                 bail!(reason);
             }
@@ -461,7 +465,7 @@ impl Bucket {
 }
 
 /// Returns the code of an S3 error. The rest may repeat the signed request.
-fn complaint(document: &[u8]) -> Option<String> {
+fn error_code(document: &[u8]) -> Option<String> {
     let text = String::from_utf8_lossy(document);
     let code = text.split_once("<Code>")?.1.chars();
     Some(code.take_while(char::is_ascii_alphanumeric).take(80).collect())

@@ -18,15 +18,15 @@ use trireme_config::flags::Server;
 use trireme_host::output::printable;
 
 /// Returns the section for `init`, with the contents of its files.
-pub fn for_founding(file: &ClusterFile) -> anyhow::Result<Option<Request>> {
+pub fn for_bootstrap(file: &ClusterFile) -> anyhow::Result<Option<Request>> {
     let is_local = std::env::var_os(LOCAL_CLUSTER).is_some();
     let policy = file.backups.as_ref().filter(|_| !is_local);
     policy.map(Request::new).transpose().context("backups")
 }
 
 /// Gives a new cluster the section. A bucket that doesn't work is a problem in `status`, and doesn't stop `init`.
-pub async fn found(server: &Server, file: &ClusterFile) -> anyhow::Result<()> {
-    if let Some(request) = for_founding(file)? {
+pub async fn initialize(server: &Server, file: &ClusterFile) -> anyhow::Result<()> {
+    if let Some(request) = for_bootstrap(file)? {
         request.submit(&Stored::new(&Env::production(), server)?).await?;
     }
     Ok(())

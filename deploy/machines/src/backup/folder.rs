@@ -21,9 +21,9 @@ use trireme_config::flags::Server;
 use trireme_host::files;
 
 /// The longest interval between checks whether a backup is due.
-const LOOK: Duration = Duration::from_secs(20);
+const MAX_POLL_INTERVAL: Duration = Duration::from_secs(20);
 /// The longest pause after failures. Each attempt may cost the store a snapshot.
-const LONGEST_PAUSE: Duration = Duration::from_secs(600);
+const MAX_BACKOFF: Duration = Duration::from_secs(600);
 const NAME: &str = "trireme-%Y%m%dT%H%M%SZ";
 
 /// Creates a folder for backups. An existing one keeps its mode, because it may have other uses.
@@ -36,10 +36,10 @@ pub fn create(folder: &Path) -> anyhow::Result<()> {
 
 /// Saves backups according to `settings`, until dropped.
 pub async fn follow(client: &kube::Client, server: &Server, settings: &Settings) {
-    let usual = LOOK.min(settings.policy.interval().unwrap_or(LOOK));
+    let usual = MAX_POLL_INTERVAL.min(settings.policy.interval().unwrap_or(MAX_POLL_INTERVAL));
     let (mut examined, mut recorded, mut pause) = (BTreeSet::new(), None, usual);
     loop {
-        match look(server, settings, &mut examined).await {
+        match save_if_due(server, settings, &mut examined).await {
             Ok(newest) => {
                 pause = usual;
                 if let Some((time, file)) = newest.filter(|(time, _)| Some(*time) != recorded) {
@@ -53,7 +53,7 @@ pub async fn follow(client: &kube::Client, server: &Server, settings: &Settings)
             }
             Err(error) => {
                 progress::failed(client, Work::Folder, &server.name, &error).await;
-                pause = LONGEST_PAUSE.min(pause * 2);
+                pause = MAX_BACKOFF.min(pause * 2);
             }
         }
         sleep(pause).await;
@@ -76,7 +76,7 @@ async fn report(client: &kube::Client, time: Timestamp, file: &Path) -> anyhow::
 
 /// Saves a backup if one is due, and returns the newest. The files in `examined` aren't opened again, because deriving a
 /// key is slow.
-async fn look(
+async fn save_if_due(
     server: &Server,
     settings: &Settings,
     examined: &mut BTreeSet<PathBuf>,

@@ -1,6 +1,6 @@
 //! What the servers have saved, and what is overdue. It is kept in a Lease, because it changes all the time.
 
-use super::settings::{MOST_AHEAD, Settings, Timetable, interval_text};
+use super::settings::{MAX_CLOCK_SKEW, Settings, Timetable, interval_text};
 use crate::diagnosis::failure;
 use anyhow::Context as _;
 use diagnosis_core::{Problem, Severity};
@@ -17,9 +17,9 @@ use trireme_config::config_file::cluster::backups::Policy;
 const NAME: &str = "trireme-backup-progress";
 const TIMETABLE: &str = "trireme.io/schedule";
 /// How long a full backup may take.
-const GRACE: SignedDuration = SignedDuration::from_mins(15);
+const GRACE_PERIOD: SignedDuration = SignedDuration::from_mins(15);
 /// How old the record of shipped changes may be.
-const LAG: SignedDuration = SignedDuration::from_mins(2);
+const MAX_SHIPPING_LAG: SignedDuration = SignedDuration::from_mins(2);
 const LONGEST_REASON: usize = 500;
 
 /// The samples of the last look, so that a scrape waits for nothing.
@@ -76,7 +76,7 @@ impl Progress {
 
     pub fn last(&self, work: Work, now: Timestamp) -> Option<Timestamp> {
         let time: Timestamp = self.0.get(work.annotations()[0])?.parse().ok()?;
-        (time <= now + MOST_AHEAD).then_some(time)
+        (time <= now + MAX_CLOCK_SKEW).then_some(time)
     }
 
     pub fn timetable(&self) -> anyhow::Result<Option<Timetable>> {
@@ -92,17 +92,17 @@ impl Progress {
             let (due, grace, cause) = match work {
                 Work::Folder => (
                     timetable.due(last, now),
-                    GRACE,
+                    GRACE_PERIOD,
                     "The scheduled backup is overdue.",
                 ),
                 Work::Bucket => (
                     timetable.due(last, now),
-                    GRACE,
+                    GRACE_PERIOD,
                     "Full backups to the bucket fail or are overdue.",
                 ),
                 Work::Changes => (
                     timetable.begins(now).max(last.unwrap_or_default()),
-                    LAG,
+                    MAX_SHIPPING_LAG,
                     "Changes don't reach the bucket.",
                 ),
             };

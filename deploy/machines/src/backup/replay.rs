@@ -23,7 +23,7 @@ const DOWNLOADS: usize = 8;
 /// The time to live of leases that were granted after the full backup. Events have the longest, an hour.
 const LEASE_SECONDS: i64 = 3600;
 /// A running cluster changes more often than this.
-const QUIET: SignedDuration = SignedDuration::from_secs(10);
+const MAX_CHANGE_INTERVAL: SignedDuration = SignedDuration::from_secs(10);
 
 /// What a restore asks for.
 #[derive(Clone, Copy)]
@@ -187,7 +187,10 @@ pub async fn fetch(
             bucket.url
         );
     }
-    if wanted.at.is_some_and(|at| at.duration_since(reached) > QUIET) {
+    if wanted
+        .at
+        .is_some_and(|at| at.duration_since(reached) > MAX_CHANGE_INTERVAL)
+    {
         eprintln!("WARNING: the bucket has no changes between {reached} and the time that you asked for");
     }
     let mut events = events.into_inner().map_err(|error| error.into_error())?;

@@ -20,19 +20,19 @@ use trireme_host::files;
 
 pub use super::progress::metrics;
 
-const LOOK: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Saves backups according to the cluster's settings, until dropped.
 pub async fn follow(client: &kube::Client, server: &Server) {
     // A backup has the server's settings, so these must have worked.
     while Local::new(&server.keys.pki, Part::Server).is_on_trial() {
-        sleep(LOOK / 5).await;
+        sleep(POLL_INTERVAL / 5).await;
     }
     let (wanted, mut changes) = watch::channel(None::<Settings>);
     let looking = async {
         let (mut complaint, mut connection) = (String::new(), None);
         loop {
-            let looked = look_with(client, server, &mut connection, &wanted).await;
+            let looked = connect_and_reconcile(client, server, &mut connection, &wanted).await;
             let error = match &looked {
                 Ok(None) => String::new(),
                 Ok(Some(error)) | Err(error) => format!("{error:#}"),
@@ -44,7 +44,7 @@ pub async fn follow(client: &kube::Client, server: &Server) {
                 Err(_) => tracing::info!(error, "failed to read the schedule of backups; trying again"),
             }
             complaint = error;
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
     };
     let working = async {
@@ -71,7 +71,7 @@ pub async fn follow(client: &kube::Client, server: &Server) {
 }
 
 /// Connects to the store anew after a failure, because its members and certificates change.
-async fn look_with(
+async fn connect_and_reconcile(
     client: &kube::Client,
     server: &Server,
     connection: &mut Option<Stored>,
@@ -81,13 +81,13 @@ async fn look_with(
         Some(stored) => stored,
         None => Stored::new(&Env::production(), server)?,
     };
-    let neglected = look(client, server, &stored, wanted).await?;
+    let neglected = reconcile(client, server, &stored, wanted).await?;
     *connection = Some(stored);
     Ok(neglected)
 }
 
 /// Takes the cluster's settings over. Returns why a schedule in one of this server's files isn't followed, if it isn't.
-async fn look(
+async fn reconcile(
     client: &kube::Client,
     server: &Server,
     stored: &Stored,

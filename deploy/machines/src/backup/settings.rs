@@ -7,9 +7,9 @@ use support::Random;
 use trireme_config::config_file::cluster::backups::Policy;
 
 /// A new cluster has nothing to lose, and its servers are busy, so its first backup waits.
-const FIRST_AFTER: SignedDuration = SignedDuration::from_mins(5);
+const FIRST_BACKUP_DELAY: SignedDuration = SignedDuration::from_mins(5);
 /// A time that is further ahead comes from a wrong clock.
-pub const MOST_AHEAD: SignedDuration = SignedDuration::from_mins(10);
+pub const MAX_CLOCK_SKEW: SignedDuration = SignedDuration::from_mins(10);
 /// Crockford's alphabet has no characters that look alike. 32 of them have 160 bits.
 const ALPHABET: &[u8] = b"0123456789abcdefghjkmnpqrstvwxyz";
 
@@ -49,7 +49,7 @@ impl Settings {
     pub fn by_default(key: Option<Vec<u8>>, now: Timestamp) -> Self {
         Self {
             origin: Origin::Default,
-            ..Self::chosen(None, Policy::default(), key, None, now + FIRST_AFTER)
+            ..Self::chosen(None, Policy::default(), key, None, now + FIRST_BACKUP_DELAY)
         }
     }
 
@@ -106,7 +106,7 @@ impl Timetable {
     pub fn begins(&self, now: Timestamp) -> Timestamp {
         let begins = Timestamp::from_second(self.begins).ok();
         begins
-            .filter(|begins| *begins <= now + MOST_AHEAD)
+            .filter(|begins| *begins <= now + MAX_CLOCK_SKEW)
             .unwrap_or(Timestamp::UNIX_EPOCH)
     }
 

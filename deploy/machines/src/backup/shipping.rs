@@ -28,9 +28,9 @@ use trireme_config::flags::Server;
 use trireme_host::files;
 use trireme_roles::threads;
 
-const PAUSE: Duration = Duration::from_secs(5);
+const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// The longest pause after failed uploads. Each attempt costs the store a snapshot.
-const LONGEST_PAUSE: Duration = Duration::from_secs(600);
+const MAX_BACKOFF: Duration = Duration::from_secs(600);
 
 /// What full backups and changes share while it is this server's turn.
 struct Shipper<'a> {
@@ -62,7 +62,7 @@ pub async fn follow(client: &kube::Client, server: &Server, settings: &Settings)
             progress::failed(client, Work::Changes, &server.name, &error).await;
         }
         // Another server gets its chance, because it may reach the bucket.
-        sleep(turn::DURATION + PAUSE).await;
+        sleep(turn::DURATION + RETRY_DELAY).await;
     }
 }
 
@@ -150,12 +150,12 @@ pub(super) async fn segments(
 impl Shipper<'_> {
     /// Uploads full backups when they are due, and removes old ones.
     async fn keep_full(&self, mut newest: Option<Backup>) {
-        let (mut pause, mut finished) = (PAUSE, None);
+        let (mut pause, mut finished) = (RETRY_DELAY, None);
         loop {
             let now = Timestamp::now();
             let last = newest
                 .map(|backup| backup.time)
-                .filter(|time| *time <= now + PAUSE);
+                .filter(|time| *time <= now + RETRY_DELAY);
             let mut result = Ok(());
             if self.needs_full.load(SeqCst) || now >= self.settings.timetable().due(last, now) {
                 // A bucket that takes nothing isn't worth a snapshot.
@@ -163,9 +163,9 @@ impl Shipper<'_> {
                 if result.is_ok() {
                     result = self.save().await.map(|backup| newest = Some(backup));
                     pause = if result.is_ok() {
-                        PAUSE
+                        RETRY_DELAY
                     } else {
-                        LONGEST_PAUSE.min(pause * 2)
+                        MAX_BACKOFF.min(pause * 2)
                     };
                     self.needs_full.fetch_or(result.is_err(), SeqCst);
                 }

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use support::{Env, Random};
 use trireme_config::encryption;
 use trireme_config::flags::{Keys, Server};
-use trireme_config::store::Notes;
+use trireme_config::store::StoreClient;
 
 const KEY: &str = "/registry/trireme/keys/backups";
 const ATTEMPTS: usize = 10;
@@ -33,7 +33,7 @@ pub enum IfDamaged {
 
 /// A server's access to the settings.
 pub struct Stored {
-    notes: Notes,
+    store: StoreClient,
     keys: PathBuf,
     providers: Option<PathBuf>,
     random: Random,
@@ -58,7 +58,7 @@ impl Stored {
             ..server.clone()
         };
         Ok(Self {
-            notes: Notes::new(env, &from_here)?,
+            store: StoreClient::new(env, &from_here)?,
             keys: keys.to_owned(),
             providers: providers.map(|file| seen_from_here(file, keys, &server.keys.pki)),
             random: env.random.fork(),
@@ -72,7 +72,7 @@ impl Stored {
 
     /// Returns the settings, and the revision of their key.
     async fn fetch(&self) -> anyhow::Result<(Result<Option<Settings>, Damaged>, i64)> {
-        let note = self.notes.bytes(KEY).await;
+        let note = self.store.bytes(KEY).await;
         let Some(note) = note.context("failed to read the schedule of backups")? else {
             return Ok((Ok(None), 0));
         };
@@ -102,7 +102,7 @@ impl Stored {
                 return Ok((present, false));
             };
             let sealed = self.codec()?.seal(KEY, &serde_json::to_vec(&next)?);
-            let written = self.notes.replace_bytes(KEY, revision, &sealed).await;
+            let written = self.store.replace_bytes(KEY, revision, &sealed).await;
             if written.context("failed to write the schedule of backups")? {
                 return Ok((Some(next), true));
             }

@@ -7,7 +7,7 @@ use support::Env;
 use trireme_config::flags::Server;
 use trireme_config::machine::Part;
 use trireme_config::pki::Pki;
-use trireme_config::store::Notes;
+use trireme_config::store::StoreClient;
 use trireme_host::files;
 
 const NODE_HOURS: u32 = 24;
@@ -44,10 +44,10 @@ pub async fn offer(
         tokens::put(client, &env.random, token, right, hours, Some(&source)).await
     };
     if !options.tokens.is_empty() {
-        let (notes, names) = (Notes::new(env, server)?, pki.api_server_names()?);
+        let (store, names) = (StoreClient::new(env, server)?, pki.api_server_names()?);
         for (token, proof) in options.tokens.iter().zip(proofs(options, &pki)?) {
             let key = format!("{PREPARED}{}", token.id);
-            if notes.bytes(&key).await?.is_some() {
+            if store.bytes(&key).await?.is_some() {
                 continue;
             }
             if !names.contains(&proof) {
@@ -58,7 +58,7 @@ pub async fn offer(
                 continue;
             }
             put(token, options.token_hours).await?;
-            notes.write(&key, &true).await?;
+            store.write(&key, &true).await?;
         }
         return Ok(
             "machines join with their prepared tokens, and later with one from `trireme token create`"

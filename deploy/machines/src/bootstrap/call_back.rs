@@ -16,7 +16,7 @@ use trireme_config::flags::Agent;
 use trireme_host::output::{explain, printable};
 
 /// The agent may not have switched to its new certificate at the first attempt.
-const SECOND_ATTEMPT: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -41,7 +41,7 @@ pub(super) async fn is_unreachable(env: &Env, agent: &Agent) -> bool {
     };
     let mut result = ask().await;
     if result.as_ref().is_ok_and(|result| result.error.is_some()) {
-        tokio::time::sleep(SECOND_ATTEMPT).await;
+        tokio::time::sleep(RETRY_DELAY).await;
         result = ask().await;
     }
     match result {

@@ -36,7 +36,7 @@ use trireme_roles::member::{Nodes, bootstrap_store};
 use trireme_roles::virtual_ip;
 
 /// Timeout for one request to an external store.
-const ANSWER: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Bootstraps a cluster, or starts this machine if it is already a server.
 pub async fn init(options: &Init, cancel: CancellationToken) -> anyhow::Result<()> {
@@ -91,7 +91,7 @@ pub async fn init(options: &Init, cancel: CancellationToken) -> anyhow::Result<(
         server.timers.check()?;
         require_files(&server)?;
         if let Some(file) = machine.cluster_file()? {
-            crate::backup::declared::for_founding(&file)?;
+            crate::backup::declared::for_bootstrap(&file)?;
         }
         virtual_ip::check(server.virtual_ip)?;
         check_agent(&agent)?;
@@ -107,7 +107,7 @@ pub async fn init(options: &Init, cancel: CancellationToken) -> anyhow::Result<(
             "creating a cluster with {} as its first server:",
             server.name
         ));
-        found(&env, &steps, options, &server).await?;
+        bootstrap(&env, &steps, options, &server).await?;
     }
     restart(&steps, options, former.as_deref(), async || {}, cancel).await
 }
@@ -202,11 +202,11 @@ pub fn plan(options: &Init) -> anyhow::Result<Server> {
 }
 
 /// Creates the keys, the store and the configuration that must exist before the server and the agent start.
-async fn found(env: &Env, steps: &Steps, options: &Init, server: &Server) -> anyhow::Result<()> {
+async fn bootstrap(env: &Env, steps: &Steps, options: &Init, server: &Server) -> anyhow::Result<()> {
     let directories = &options.machine.directories;
     let pki = Pki::new(&directories.pki).with_validity(server.certificate_validity);
     if server.external.urls.is_empty() {
-        integrity::check_before_founding(&directories.pki, &server.data)?;
+        integrity::check_before_bootstrap(&directories.pki, &server.data)?;
         let given = &options.machine.given;
         ensure!(
             given.contains("pod-cidr") && given.contains("service-cidr")
@@ -271,7 +271,7 @@ async fn must_be_empty(env: &Env, server: &Server) -> anyhow::Result<()> {
             let (mut client, request) = (client.clone(), request.clone());
             async move { client.range(request).await }
         });
-        match timeout(ANSWER, counting).await {
+        match timeout(REQUEST_TIMEOUT, counting).await {
             Ok(Ok(response)) => match response.into_inner().count {
                 0 => return Ok(()),
                 count => bail!(
@@ -280,7 +280,12 @@ async fn must_be_empty(env: &Env, server: &Server) -> anyhow::Result<()> {
                 ),
             },
             Ok(Err(status)) => last = anyhow::anyhow!("{endpoint}: {}", status.message()),
-            Err(_) => last = anyhow::anyhow!("{endpoint} does not answer within {} s", ANSWER.as_secs()),
+            Err(_) => {
+                last = anyhow::anyhow!(
+                    "{endpoint} does not answer within {} s",
+                    REQUEST_TIMEOUT.as_secs()
+                )
+            }
         }
     }
     Err(last)
@@ -403,7 +408,7 @@ async fn share_settings(
     let Some(file) = options.machine.cluster_file()? else {
         return Ok(());
     };
-    if !convergence::apply::found(&record, server, &file).await? {
+    if !convergence::apply::initialize(&record, server, &file).await? {
         println!(
             "\n    note: the cluster's settings differ from the file; `trireme apply -f FILE` changes them"
         );

@@ -3,7 +3,7 @@
 use crate::cli::Machine;
 use crate::desired::local::Local;
 use crate::foreground::Children;
-use crate::setup::attend;
+use crate::setup::supervise_children;
 use crate::{processes, systemd, upgrade};
 use jiff::Timestamp;
 use support::Env;
@@ -35,7 +35,7 @@ pub async fn run(
             println!("  systemd isn't running: everything runs in the foreground until SIGTERM or Ctrl-C");
         }
         let children = Children::start(directories, &directories.parts())?;
-        return attend(Some(children), what, ready(now), cancel).await;
+        return supervise_children(Some(children), what, ready(now), cancel).await;
     }
     let starting = async {
         let started = start_units(steps, directories, former).await?;
@@ -49,7 +49,7 @@ pub async fn run(
         })
         .await
     };
-    attend(None, what, starting, cancel).await
+    supervise_children(None, what, starting, cancel).await
 }
 
 /// Returns the parts that were started or restarted. A server that works waits for its turn, and returns to the

@@ -10,7 +10,7 @@ use crate::desired::settings::{self, Settings, changes};
 use crate::desired::state::{NodeSettings, State};
 use crate::named_files::NamedFiles;
 use crate::overview::Overview;
-use crate::upgrade::TURN;
+use crate::upgrade::TURN_TIMEOUT;
 use anyhow::{Context as _, bail, ensure};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
@@ -234,14 +234,14 @@ fn changes_virtual_ip(wanted: &Wanted, state: &State) -> bool {
 
 /// Gives a new cluster the settings of the file with which `init` founds it. Returns whether the cluster has them,
 /// which it may not if the file has changed since.
-pub async fn found(record: &Record, server: &Server, file: &ClusterFile) -> anyhow::Result<bool> {
+pub async fn initialize(record: &Record, server: &Server, file: &ClusterFile) -> anyhow::Result<bool> {
     loop {
         let stored = record.read_or_create(server).await?;
         let mut wanted = Wanted::new(file, &stored.state, &server.keys.pki)?;
         if stored.state.enforced != 0 || stored.state.revision > 1 {
             return Ok(wanted.differences(&stored.state).is_empty());
         }
-        backup::declared::found(server, file).await?;
+        backup::declared::initialize(server, file).await?;
         // The server has the file's settings already, and those of the command line.
         wanted.servers = stored.state.servers.clone();
         if let Some(next) = wanted.write(record, &stored, false).await? {
@@ -254,7 +254,7 @@ pub async fn found(record: &Record, server: &Server, file: &ClusterFile) -> anyh
 
 pub(super) async fn nodes(access: &Access) -> anyhow::Result<Vec<Node>> {
     let (nodes, real): (Api<Node>, _) = (Api::all(access.client.clone()), real_nodes());
-    Ok(api::patiently(|| nodes.list(&real)).await?.items)
+    Ok(api::with_retries(|| nodes.list(&real)).await?.items)
 }
 
 /// Names the machines of the file that the cluster lacks. `apply` adds and removes none.
@@ -300,7 +300,7 @@ async fn wait(
     state: &State,
     absent: &BTreeSet<String>,
 ) -> anyhow::Result<usize> {
-    let mut waiting = Waiting::new(TURN);
+    let mut waiting = Waiting::new(TURN_TIMEOUT);
     loop {
         // These requests fail while the server that gets them restarts.
         let found = async {

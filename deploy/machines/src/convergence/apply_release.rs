@@ -1,11 +1,11 @@
 //! The part of `trireme apply` that upgrades all machines.
 
 use super::apply::nodes;
-use super::release::{Order, Standing};
+use super::release::{Order, UpgradeStatus};
 use crate::access::Access;
 use crate::desired::record::Record;
 use crate::desired::state::report_of;
-use crate::upgrade::TURN;
+use crate::upgrade::TURN_TIMEOUT;
 use anyhow::bail;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt as _;
@@ -23,7 +23,7 @@ pub(super) async fn apply(
     release: &WantedRelease,
     is_dry_run: bool,
 ) -> anyhow::Result<bool> {
-    let former = record.notes.read::<Order>(ORDER).await?.map(|note| note.content);
+    let former = record.store.read::<Order>(ORDER).await?.map(|note| note.content);
     let mut order = Order {
         number: (access.env.clock.now().as_millisecond())
             .max(former.as_ref().map_or(0, |former| former.number + 1)),
@@ -31,8 +31,8 @@ pub(super) async fn apply(
     };
     let mut is_new = true;
     if let Some(former) = former.filter(|former| former.release == *release) {
-        let machines = standings(access, record, &former).await?;
-        if machines.iter().all(Standing::is_upgraded) {
+        let machines = upgrade_statuses(access, record, &former).await?;
+        if machines.iter().all(UpgradeStatus::is_upgraded) {
             println!("nothing to upgrade: the machines have the file's release");
             return Ok(false);
         }
@@ -51,12 +51,15 @@ pub(super) async fn apply(
         return Ok(true);
     }
     if is_new {
-        record.notes.write(ORDER, &order).await?;
+        record.store.write(ORDER, &order).await?;
     }
-    let (steps, mut waiting) = (Steps::begin("upgrading the machines:"), Waiting::new(TURN));
+    let (steps, mut waiting) = (
+        Steps::begin("upgrading the machines:"),
+        Waiting::new(TURN_TIMEOUT),
+    );
     loop {
         // These requests fail while the server that gets them restarts.
-        let reason = match standings(access, record, &order).await {
+        let reason = match upgrade_statuses(access, record, &order).await {
             Err(error) => explain(&error),
             Ok(machines) => {
                 if let Some((name, reason)) = failure(&machines) {
@@ -80,7 +83,7 @@ pub(super) async fn apply(
 
 /// Returns the first machine on which the release itself has failed, and why. The machines that this has stopped may
 /// report sooner, and count only if that machine has nothing more to say.
-fn failure(machines: &[Standing]) -> Option<(&str, &str)> {
+fn failure(machines: &[UpgradeStatus]) -> Option<(&str, &str)> {
     let is_awaited = |name: &String| {
         machines
             .iter()
@@ -99,14 +102,18 @@ fn failure(machines: &[Standing]) -> Option<(&str, &str)> {
 
 /// Lists the control plane and the workers. A worker that is down is left out, and upgrades itself when it returns. So is
 /// one that follows no orders, such as a kubelet.
-async fn standings(access: &Access, record: &Record, order: &Order) -> anyhow::Result<Vec<Standing>> {
-    let mut machines = order.control_plane(&record.notes).await?;
+async fn upgrade_statuses(
+    access: &Access,
+    record: &Record,
+    order: &Order,
+) -> anyhow::Result<Vec<UpgradeStatus>> {
+    let mut machines = order.control_plane(&record.store).await?;
     let is_lost = |node: &Node| node_readiness(node).is_some_and(|ready| ready.status == "Unknown");
     for node in nodes(access).await?.iter().filter(|node| !is_lost(node)) {
         let name = node.name_any();
         if let Some(report) = report_of(node).filter(|_| machines.iter().all(|machine| machine.name != name))
         {
-            machines.push(Standing {
+            machines.push(UpgradeStatus {
                 name,
                 is_store: false,
                 outcome: order.answered_by(report.upgrade),
@@ -118,7 +125,7 @@ async fn standings(access: &Access, record: &Record, order: &Order) -> anyhow::R
 
 #[cfg(test)]
 mod tests {
-    use super::{Standing, failure};
+    use super::{UpgradeStatus, failure};
     use crate::desired::state::Outcome;
 
     #[test]
@@ -130,7 +137,7 @@ mod tests {
                 stopped_by: stopped_by.map(str::to_owned),
             })
         };
-        let machine = |name: &str, outcome| Standing {
+        let machine = |name: &str, outcome| UpgradeStatus {
             name: name.to_owned(),
             is_store: false,
             outcome,

@@ -106,7 +106,7 @@ pub(super) async fn check(
         }
         compare(key);
     };
-    record.notes.visit("/registry/", &mut visit).await?;
+    record.store.visit("/registry/", &mut visit).await?;
     let reason = match example {
         Some(key) => format!("no key would decrypt {unreadable} of the stored values, such as {key}. {KEEP}"),
         None if loses_key => format!("the key with which the servers write now would be gone. {KEEP}"),

@@ -35,10 +35,10 @@ use trireme_roles::server_label;
 const NAME: &str = "trireme-nodes";
 const KEY: &str = "settings";
 const ORDER: &str = "release";
-const RETRY: Duration = Duration::from_secs(2);
+const RETRY_DELAY: Duration = Duration::from_secs(2);
 /// The interval between checks while the cluster has no settings for nodes, so that there is nothing to watch.
-const QUIET: Duration = Duration::from_secs(30);
-const WATCH: Duration = Duration::from_secs(240);
+const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(30);
+const WATCH_TIMEOUT: Duration = Duration::from_secs(240);
 
 /// Copies the nodes' settings and their order to upgrade to their ConfigMap, once there are any.
 pub(super) async fn publish(
@@ -85,22 +85,25 @@ pub async fn follow(env: &Env, agent: &Agent, since: Timestamp) -> anyhow::Error
     if local.is_on_trial()
         && let Err(error) = node_reports(env, agent, since, None).await
         && local
-            .go_back(&format!("its node didn't become ready: {}", explain(&error)))
+            .roll_back(&format!("its node didn't become ready: {}", explain(&error)))
             .unwrap_or(false)
     {
         return Restart.into();
     }
-    let (mut told, mut backoff) = (false, support::Backoff::new(RETRY / 4, QUIET, env.random.fork()));
+    let (mut told, mut backoff) = (
+        false,
+        support::Backoff::new(RETRY_DELAY / 4, IDLE_POLL_INTERVAL, env.random.fork()),
+    );
     loop {
         let looking = async {
             let client = as_node(env, agent)?.context("the node has no certificate yet")?;
-            let next = look(&client, agent, &local, &mut told).await?;
+            let next = reconcile(&client, agent, &local, &mut told).await?;
             match &next {
                 Next::Wait(Some(version)) => {
-                    await_change(&client, version, env.random.jitter(WATCH, 0.2)).await?
+                    await_change(&client, version, env.random.jitter(WATCH_TIMEOUT, 0.2)).await?
                 }
-                Next::Wait(None) => sleep(env.random.jitter(QUIET, 0.5)).await,
-                Next::Retry => sleep(env.random.jitter(RETRY, 0.5)).await,
+                Next::Wait(None) => sleep(env.random.jitter(IDLE_POLL_INTERVAL, 0.5)).await,
+                Next::Retry => sleep(env.random.jitter(RETRY_DELAY, 0.5)).await,
                 Next::Restart => {}
             }
             anyhow::Ok(next)
@@ -132,7 +135,12 @@ async fn await_change(client: &kube::Client, version: &str, limit: Duration) -> 
 }
 
 /// `told` is whether the other nodes know how this agent's last trial has ended.
-async fn look(client: &kube::Client, agent: &Agent, local: &Local, told: &mut bool) -> anyhow::Result<Next> {
+async fn reconcile(
+    client: &kube::Client,
+    agent: &Agent,
+    local: &Local,
+    told: &mut bool,
+) -> anyhow::Result<Next> {
     let nodes: Api<Node> = Api::all(client.clone());
     let node = bounded(nodes.get(&agent.name)).await?;
     if let Some(other) = reporting_address(&node) {
@@ -192,7 +200,7 @@ async fn look(client: &kube::Client, agent: &Agent, local: &Local, told: &mut bo
     // A server upgrades its whole machine.
     let order = order.flatten().filter(|_| !server_label::is_on_server(agent));
     if let Some((order, pki)) = order.as_ref().zip(agent.ca.parent()) {
-        report.upgrade = release::pursue(pki, order)?;
+        report.upgrade = release::reconcile_order(pki, order)?;
     }
     if report_of(&node).as_ref() != Some(&report) {
         // With the version, only one of two machines with this name gets the Node.

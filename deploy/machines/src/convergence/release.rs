@@ -24,7 +24,7 @@ use tokio::time::sleep;
 use trireme_config::config_file::cluster::WantedRelease;
 use trireme_config::flags::Server;
 use trireme_config::machine::{Part, config};
-use trireme_config::store::{Notes, ORDER, UPGRADES};
+use trireme_config::store::{ORDER, StoreClient, UPGRADES};
 use trireme_host::output::explain;
 use trireme_host::{command, files};
 
@@ -32,7 +32,7 @@ use trireme_host::{command, files};
 const OUTCOME: &str = "upgrade.json";
 /// The transient systemd unit of an upgrade.
 const UNIT: &str = "trireme-upgrade";
-const LOOK: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The request that all machines run a release.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,13 +44,13 @@ pub struct Order {
 
 /// A machine, and its outcome of the present order.
 #[derive(Debug)]
-pub(super) struct Standing {
+pub(super) struct UpgradeStatus {
     pub name: String,
     pub is_store: bool,
     pub outcome: Option<Outcome>,
 }
 
-impl Standing {
+impl UpgradeStatus {
     pub fn is_upgraded(&self) -> bool {
         self.outcome
             .as_ref()
@@ -64,11 +64,11 @@ impl Order {
         outcome.filter(|outcome| outcome.order >= self.number)
     }
 
-    pub(super) async fn control_plane(&self, notes: &Notes) -> anyhow::Result<Vec<Standing>> {
-        let outcomes = notes.below::<Outcome>(UPGRADES).await?;
-        let machines = records::current(notes).await?.into_iter().map(|machine| {
+    pub(super) async fn control_plane(&self, store: &StoreClient) -> anyhow::Result<Vec<UpgradeStatus>> {
+        let outcomes = store.below::<Outcome>(UPGRADES).await?;
+        let machines = records::current(store).await?.into_iter().map(|machine| {
             let own = outcomes.iter().find(|note| note.key == machine.address);
-            Standing {
+            UpgradeStatus {
                 name: machine.name,
                 is_store: machine.api.is_none(),
                 outcome: self.answered_by(own.map(|note| note.content.clone())),
@@ -79,12 +79,12 @@ impl Order {
 }
 
 /// Returns the order that nodes may carry out: one with which the whole control plane runs.
-pub(super) async fn for_nodes(notes: &Notes) -> anyhow::Result<Option<Order>> {
-    let Some(order) = notes.read::<Order>(ORDER).await?.map(|note| note.content) else {
+pub(super) async fn for_nodes(store: &StoreClient) -> anyhow::Result<Option<Order>> {
+    let Some(order) = store.read::<Order>(ORDER).await?.map(|note| note.content) else {
         return Ok(None);
     };
-    let machines = order.control_plane(notes).await?;
-    Ok((!machines.is_empty() && machines.iter().all(Standing::is_upgraded)).then_some(order))
+    let machines = order.control_plane(store).await?;
+    Ok((!machines.is_empty() && machines.iter().all(UpgradeStatus::is_upgraded)).then_some(order))
 }
 
 /// Carries out the orders on a server or a store machine, until dropped.
@@ -96,23 +96,23 @@ pub async fn follow(env: &Env, server: &Server) {
     }
     let mut client = None;
     loop {
-        sleep(env.random.jitter(LOOK, 0.2)).await;
+        sleep(env.random.jitter(POLL_INTERVAL, 0.2)).await;
         // After an error, the next client knows the store's new members.
-        let Some(notes) = client.take().or_else(|| Notes::new(env, server).ok()) else {
+        let Some(store) = client.take().or_else(|| StoreClient::new(env, server).ok()) else {
             continue;
         };
-        match look(&notes, server).await {
-            Ok(()) => client = Some(notes),
+        match reconcile(&store, server).await {
+            Ok(()) => client = Some(store),
             Err(error) => tracing::debug!(error = explain(&error), "failed to follow the cluster's release"),
         }
     }
 }
 
-async fn look(notes: &Notes, server: &Server) -> anyhow::Result<()> {
-    let Some(order) = notes.read::<Order>(ORDER).await?.map(|note| note.content) else {
+async fn reconcile(store: &StoreClient, server: &Server) -> anyhow::Result<()> {
+    let Some(order) = store.read::<Order>(ORDER).await?.map(|note| note.content) else {
         return Ok(());
     };
-    let machines = order.control_plane(notes).await?;
+    let machines = order.control_plane(store).await?;
     if !server.store_only
         && machines
             .iter()
@@ -122,18 +122,18 @@ async fn look(notes: &Notes, server: &Server) -> anyhow::Result<()> {
     }
     let (key, outcome) = (
         format!("{UPGRADES}{}", server.address),
-        pursue(&server.keys.pki, &order)?,
+        reconcile_order(&server.keys.pki, &order)?,
     );
     match outcome {
-        Some(outcome) if notes.read(&key).await?.is_none_or(|note| outcome != note.content) => {
-            notes.write(&key, &outcome).await
+        Some(outcome) if store.read(&key).await?.is_none_or(|note| outcome != note.content) => {
+            store.write(&key, &outcome).await
         }
         _ => Ok(()),
     }
 }
 
 /// Returns this machine's outcome of an order. If it has none yet, starts the upgrade unless that is running.
-pub(super) fn pursue(pki: &Path, order: &Order) -> anyhow::Result<Option<Outcome>> {
+pub(super) fn reconcile_order(pki: &Path, order: &Order) -> anyhow::Result<Option<Outcome>> {
     let Some(lock) = lock(pki)? else {
         return Ok(None);
     };
@@ -183,7 +183,7 @@ fn start(pki: &Path, order: &Order) -> anyhow::Result<()> {
 }
 
 /// Runs `trireme upgrade --order HEX`, and records the outcome.
-pub async fn carry_out(pki: &Path, order: &str) -> anyhow::Result<()> {
+pub async fn execute_order(pki: &Path, order: &str) -> anyhow::Result<()> {
     let order: Order = serde_json::from_slice(&hex::decode(order)?)?;
     let Some(_lock) = lock(pki)? else {
         return Ok(());
@@ -261,7 +261,7 @@ fn conclude(pki: &Path, order: &Order, error: Option<&anyhow::Error>) -> anyhow:
 
 #[cfg(test)]
 mod tests {
-    use super::{Order, WantedRelease, conclude, is_older, lock, pursue};
+    use super::{Order, WantedRelease, conclude, is_older, lock, reconcile_order};
 
     #[test]
     fn an_order_is_carried_out_once_and_not_beside_a_running_upgrade() {
@@ -272,13 +272,16 @@ mod tests {
             release: WantedRelease { from, sha256 },
         };
         let running = lock(pki).expect("opened").expect("locked");
-        assert_eq!(pursue(pki, &order).expect("no error"), None);
+        assert_eq!(reconcile_order(pki, &order).expect("no error"), None);
         let failed = conclude(pki, &order, Some(&anyhow::anyhow!("no space"))).expect("written");
         drop(running);
         // The second is the order of a restored backup.
         for number in [5, 4] {
             order.number = number;
-            assert_eq!(pursue(pki, &order).expect("no error").as_ref(), Some(&failed));
+            assert_eq!(
+                reconcile_order(pki, &order).expect("no error").as_ref(),
+                Some(&failed)
+            );
         }
     }
 

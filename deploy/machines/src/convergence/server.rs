@@ -3,7 +3,7 @@
 use super::node;
 use super::release::{self, Order};
 use crate::desired::files::{self, Contents, digest};
-use crate::desired::local::{Applied, Edit, Local, Memory, TRIAL_PATIENCE};
+use crate::desired::local::{Applied, Edit, Local, Memory, TRIAL_TIMEOUT};
 use crate::desired::record::{Record, Stored};
 use crate::desired::settings::{self, Settings};
 use crate::desired::state::{Failure, NodeSettings, State};
@@ -23,14 +23,14 @@ use trireme_config::pki::{Holder, Pki};
 use trireme_config::saved::server_of;
 use trireme_host::output::explain;
 
-const LOOK: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// A server must stay ready for this long before its settings count as working. Meanwhile, clients find it again, so
 /// the next server can stop.
-const STEADY: Duration = Duration::from_secs(5);
+const STABLE_PERIOD: Duration = Duration::from_secs(5);
 /// A trial has failed once the server has refused a component for this long.
-const REFUSED: Duration = Duration::from_secs(15);
+const REFUSAL_TIMEOUT: Duration = Duration::from_secs(15);
 /// How often the nodes' copy of their settings is checked, in case it was deleted or edited.
-const REPUBLISH: Duration = Duration::from_secs(60);
+const REPUBLISH_INTERVAL: Duration = Duration::from_secs(60);
 
 struct Follower<'a> {
     env: &'a Env,
@@ -65,12 +65,12 @@ pub async fn follow(env: &Env, server: &Server) -> Restart {
         return restart;
     }
     loop {
-        match follower.look().await {
+        match follower.reconcile().await {
             Ok(Some(restart)) => return restart,
             Ok(None) => {}
             Err(error) => tracing::debug!(error = explain(&error), "failed to follow the cluster's settings"),
         }
-        sleep(env.random.jitter(LOOK, 0.2)).await;
+        sleep(env.random.jitter(POLL_INTERVAL, 0.2)).await;
     }
 }
 
@@ -90,21 +90,23 @@ impl Follower<'_> {
             };
             match checking.await {
                 Ok(()) if !is_on_trial => return None,
-                Ok(()) if ready_since.get_or_insert_with(Instant::now).elapsed() >= STEADY => return None,
+                Ok(()) if ready_since.get_or_insert_with(Instant::now).elapsed() >= STABLE_PERIOD => {
+                    return None;
+                }
                 Ok(()) => refused_since = None,
                 Err(error) => {
                     let is_refused = api::is_status(&error, 401) || api::is_status(&error, 403);
                     refused_since = is_refused.then(|| refused_since.unwrap_or_else(Instant::now));
                     ready_since = None;
-                    let has_failed = start.elapsed() >= TRIAL_PATIENCE
-                        || refused_since.is_some_and(|since| since.elapsed() >= REFUSED);
+                    let has_failed = start.elapsed() >= TRIAL_TIMEOUT
+                        || refused_since.is_some_and(|since| since.elapsed() >= REFUSAL_TIMEOUT);
                     let reason = || format!("it didn't become ready: {}", explain(&error));
-                    if is_on_trial && has_failed && self.local.go_back(&reason()).unwrap_or(false) {
+                    if is_on_trial && has_failed && self.local.roll_back(&reason()).unwrap_or(false) {
                         return Some(Restart);
                     }
                 }
             }
-            sleep(LOOK / 4).await;
+            sleep(POLL_INTERVAL / 4).await;
         }
     }
 
@@ -123,7 +125,7 @@ impl Follower<'_> {
         Ok(())
     }
 
-    async fn look(&mut self) -> anyhow::Result<Option<Restart>> {
+    async fn reconcile(&mut self) -> anyhow::Result<Option<Restart>> {
         let (env, server) = (self.env, self.server);
         let mut memory = self.local.load()?;
         if let Some(trial) = memory.trial.take() {
@@ -173,9 +175,9 @@ impl Follower<'_> {
         {
             record.replace(&stored, &next, contents).await?;
         }
-        let for_nodes = (state.nodes.clone(), release::for_nodes(&record.notes).await?);
+        let for_nodes = (state.nodes.clone(), release::for_nodes(&record.store).await?);
         if !(self.published.as_ref())
-            .is_some_and(|(former, at)| *former == for_nodes && at.elapsed() < REPUBLISH)
+            .is_some_and(|(former, at)| *former == for_nodes && at.elapsed() < REPUBLISH_INTERVAL)
         {
             node::publish(&record.admin, &for_nodes.0, for_nodes.1.as_ref()).await?;
             self.published = Some((for_nodes, Instant::now()));

@@ -17,10 +17,10 @@ use trireme_config::flags::{Agent, ConfigFile, Server};
 use trireme_config::machine::{Part, config};
 use trireme_host::output::explain;
 
-const PAUSE: Duration = Duration::from_millis(200);
-const WARN_AFTER: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 /// After this time, systemd is told that the service has started, even if it isn't ready.
-const LONGEST_START: Duration = Duration::from_secs(15);
+const START_TIMEOUT: Duration = Duration::from_secs(15);
 /// Time that an agent needs to stop, in addition to its pods' grace period.
 const STOP_MARGIN: Duration = Duration::from_secs(15);
 const SOCKET: &str = "NOTIFY_SOCKET";
@@ -28,17 +28,17 @@ const SOCKET: &str = "NOTIFY_SOCKET";
 /// Notifies systemd and cancels `ready` once the server's API server is ready.
 pub async fn of_server(server: Server, ready: CancellationToken) {
     let env = Env::production();
-    let mut warn_at = Instant::now() + WARN_AFTER;
+    let mut warn_at = Instant::now() + WARNING_INTERVAL;
     // The probe uses credentials, because anonymous requests may be disabled.
     while let Err(error) = async { api::ready(&api::of_server(&env, &server)?).await }.await {
         if Instant::now() >= warn_at {
-            warn_at += WARN_AFTER;
+            warn_at += WARNING_INTERVAL;
             tracing::warn!(
                 error = explain(&error),
                 "the API server isn't ready; the scheduler and the controllers wait for it"
             );
         }
-        sleep(PAUSE).await;
+        sleep(POLL_INTERVAL).await;
     }
     ready.cancel();
     tracing::info!("the server is ready");
@@ -49,15 +49,15 @@ pub async fn of_server(server: Server, ready: CancellationToken) {
 pub async fn of_agent(agent: Agent, since: Timestamp) {
     let env = Env::production();
     while node_reports(&env, &agent, since, None).await.is_err() {
-        sleep(PAUSE).await;
+        sleep(POLL_INTERVAL).await;
     }
     tracing::info!("the node is ready");
     notify();
 }
 
 /// After a timeout, tells systemd that the service has started, even if it isn't ready.
-pub async fn at_last() {
-    sleep(LONGEST_START).await;
+pub async fn notify_after_timeout() {
+    sleep(START_TIMEOUT).await;
     notify();
 }
 

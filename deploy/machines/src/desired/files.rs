@@ -15,7 +15,7 @@ use serde_json::{Map, Value, json};
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeMap;
 use std::path::Path;
-use trireme_config::api::patiently;
+use trireme_config::api::with_retries;
 use trireme_config::flags::Server;
 use trireme_config::pki;
 
@@ -48,7 +48,7 @@ impl Contents {
     /// Reads the cluster's copies.
     pub async fn fetch(admin: &kube::Client) -> anyhow::Result<Self> {
         let secrets = secrets(admin);
-        let data = patiently(|| secrets.get_opt(SECRET))
+        let data = with_retries(|| secrets.get_opt(SECRET))
             .await?
             .and_then(|secret| secret.data);
         let contents = data.into_iter().flatten().map(|(_, content)| content.0);
@@ -108,7 +108,7 @@ impl Contents {
         )
         .await?;
         let patch = Patch::Merge(json!({"data": data}));
-        patiently(|| secrets.patch(SECRET, &parameters, &patch))
+        with_retries(|| secrets.patch(SECRET, &parameters, &patch))
             .await
             .map(drop)
     }

@@ -26,7 +26,7 @@ const ID: &str = "machine-id";
 /// A trial has failed once this many starts have ended without a word. A single one may have been a power cut.
 const CRASHES: u32 = 2;
 /// A server's trial has also failed if the server isn't ready this long after its start.
-pub(crate) const TRIAL_PATIENCE: Duration = Duration::from_secs(180);
+pub(crate) const TRIAL_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// A revision that a machine has taken over.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -159,13 +159,13 @@ impl Local {
         self.save(memory)?;
         let written = edits.iter().try_for_each(Edit::write);
         if let Err(error) = &written {
-            self.go_back(&explain(error))?;
+            self.roll_back(&explain(error))?;
         }
         written
     }
 
     /// Ends a trial as a failure, and puts the former files back. Returns false if there is no trial.
-    pub fn go_back(&self, reason: &str) -> anyhow::Result<bool> {
+    pub fn roll_back(&self, reason: &str) -> anyhow::Result<bool> {
         let mut memory = self.load()?;
         let Some(trial) = memory.trial.take() else {
             return Ok(false);
@@ -201,7 +201,7 @@ impl Local {
         let (mut memory, fingerprint) = (self.load()?, self.fingerprint()?);
         match &mut memory.trial {
             Some(trial) if trial.unfinished_starts >= CRASHES => {
-                return self.go_back(&format!("the process has ended {CRASHES} times"));
+                return self.roll_back(&format!("the process has ended {CRASHES} times"));
             }
             // A power cut may have come between the way back and the change.
             Some(trial) if !trial.is_written() => memory.trial = None,

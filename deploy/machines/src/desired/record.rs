@@ -11,13 +11,13 @@ use anyhow::Context as _;
 use jiff::Timestamp;
 use support::Env;
 use trireme_config::flags::Server;
-use trireme_config::store::Notes;
+use trireme_config::store::StoreClient;
 
 const STATE: &str = "/registry/trireme/desired";
 
 /// A server's access to the desired state.
 pub struct Record {
-    pub(crate) notes: Notes,
+    pub(crate) store: StoreClient,
     pub(crate) admin: kube::Client,
 }
 
@@ -29,13 +29,13 @@ pub(crate) struct Stored {
 
 impl Record {
     pub fn new(env: &Env, server: &Server, admin: kube::Client) -> anyhow::Result<Self> {
-        let notes = Notes::new(env, server)?;
-        Ok(Self { notes, admin })
+        let store = StoreClient::new(env, server)?;
+        Ok(Self { store, admin })
     }
 
     /// Returns `None` if no server of this release has run yet.
     pub(crate) async fn read(&self) -> anyhow::Result<Option<Stored>> {
-        let Some(note) = self.notes.bytes(STATE).await? else {
+        let Some(note) = self.store.bytes(STATE).await? else {
             return Ok(None);
         };
         let state =
@@ -68,13 +68,13 @@ impl Record {
     ) -> anyhow::Result<bool> {
         let kept = [&next.fallback, &former.state.servers];
         contents.publish(&self.admin, &next.servers, &kept).await?;
-        self.notes.replace(STATE, former.version, next).await
+        self.store.replace(STATE, former.version, next).await
     }
 
     /// Returns the servers of the cluster with their reports.
     pub(crate) async fn servers(&self) -> anyhow::Result<Vec<Reporter>> {
-        let reports = self.notes.below::<Report>(REPORTS).await?;
-        let machines = records::current(&self.notes).await?.into_iter();
+        let reports = self.store.below::<Report>(REPORTS).await?;
+        let machines = records::current(&self.store).await?.into_iter();
         let servers = machines.filter(|machine| machine.api.is_some()).map(|machine| {
             // A server that has gone back to an earlier release has left its report behind.
             let report = reports.iter().map(|note| &note.content);
@@ -93,11 +93,11 @@ impl Record {
     /// Writes a server's report, unless the store has it.
     pub(crate) async fn report(&self, report: &Report) -> anyhow::Result<()> {
         let key = format!("{REPORTS}{}", report.address);
-        let present = self.notes.read::<Report>(&key).await.ok().flatten();
+        let present = self.store.read::<Report>(&key).await.ok().flatten();
         if present.is_some_and(|present| present.content == *report) {
             return Ok(());
         }
-        self.notes.write(&key, report).await
+        self.store.write(&key, report).await
     }
 
     /// Gives all servers the values that `server` runs with, for the flags that were given to `init`. Returns the new

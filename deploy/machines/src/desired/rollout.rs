@@ -82,7 +82,7 @@ impl Rollout {
         let Some(stored) = record.read().await? else {
             return Ok(None);
         };
-        let of_servers = record.notes.below::<Outcome>(UPGRADES).await?;
+        let of_servers = record.store.below::<Outcome>(UPGRADES).await?;
         let of_servers = of_servers.into_iter().map(|note| (note.key, note.content));
         let of_nodes = nodes
             .iter()

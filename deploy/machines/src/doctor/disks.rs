@@ -18,12 +18,12 @@ const GOOD_BYTES: u64 = 2048 * MIB;
 /// A node evicts pods if its free space or free inodes fall below this percentage.
 const EVICTION_PERCENT: u64 = 5;
 /// The maximum WAL sync latency that etcd recommends.
-const GOOD_SYNC: Duration = Duration::from_millis(10);
-/// The measurement stops after this many syncs or after `MEASURING`, whichever comes first.
+const MAX_SYNC_LATENCY: Duration = Duration::from_millis(10);
+/// The measurement stops after this many syncs or after `MEASUREMENT_DURATION`, whichever comes first.
 const SYNCS: usize = 20;
-const MEASURING: Duration = Duration::from_millis(500);
+const MEASUREMENT_DURATION: Duration = Duration::from_millis(500);
 /// A disk that is only busy responds within this time.
-const HUNG: Duration = Duration::from_secs(30);
+const DISK_TIMEOUT: Duration = Duration::from_secs(30);
 /// The `f_type` of tmpfs in statfs(2).
 const TMPFS: rustix::fs::FsWord = 0x0102_1994;
 
@@ -40,11 +40,11 @@ pub fn examine(subject: &Subject) -> Vec<Finding> {
         .member
         .iter()
         .chain(subject.node.iter().map(|node| &node.data));
-    let spaces = directories.map(|directory| unless_hung(SPACE, directory, HUNG, examine_space));
+    let spaces = directories.map(|directory| unless_hung(SPACE, directory, DISK_TIMEOUT, examine_space));
     let syncs = subject
         .member
         .iter()
-        .map(|directory| unless_hung(SYNC, directory, HUNG, examine_syncs));
+        .map(|directory| unless_hung(SYNC, directory, DISK_TIMEOUT, examine_syncs));
     spaces.chain(syncs).collect()
 }
 
@@ -105,7 +105,7 @@ fn measure_syncs(directory: &Path) -> io::Result<Vec<Duration>> {
     let flags = OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC;
     let mut file = File::from(rustix::fs::open(directory, flags, Mode::RUSR | Mode::WUSR)?);
     let (began, mut times) = (Instant::now(), Vec::new());
-    while times.len() < SYNCS && began.elapsed() < MEASURING {
+    while times.len() < SYNCS && began.elapsed() < MEASUREMENT_DURATION {
         file.write_all(&[1; 2048])?;
         let start = Instant::now();
         file.sync_data()?;
@@ -153,7 +153,7 @@ fn sync(directory: &Path, measured: io::Result<Vec<Duration>>) -> Finding {
         return SYNC.unknown("no sync was measured");
     };
     let message = format!("a sync in {directory} takes {median:.1?}, at most {slowest:.1?}");
-    if *median <= GOOD_SYNC {
+    if *median <= MAX_SYNC_LATENCY {
         return SYNC.ok(message);
     }
     SYNC.warning(

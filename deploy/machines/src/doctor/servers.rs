@@ -19,14 +19,14 @@ use tokio::time::timeout;
 const REACH: Check = Check("reachability");
 const CLOCK: Check = Check("clock");
 const MTU: Check = Check("mtu");
-const PATIENCE: Duration = Duration::from_secs(3);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum number of concurrent connections. A cluster may have thousands of nodes.
 const AT_ONCE: usize = 200;
 /// Bytes of padding that make the request fill a jumbo frame, so that an MTU problem on the path shows up.
 const PADDING: usize = 9000;
 /// Certificates are backdated by this much, so a smaller clock skew doesn't invalidate them.
-const TOLERATED: SignedDuration = SignedDuration::from_mins(5);
-const NOTICEABLE: SignedDuration = SignedDuration::from_secs(2);
+const MAX_CLOCK_SKEW: SignedDuration = SignedDuration::from_mins(5);
+const SKEW_WARNING_THRESHOLD: SignedDuration = SignedDuration::from_secs(2);
 
 /// The result of probing a server.
 struct Contact {
@@ -69,20 +69,20 @@ pub async fn examine(subject: &Subject) -> Vec<Finding> {
 }
 
 async fn connect(address: &str) -> io::Result<TcpStream> {
-    timeout(PATIENCE, TcpStream::connect(address)).await?
+    timeout(PROBE_TIMEOUT, TcpStream::connect(address)).await?
 }
 
 async fn contact(server: &str) -> io::Result<Contact> {
     let stream = connect(server).await?;
     let link_mtu = link_of(stream.local_addr()?.ip()).map(|link| link.mtu);
-    let response = timeout(PATIENCE, ask(server, stream)).await;
+    let response = timeout(PROBE_TIMEOUT, send_probe(server, stream)).await;
     Ok(Contact {
         response: response.ok().and_then(Result::ok),
         link_mtu,
     })
 }
 
-async fn ask(server: &str, stream: TcpStream) -> anyhow::Result<Response> {
+async fn send_probe(server: &str, stream: TcpStream) -> anyhow::Result<Response> {
     let socket = stream.as_fd().try_clone_to_owned()?;
     let stream = discovery::handshake(server, stream).await?;
     let url = http_client::Url::parse(&format!("https://{server}/livez/ping"))?;
@@ -137,10 +137,10 @@ fn clock(server: &str, ahead: Option<SignedDuration>) -> Finding {
     );
     let repair = format!("on the machine whose time is wrong, {}", system::SET_CLOCK);
     match ahead.abs() {
-        difference if difference >= TOLERATED => {
+        difference if difference >= MAX_CLOCK_SKEW => {
             CLOCK.error(format!("{message}, so new certificates are refused"), repair)
         }
-        difference if difference >= NOTICEABLE => CLOCK.warning(message, repair),
+        difference if difference >= SKEW_WARNING_THRESHOLD => CLOCK.warning(message, repair),
         _ => CLOCK.ok(format!("it agrees with that of {server}")),
     }
 }

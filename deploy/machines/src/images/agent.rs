@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use trireme_config::api::{self, get};
 
 /// Timeout for one request. It allows for several gigabytes over a slow network.
-const PATIENCE: Duration = Duration::from_secs(1800);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1800);
 
 pub struct Agent(kube::Client);
 
@@ -42,7 +42,7 @@ impl Agent {
     pub async fn download(&self, archive: &str) -> anyhow::Result<Vec<u8>> {
         let request = Request::get(format!("/images/archives/{archive}")).body(Vec::new().into())?;
         let reading = async { self.0.send(request).await?.into_body().collect().await };
-        let content = Vec::from(timeout(PATIENCE, reading).await??.to_bytes());
+        let content = Vec::from(timeout(REQUEST_TIMEOUT, reading).await??.to_bytes());
         ensure!(
             super::file_name(&content) == archive,
             "the node has no intact copy of {archive}"
@@ -70,11 +70,11 @@ impl Agent {
 
     async fn request(&self, method: Method, path: &str, body: &[u8]) -> anyhow::Result<String> {
         let request = Request::builder().method(method).uri(path).body(body.to_vec())?;
-        match timeout(PATIENCE, self.0.request_text(request)).await {
+        match timeout(REQUEST_TIMEOUT, self.0.request_text(request)).await {
             Ok(response) => Ok(response?),
             Err(_) => bail!(
                 "the request takes longer than {} minutes",
-                PATIENCE.as_secs() / 60
+                REQUEST_TIMEOUT.as_secs() / 60
             ),
         }
     }

@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::ConfigMap;
 use kube::api::{Api, PostParams};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-use trireme_config::api::{bounded, is_status, patiently};
+use trireme_config::api::{bounded, is_status, with_retries};
 
 const NAME: &str = "trireme-images";
 const KEY: &str = "catalog";
@@ -166,14 +166,14 @@ impl Catalog {
     /// Reads the record from its ConfigMap.
     pub async fn read(admin: &kube::Client) -> anyhow::Result<Self> {
         let maps = maps(admin);
-        Self::of(&patiently(|| maps.get_opt(NAME)).await?.unwrap_or_default())
+        Self::of(&with_retries(|| maps.get_opt(NAME)).await?.unwrap_or_default())
     }
 
     /// Changes the record, and returns its new content.
     pub async fn change(admin: &kube::Client, change: impl Fn(&mut Self)) -> anyhow::Result<Self> {
         let (maps, parameters) = (maps(admin), PostParams::default());
         loop {
-            let mut map = patiently(|| maps.get_opt(NAME)).await?.unwrap_or_default();
+            let mut map = with_retries(|| maps.get_opt(NAME)).await?.unwrap_or_default();
             let mut catalog = Self::of(&map)?;
             change(&mut catalog);
             map.metadata.name = Some(NAME.to_owned());

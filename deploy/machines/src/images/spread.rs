@@ -26,7 +26,7 @@ use trireme_config::simulated_nodes::real_nodes;
 use trireme_host::files;
 use trireme_host::output::explain;
 
-const LOOK: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// Jitter staggers the servers' checks, so that usually only one server sends an archive.
 const JITTER: f64 = 0.5;
 
@@ -43,14 +43,18 @@ struct Settled {
 pub async fn run(env: &Env, server: &Server) {
     let (mut settled, mut foreign) = (Settled::default(), BTreeSet::new());
     loop {
-        sleep(env.random.jitter(LOOK, JITTER)).await;
-        if let Err(error) = look(server, &mut settled, &mut foreign).await {
+        sleep(env.random.jitter(POLL_INTERVAL, JITTER)).await;
+        if let Err(error) = reconcile(server, &mut settled, &mut foreign).await {
             tracing::debug!(error = explain(&error), "failed to send images to new nodes");
         }
     }
 }
 
-async fn look(server: &Server, settled: &mut Settled, foreign: &mut BTreeSet<PathBuf>) -> anyhow::Result<()> {
+async fn reconcile(
+    server: &Server,
+    settled: &mut Settled,
+    foreign: &mut BTreeSet<PathBuf>,
+) -> anyhow::Result<()> {
     let kubeconfig = admin_conf(&server.keys.pki);
     if !kubeconfig.exists() {
         return Ok(());

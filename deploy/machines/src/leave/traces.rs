@@ -1,6 +1,6 @@
 //! Ends the pods that a node leaves behind on its machine. Every function is idempotent.
 
-use crate::processes::STOP;
+use crate::processes::STOP_TIMEOUT;
 use nodeagent_server::NodeAgentConfig;
 use std::path::Path;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use trireme_host::leftovers;
 use trireme_host::process::{self, Identity};
 
 /// Grace period for containers between SIGTERM and SIGKILL.
-const CONTAINERS: Duration = Duration::from_secs(30);
+const CONTAINER_GRACE_PERIOD: Duration = Duration::from_secs(30);
 
 /// Removes the node's pods from the external runtime, systemd and the shared directories. The agent must have stopped.
 pub async fn release_runtime(agent: &Agent) -> anyhow::Result<()> {
@@ -24,12 +24,12 @@ pub async fn release_runtime(agent: &Agent) -> anyhow::Result<()> {
 pub async fn end_pods(directories: &Directories, agent: Option<&Agent>) -> anyhow::Result<()> {
     let group = agent.map(|agent| format!("trireme-{}", agent.name));
     if let Some(group) = &group {
-        process::end(&leftovers::members_of_cgroup(group), CONTAINERS).await?;
+        process::end(&leftovers::members_of_cgroup(group), CONTAINER_GRACE_PERIOD).await?;
     }
     // Find the containerd shims by the socket path in their arguments.
     process::end(
         &with_argument(&directories.agent_run.join("containerd.sock")),
-        STOP,
+        STOP_TIMEOUT,
     )
     .await?;
     if let Some(group) = &group {

@@ -10,27 +10,27 @@ use trireme_config::machine::admin_conf;
 use trireme_config::pki::Pki;
 
 /// Interval between checks of the certificates. It is shorter if certificates are valid for a few minutes only.
-const LOOK: Duration = Duration::from_secs(60);
+const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// A warning is logged for a certificate that expires within this time, because it should have been renewed already.
-const WARNING: Duration = Duration::from_secs(30 * 24 * 3600);
+const EXPIRY_WARNING_PERIOD: Duration = Duration::from_secs(30 * 24 * 3600);
 /// Interval between warnings.
-const REPEAT: Duration = Duration::from_secs(24 * 3600);
+const WARNING_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 
 /// Renews certificates until dropped.
 pub async fn renew(env: &Env, server: &Server) {
     let pki = Pki::new(&server.keys.pki);
-    let look = LOOK.min(server.certificate_validity / 6);
+    let interval = CHECK_INTERVAL.min(server.certificate_validity / 6);
     let mut warned: Option<Instant> = None;
     loop {
         let now = env.clock.now();
         renew_due(server, now);
-        if warned.is_none_or(|at| at.elapsed() >= REPEAT) {
+        if warned.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
             for (name, end) in ending(&pki, now) {
                 warned = Some(Instant::now());
                 tracing::warn!(certificate = name, %end, "a certificate expires soon and isn't renewed");
             }
         }
-        sleep(look).await;
+        sleep(interval).await;
     }
 }
 
@@ -63,8 +63,10 @@ pub fn renew_due(server: &Server, now: Timestamp) {
 
 /// Returns the certificates that expire soon. Short-lived certificates are left out.
 fn ending(pki: &Pki, now: Timestamp) -> Vec<(&'static str, Timestamp)> {
-    let soon = now + WARNING;
+    let soon = now + EXPIRY_WARNING_PERIOD;
     let mut ends = [pki.ends(), pki.authorities()].concat();
-    ends.retain(|end| end.until < soon && end.until.duration_since(end.from).unsigned_abs() > WARNING * 3);
+    ends.retain(|end| {
+        end.until < soon && end.until.duration_since(end.from).unsigned_abs() > EXPIRY_WARNING_PERIOD * 3
+    });
     ends.into_iter().map(|end| (end.name, end.until)).collect()
 }

@@ -19,16 +19,16 @@ use trireme_config::pki::Pki;
 use trireme_host::files;
 
 /// Interval between updates.
-const LOOK: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// The interval before the first success, and while the store migrates.
-const SOON: Duration = Duration::from_secs(1);
+const FAST_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Updates the member list periodically, until dropped. Without `client`, the list is saved but not published.
 pub async fn follow(env: &Env, server: &Server, client: Option<&kube::Client>) {
     if !server.external.is_ours() {
         return std::future::pending().await;
     }
-    let mut pause = SOON;
+    let mut pause = FAST_POLL_INTERVAL;
     loop {
         match once(env, server, client).await {
             Ok(next) => pause = next,
@@ -45,7 +45,9 @@ async fn once(env: &Env, server: &Server, client: Option<&kube::Client>) -> anyh
     let members = store.list().await?;
     let known: Vec<KnownMember> = members.iter().map(KnownMember::from).collect();
     members::remember(pki, &known)?;
-    let Some(client) = client else { return Ok(LOOK) };
+    let Some(client) = client else {
+        return Ok(POLL_INTERVAL);
+    };
     permissions::publish_store(client, &clients(&known)).await?;
     if let Some(own) = leaves_next(server, &members)
         && all_are_healthy(&store).await
@@ -57,7 +59,11 @@ async fn once(env: &Env, server: &Server, client: Option<&kube::Client>) -> anyh
         files::write(&moving(pki), b"", files::PUBLIC)?;
         store.remove(own).await?;
     }
-    Ok(if is_migrating(&members) { SOON } else { LOOK })
+    Ok(if is_migrating(&members) {
+        FAST_POLL_INTERVAL
+    } else {
+        POLL_INTERVAL
+    })
 }
 
 /// Whether servers still have members, although there are at least as many dedicated ones.

@@ -15,11 +15,11 @@ use trireme_config::api::bounded;
 use trireme_config::simulated_nodes::SIMULATED_LABEL;
 use trireme_roles::server_label::SERVER_LABEL;
 
-const LOOK: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = Duration::from_secs(3);
 /// Polling interval while no server is waiting to be tainted.
-const IDLE: Duration = Duration::from_secs(10);
+const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// The shortest polling interval.
-const SOON: Duration = Duration::from_millis(500);
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Page size when looking for a ready node.
 const WORKERS: u32 = 20;
 
@@ -28,15 +28,15 @@ pub async fn apply(client: &kube::Client) {
     let start = Instant::now();
     loop {
         let pause = match once(client).await {
-            Ok(0) => IDLE,
-            Ok(_) => LOOK,
+            Ok(0) => IDLE_POLL_INTERVAL,
+            Ok(_) => POLL_INTERVAL,
             Err(error) => {
                 tracing::debug!(error = format!("{error:#}"), "failed to taint the servers");
-                LOOK
+                POLL_INTERVAL
             }
         };
         // In a new cluster, this server's node and the first worker appear within seconds, and `trireme up` waits.
-        sleep((start.elapsed() / 10).clamp(SOON, pause)).await;
+        sleep((start.elapsed() / 10).clamp(MIN_POLL_INTERVAL, pause)).await;
     }
 }
 

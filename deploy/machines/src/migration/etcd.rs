@@ -18,7 +18,7 @@ use support::tls::{ClientTls, Identity};
 use tokio::time::timeout;
 use tonic::{Code, Response, Status};
 
-const ANSWER: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// One member.
 #[derive(Clone)]
@@ -61,7 +61,7 @@ impl Etcd {
     }
 
     /// Sends a change once. It may have been made despite an error, so callers list the members before they repeat it.
-    async fn ask<T>(
+    async fn send<T>(
         &self,
         what: &str,
         request: impl Future<Output = Result<Response<T>, Status>>,
@@ -110,19 +110,19 @@ impl Etcd {
                     peer_ur_ls: vec![url.to_owned()],
                     is_learner: true,
                 };
-                self.ask("add a member to", cluster.member_add(request))
+                self.send("add a member to", cluster.member_add(request))
                     .await
                     .map(drop)
             }
             Change::Promote(id) => self
-                .ask(
+                .send(
                     "promote a member of",
                     cluster.member_promote(MemberPromoteRequest { id }),
                 )
                 .await
                 .map(drop),
             Change::Remove(id) => self
-                .ask(
+                .send(
                     "remove a member from",
                     cluster.member_remove(MemberRemoveRequest { id }),
                 )
@@ -142,11 +142,11 @@ impl Etcd {
 }
 
 async fn answer<T>(request: impl Future<Output = Result<Response<T>, Status>>) -> Result<T, Status> {
-    match timeout(ANSWER, request).await {
+    match timeout(REQUEST_TIMEOUT, request).await {
         Ok(response) => response.map(Response::into_inner),
         Err(_) => Err(Status::unavailable(format!(
             "no answer within {} s",
-            ANSWER.as_secs()
+            REQUEST_TIMEOUT.as_secs()
         ))),
     }
 }

@@ -16,7 +16,7 @@ use trireme_host::files;
 use trireme_host::output::explain;
 
 /// Allows for a load balancer's health checks, and for an election of the holder of a virtual IP.
-const ENDPOINT_PATIENCE: Duration = Duration::from_secs(120);
+const ENDPOINT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Waits until the endpoints in kubeadm's kubeconfigs answer. That of `admin.conf` is the one that workers use.
 pub async fn wait_for_endpoints(
@@ -31,15 +31,15 @@ pub async fn wait_for_endpoints(
     }
     for address in endpoints {
         let client = api::client(env, std::slice::from_ref(&address), ca_pem, credentials.clone())?;
-        wait_until_ready(&client, ENDPOINT_PATIENCE).await.with_context(|| {
+        wait_until_ready(&client, ENDPOINT_TIMEOUT).await.with_context(|| {
             format!("the API server runs, but the kubelets' endpoint {address} doesn't answer; check its load balancer or virtual IP")
         })?;
     }
     Ok(())
 }
 
-pub async fn wait_until_ready(client: &kube::Client, patience: Duration) -> anyhow::Result<()> {
-    api::wait_for(patience, || async {
+pub async fn wait_until_ready(client: &kube::Client, time_limit: Duration) -> anyhow::Result<()> {
+    api::wait_for(time_limit, || async {
         Ok(api::ready(client).await.map_err(|error| explain(&error)))
     })
     .await

@@ -41,7 +41,7 @@ const ENCRYPTION_FILE: &str = "encryption-config.yaml";
 /// The ConfigMap in which the cluster has published its CA.
 const PUBLISHED_CA: &str = "/registry/configmaps/kube-system/kube-root-ca.crt";
 /// How long another API server may take to accept a connection.
-const CONNECTING: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A cluster that has been translated, but not installed.
 pub(super) struct Translated {
@@ -101,7 +101,7 @@ pub async fn import(options: &Import) -> anyhow::Result<()> {
     let own = server.api_address();
     let port = own.rsplit(':').next().unwrap_or_default();
     for other in translated.api_servers.iter().map(|host| format!("{host}:{port}")) {
-        let connected = tokio::time::timeout(CONNECTING, env.net.connect(&other)).await;
+        let connected = tokio::time::timeout(CONNECT_TIMEOUT, env.net.connect(&other)).await;
         ensure!(
             !matches!(connected, Ok(Ok(_))),
             "the API server at {other} could still write, so nothing was changed"

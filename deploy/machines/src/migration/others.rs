@@ -3,7 +3,7 @@
 use super::etcd::{self, Change, Etcd};
 use super::kubeadm::{API_SERVER, Component, ETCD, endpoint_in};
 use super::progress::Progress;
-use super::static_pods::{ALL, PATIENCE, StaticPods};
+use super::static_pods::{ALL, STATIC_POD_TIMEOUT, StaticPods};
 use crate::cli::operations::Import;
 use crate::cli::{AnyCommand, Cli, Command};
 use crate::{bootstrap, discovery, permissions};
@@ -62,7 +62,10 @@ pub async fn step_down(env: &Env, options: &Import) -> anyhow::Result<()> {
             Err(last)
         };
         steps
-            .step("removing this member from etcd", steps::until(PATIENCE, remove))
+            .step(
+                "removing this member from etcd",
+                steps::until(STATIC_POD_TIMEOUT, remove),
+            )
             .await?;
     }
     steps.step("stopping the control plane", pods.stop(&ALL)).await?;

@@ -11,7 +11,7 @@ use trireme_host::{process, steps};
 pub const WRITERS: [&str; 3] = [CONTROLLERS, SCHEDULER, API_SERVER];
 pub const ALL: [&str; 4] = [ETCD, CONTROLLERS, SCHEDULER, API_SERVER];
 /// How long a kubelet may take to start or stop a pod. kubeadm waits as long.
-pub const PATIENCE: Duration = Duration::from_secs(240);
+pub const STATIC_POD_TIMEOUT: Duration = Duration::from_secs(240);
 
 /// Flags by which a component differs from another process of the same program.
 const IDENTIFYING: [&str; 3] = ["data-dir", "etcd-servers", "kubeconfig"];
@@ -68,7 +68,7 @@ impl StaticPods<'_> {
                 );
                 Ok(())
             };
-            steps::until(PATIENCE, ended).await?;
+            steps::until(STATIC_POD_TIMEOUT, ended).await?;
         }
         Ok(())
     }

@@ -5,7 +5,7 @@ use super::handover;
 use super::import::{self, Translated};
 use super::kubeadm::{API_SERVER, Component, ETCD};
 use super::progress::Progress;
-use super::static_pods::{ALL, PATIENCE, StaticPods, WRITERS};
+use super::static_pods::{ALL, STATIC_POD_TIMEOUT, StaticPods, WRITERS};
 use crate::cli::operations::Import;
 use crate::doctor::{self, Subject};
 use crate::unfinished;
@@ -62,7 +62,7 @@ pub async fn take_over(env: &Env, options: &Import) -> anyhow::Result<()> {
     let moving = async {
         if is_repeated {
             pods.start(&[ETCD])?;
-            let answering = steps::until(PATIENCE, async || source.etcd.members().await);
+            let answering = steps::until(STATIC_POD_TIMEOUT, async || source.etcd.members().await);
             steps.step("waiting for etcd", answering).await?;
             source.rehearse().await?;
         }

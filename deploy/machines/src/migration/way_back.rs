@@ -6,7 +6,7 @@ use super::etcd::{self, Change, Etcd};
 use super::kubeadm::{API_SERVER, Component, ETCD};
 use super::progress::Progress;
 use super::settings::ENCRYPTION_FLAG;
-use super::static_pods::{ALL, PATIENCE, StaticPods, WRITERS, rename};
+use super::static_pods::{ALL, STATIC_POD_TIMEOUT, StaticPods, WRITERS, rename};
 use super::{export, handover};
 use crate::access::Access;
 use crate::cli::Target;
@@ -25,9 +25,9 @@ use trireme_host::{command, files, sudo};
 /// Where the data is restored, in etcd's data directory, which may be a mount point.
 const STAGE: &str = "trireme-restore";
 /// Certificates that end within this time are renewed.
-const MARGIN: SignedDuration = SignedDuration::from_hours(30 * 24);
-/// What a renewed certificate must have left. kubeadm's `certificateValidityPeriod` may be shorter than [`MARGIN`].
-const LEAST: SignedDuration = SignedDuration::from_mins(10);
+const RENEWAL_WINDOW: SignedDuration = SignedDuration::from_hours(30 * 24);
+/// What a renewed certificate must have left. kubeadm's `certificateValidityPeriod` may be shorter than [`RENEWAL_WINDOW`].
+const MIN_VALIDITY: SignedDuration = SignedDuration::from_mins(10);
 
 pub async fn run(options: &Export, open: fn(&Target) -> anyhow::Result<Access>) -> anyhow::Result<()> {
     sudo::require_root()?;
@@ -267,7 +267,7 @@ impl WayBack<'_> {
                 None => other.change(Change::AddLearner(url)).await,
             };
             self.steps
-                .step("adding a member to etcd", steps::until(PATIENCE, add))
+                .step("adding a member to etcd", steps::until(STATIC_POD_TIMEOUT, add))
                 .await?;
         }
         if !self.pods.is_active(ETCD) {
@@ -294,7 +294,7 @@ impl WayBack<'_> {
         self.steps
             .step(
                 "waiting for the member to catch up",
-                steps::until(PATIENCE, promote),
+                steps::until(STATIC_POD_TIMEOUT, promote),
             )
             .await?;
         self.start().await
@@ -331,7 +331,7 @@ impl WayBack<'_> {
         self.steps
             .step(
                 "waiting for etcd",
-                steps::until(PATIENCE, async || etcd.members().await),
+                steps::until(STATIC_POD_TIMEOUT, async || etcd.members().await),
             )
             .await?;
         self.pods.start(&WRITERS)?;
@@ -344,7 +344,7 @@ impl WayBack<'_> {
         self.steps
             .step(
                 "waiting for kube-apiserver",
-                handover::wait_until_ready(&client, PATIENCE),
+                handover::wait_until_ready(&client, STATIC_POD_TIMEOUT),
             )
             .await
     }
@@ -374,7 +374,7 @@ impl WayBack<'_> {
             }
             anyhow::Ok(None)
         };
-        if let Some(reason) = due(MARGIN)? {
+        if let Some(reason) = due(RENEWAL_WINDOW)? {
             // kubeadm would renew the kubeconfigs of its own directory, whichever is named.
             ensure!(
                 directory == Path::new(super::kubeadm::DIRECTORY),
@@ -385,7 +385,7 @@ impl WayBack<'_> {
                 .step("renewing kubeadm's certificates", renewing)
                 .await?;
         }
-        if let Some(reason) = due(LEAST)? {
+        if let Some(reason) = due(MIN_VALIDITY)? {
             bail!("{reason}, and kubeadm hasn't renewed it");
         }
         kubeconfig::read(&directory.join("admin.conf")).map(drop)

@@ -17,7 +17,7 @@ const ASK_THE_MAJORITY: &str =
     "First run `trireme status` on the silent members, which may be working together. ";
 const MOST_NODES: usize = 10;
 /// The workloads of a large cluster must not hold up its verdict.
-const FOR_WORKLOADS: Duration = Duration::from_secs(10);
+const WORKLOADS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The cluster has a report of its own, so that its verdict doesn't depend on the number or state of the workloads.
 pub(super) struct Reports {
@@ -36,7 +36,7 @@ pub(super) async fn request(client: &kube::Client, depth: Depth) -> Reports {
                     ))
                 };
                 Some(
-                    timeout(FOR_WORKLOADS, diagnosis::fetch(client, diagnosis::EVERYTHING))
+                    timeout(WORKLOADS_TIMEOUT, diagnosis::fetch(client, diagnosis::EVERYTHING))
                         .await
                         .unwrap_or_else(late),
                 )

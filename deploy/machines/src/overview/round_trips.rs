@@ -14,7 +14,7 @@ use trireme_host::files;
 const METRIC: &str = "etcd_network_peer_round_trip_time_seconds";
 /// Time between two scrapes. The metric is cumulative, so only the difference between scrapes shows the current
 /// latency.
-const WINDOW: Duration = Duration::from_millis(400);
+const SCRAPE_INTERVAL: Duration = Duration::from_millis(400);
 /// How many scrape intervals to wait until each pair of members has a new sample. Members take one every second.
 const WINDOWS: usize = 6;
 
@@ -36,7 +36,7 @@ pub(super) async fn measure(access: &Access, overview: &Overview) -> Vec<RoundTr
     let scrape_all = || join_all(clients.iter().map(|client| scrape(client.as_ref())));
     let (first, mut pairs) = (scrape_all().await, Vec::new());
     for _ in 0..WINDOWS {
-        sleep(WINDOW).await;
+        sleep(SCRAPE_INTERVAL).await;
         let later = scrape_all().await;
         let one_way =
             |from: usize, to: usize| mean_ms(first[from].as_ref()?, later[from].as_ref()?, &members[to].id);

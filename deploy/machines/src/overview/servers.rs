@@ -11,12 +11,12 @@ use trireme_config::flags::Location;
 use trireme_host::output::explain;
 
 /// The timeout for a server that isn't among the endpoints, and whose store member has just failed to respond.
-const LAST_CHANCE: Duration = Duration::from_secs(1);
+const UNLISTED_SERVER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Queries the endpoints of the `kubernetes` Service concurrently.
-pub(super) async fn ask_listed(access: &Access) -> anyhow::Result<Vec<Part>> {
+pub(super) async fn probe_listed(access: &Access) -> anyhow::Result<Vec<Part>> {
     let listed = access.api_servers().await?;
-    let part = async |address: &String| Part::new(address.clone(), ask(access, address).await);
+    let part = async |address: &String| Part::new(address.clone(), send_probe(access, address).await);
     Ok(join_all(listed.iter().map(part)).await)
 }
 
@@ -33,10 +33,10 @@ pub(super) async fn complete(access: &Access, listed: &[Part], store: Option<&St
         });
         let said = match listed.iter().find(|part| part.name == *address) {
             Some(part) => part.message.clone().map_or(Ok(()), Err),
-            None if is_silent => timeout(LAST_CHANCE, ask(access, address))
+            None if is_silent => timeout(UNLISTED_SERVER_TIMEOUT, send_probe(access, address))
                 .await
                 .unwrap_or_else(|_| Err("doesn't answer".to_owned())),
-            None => ask(access, address).await,
+            None => send_probe(access, address).await,
         };
         Some(Part {
             machine: Some(machine.name.clone()),
@@ -57,7 +57,7 @@ pub(super) async fn complete(access: &Access, listed: &[Part], store: Option<&St
     parts
 }
 
-async fn ask(access: &Access, address: &str) -> Result<(), String> {
+async fn send_probe(access: &Access, address: &str) -> Result<(), String> {
     let client = access.client_of(address).map_err(|error| explain(&error))?;
     answers(&client).await
 }

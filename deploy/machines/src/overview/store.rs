@@ -10,7 +10,7 @@ use trireme_config::members::{self, KnownMember, Members};
 
 /// Timeout for a query through an API server. The API server may itself run into up to three timeouts for each
 /// unresponsive member.
-const THROUGH_API: Duration = Duration::from_secs(15);
+const API_QUERY_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Default, Serialize)]
 pub struct StoreMember {
@@ -51,7 +51,7 @@ pub(super) async fn health(access: &Access) -> anyhow::Result<StoreHealth> {
         return Ok(with_names(members.health().await, members::known(keys)?));
     }
     let request = http::Request::get("/console/api/store").body(Vec::new())?;
-    let response = tokio::time::timeout(THROUGH_API, access.client.request_text(request)).await;
+    let response = tokio::time::timeout(API_QUERY_TIMEOUT, access.client.request_text(request)).await;
     let text = response.ok().context("the API server doesn't answer")??;
     serde_json::from_str(&text)
         .ok()

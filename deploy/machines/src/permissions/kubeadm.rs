@@ -3,7 +3,7 @@
 //!
 //! Only ConfigMaps with our label are updated. Those of a cluster that kubeadm created stay as they are.
 
-use super::{JOINERS, NODES, RBAC, SYSTEM, create, let_read};
+use super::{JOINERS, NODES, RBAC, SYSTEM, create, grant_role};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use k8s_openapi::api::core::v1::ConfigMap;
@@ -11,7 +11,7 @@ use k8s_openapi::api::rbac::v1::{ClusterRole, ClusterRoleBinding};
 use kube::ResourceExt as _;
 use kube::api::{Api, Patch, PatchParams};
 use serde_json::{Value, json};
-use trireme_config::api::patiently;
+use trireme_config::api::with_retries;
 use trireme_config::configuration::API_PORT;
 use trireme_config::flags::Server;
 use trireme_config::pki::Pki;
@@ -40,7 +40,7 @@ pub async fn publish(client: &kube::Client, server: &Server) -> anyhow::Result<(
     ] {
         put(client, SYSTEM, name, key, &content).await?;
         let rules = json!([{"apiGroups": [""], "resources": ["configmaps"], "resourceNames": [name], "verbs": ["get"]}]);
-        let_read(
+        grant_role(
             client,
             role,
             &Value::Null,
@@ -74,7 +74,7 @@ async fn put(
         Api::<ConfigMap>::namespaced(client.clone(), namespace),
         yaml::to_string(content)?,
     );
-    let Some(present) = patiently(|| maps.get_opt(name)).await? else {
+    let Some(present) = with_retries(|| maps.get_opt(name)).await? else {
         let metadata = json!({"name": name, "namespace": namespace, "labels": {MANAGED_BY: TRIREME}});
         return create(&maps, json!({"metadata": metadata, "data": {key: text}})).await;
     };
@@ -84,7 +84,7 @@ async fn put(
         .is_some_and(|manager| manager == TRIREME);
     if is_ours && present.data.unwrap_or_default().get(key) != Some(&text) {
         let patch = Patch::Merge(json!({"data": {key: text}}));
-        patiently(|| async { maps.patch(name, &PatchParams::default(), &patch).await }).await?;
+        with_retries(|| async { maps.patch(name, &PatchParams::default(), &patch).await }).await?;
     }
     Ok(())
 }

@@ -9,13 +9,13 @@ use k8s_openapi::api::core::v1::Node;
 use kuberules::status::node_readiness;
 use support::Env;
 use trireme_config::api;
-use trireme_config::store::Notes;
+use trireme_config::store::StoreClient;
 
 /// Revokes a worker's certificates, and deletes its Node.
 pub async fn remove(options: &Remove) -> anyhow::Result<()> {
-    let (name, (server, notes)) = (&options.name, open(&options.pki)?);
+    let (name, (server, store)) = (&options.name, open(&options.pki)?);
     ensure!(
-        !is_server(&notes, name).await?,
+        !is_server(&store, name).await?,
         "{name} is a server; `trireme server remove {name}` removes it"
     );
     let client = api::of_server(&Env::production(), &server)?;
@@ -30,8 +30,8 @@ pub async fn remove(options: &Remove) -> anyhow::Result<()> {
         "{name} is still running, and so may its pods; run `trireme leave` on it first, or add --force"
     );
     // Revoke first, because an agent with a valid certificate would register the Node again.
-    revoke_node(&notes, name).await?;
-    let deleted = api::forget_node(&client, name).await;
+    revoke_node(&store, name).await?;
+    let deleted = api::delete_node(&client, name).await;
     deleted.context("failed to remove the Node object")?;
     println!("node {name} is removed");
     println!("a join token that it may still have works until it expires: see `trireme token list`");
@@ -39,23 +39,23 @@ pub async fn remove(options: &Remove) -> anyhow::Result<()> {
 }
 
 /// Revokes the certificates of a removed server's node, unless another server has taken its name.
-pub async fn of_removed_server(notes: &Notes, name: &str) -> anyhow::Result<()> {
+pub async fn of_removed_server(store: &StoreClient, name: &str) -> anyhow::Result<()> {
     let revoking = async {
-        match is_server(notes, name).await? {
+        match is_server(store, name).await? {
             true => Ok(()),
-            false => revoke_node(notes, name).await,
+            false => revoke_node(store, name).await,
         }
     };
     let revoked: anyhow::Result<()> = revoking.await;
     revoked.with_context(|| format!("failed to revoke the node's certificate; run `trireme remove {name}`"))
 }
 
-async fn revoke_node(notes: &Notes, name: &str) -> anyhow::Result<()> {
+async fn revoke_node(store: &StoreClient, name: &str) -> anyhow::Result<()> {
     let revocation = Revocation {
         time: Timestamp::now(),
         reason: "the machine was removed".to_owned(),
     };
-    stored::add(notes, &Revoked::User(format!("{NODE_PREFIX}{name}")), revocation).await?;
+    stored::add(store, &Revoked::User(format!("{NODE_PREFIX}{name}")), revocation).await?;
     println!("the certificates of node {name} are revoked");
     Ok(())
 }

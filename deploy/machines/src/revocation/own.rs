@@ -12,7 +12,7 @@ use support::tls::{PeerIdentity, peer_identity};
 use trireme_config::flags::Server;
 use trireme_config::machine::admin_conf;
 use trireme_config::pki::{Holder, Pki};
-use trireme_config::store::Notes;
+use trireme_config::store::StoreClient;
 use trireme_host::files;
 
 /// The clients of the API in a server, apart from the administrator.
@@ -21,7 +21,7 @@ const COMPONENTS: [Holder; 3] = [
     Holder::Scheduler,
     Holder::KubeletClient,
 ];
-const LOOK: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 fn identity(text: &str) -> Option<PeerIdentity> {
     peer_identity(pem::parse(text).ok()?.contents())
@@ -100,11 +100,11 @@ pub async fn keep_valid(env: &Env, server: &Server) {
     let mut client = None;
     loop {
         // A failed read only means that the store is away, which others report. The next client knows its new members.
-        let notes = client.take().or_else(|| Notes::new(env, server).ok());
-        if let Some(notes) = notes
-            && let Ok(note) = notes.read::<RevocationList>(RevocationList::KEY).await
+        let store = client.take().or_else(|| StoreClient::new(env, server).ok());
+        if let Some(store) = store
+            && let Ok(note) = store.read::<RevocationList>(RevocationList::KEY).await
         {
-            client = Some(notes);
+            client = Some(store);
             if let Some(note) = note {
                 if let Err(error) = replace_revoked(server, &note.content) {
                     tracing::warn!(
@@ -120,7 +120,7 @@ pub async fn keep_valid(env: &Env, server: &Server) {
                 }
             }
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

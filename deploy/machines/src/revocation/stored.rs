@@ -2,11 +2,11 @@
 
 use anyhow::Context as _;
 use apiserver_server::{Revocation, RevocationList, Revoked};
-use trireme_config::store::Notes;
+use trireme_config::store::StoreClient;
 
 /// Returns the list and its revision.
-pub async fn read(notes: &Notes) -> anyhow::Result<(RevocationList, i64)> {
-    let note = notes.bytes(RevocationList::KEY).await;
+pub async fn read(store: &StoreClient) -> anyhow::Result<(RevocationList, i64)> {
+    let note = store.bytes(RevocationList::KEY).await;
     let Some(note) = note.context("failed to read the list of revoked certificates")? else {
         return Ok((RevocationList::default(), 0));
     };
@@ -17,23 +17,27 @@ pub async fn read(notes: &Notes) -> anyhow::Result<(RevocationList, i64)> {
 
 /// Applies `edit` and returns the new list. It starts again if somebody else has changed the list in between.
 pub async fn change(
-    notes: &Notes,
+    store: &StoreClient,
     mut edit: impl FnMut(&mut RevocationList),
 ) -> anyhow::Result<RevocationList> {
     loop {
-        let (before, revision) = read(notes).await?;
+        let (before, revision) = read(store).await?;
         let mut list = before.clone();
         edit(&mut list);
         if list == before {
             return Ok(list);
         }
-        let written = notes.replace(RevocationList::KEY, revision, &list).await;
+        let written = store.replace(RevocationList::KEY, revision, &list).await;
         if written.context("failed to write the list of revoked certificates")? {
             return Ok(list);
         }
     }
 }
 
-pub async fn add(notes: &Notes, revoked: &Revoked, revocation: Revocation) -> anyhow::Result<RevocationList> {
-    change(notes, |list| list.add(revoked, revocation.clone())).await
+pub async fn add(
+    store: &StoreClient,
+    revoked: &Revoked,
+    revocation: Revocation,
+) -> anyhow::Result<RevocationList> {
+    change(store, |list| list.add(revoked, revocation.clone())).await
 }

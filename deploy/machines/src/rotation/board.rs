@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use support::Env;
 use trireme_config::flags::Server;
-use trireme_config::store::Notes;
+use trireme_config::store::StoreClient;
 
 /// Store key of the current rotation. The keys below it hold each machine's progress, by address.
 const RECORD: &str = "/registry/trireme/rotation";
@@ -31,11 +31,11 @@ pub struct Done {
     pub encryption: bool,
 }
 
-pub struct Board(Notes);
+pub struct Board(StoreClient);
 
 impl Board {
     pub fn new(env: &Env, server: &Server) -> anyhow::Result<Self> {
-        Notes::new(env, server).map(Self)
+        StoreClient::new(env, server).map(Self)
     }
 
     /// Returns the current rotation, if there is one.
@@ -49,17 +49,17 @@ impl Board {
 
     /// Returns each machine's progress, by address.
     pub async fn done(&self) -> anyhow::Result<BTreeMap<String, Done>> {
-        let notes = self.0.below(DONE).await?;
-        Ok(notes.into_iter().map(|note| (note.key, note.content)).collect())
+        let store = self.0.below(DONE).await?;
+        Ok(store.into_iter().map(|note| (note.key, note.content)).collect())
     }
 
     /// Records the progress of the machine at `address`.
-    pub async fn tell(&self, address: &str, done: &Done) -> anyhow::Result<()> {
+    pub async fn report(&self, address: &str, done: &Done) -> anyhow::Result<()> {
         self.0.write(&format!("{DONE}{address}"), done).await
     }
 
     /// Returns the underlying store client.
-    pub fn store(&self) -> &Notes {
+    pub fn store(&self) -> &StoreClient {
         &self.0
     }
 

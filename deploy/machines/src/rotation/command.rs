@@ -26,7 +26,7 @@ use std::time::Duration;
 use support::Env;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
-use trireme_config::api::patiently;
+use trireme_config::api::with_retries;
 use trireme_config::encryption;
 use trireme_config::flags::Server;
 use trireme_config::machine::{Part, admin_conf, config};
@@ -38,9 +38,9 @@ use trireme_host::{files, sudo};
 
 /// How long to wait for a slow or unreachable machine. After that, the command fails; running it again resumes the
 /// rotation. Every request is retried, because servers restart during the rotation.
-const PATIENCE: Duration = Duration::from_secs(1800);
+const STEP_TIMEOUT: Duration = Duration::from_secs(1800);
 /// A restarted API server that still isn't in the list of servers this long after its turn began is considered gone.
-const RETURN: Duration = Duration::from_secs(90);
+const RESTART_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The ConfigMap that tells aggregated API servers which CAs to trust.
 const AUTHENTICATION: &str = "extension-apiserver-authentication";
@@ -107,7 +107,7 @@ pub fn rotate(options: &Rotate) -> anyhow::Result<()> {
 
 async fn begin(env: &Env, board: &Board, pki: &std::path::Path) -> anyhow::Result<Record> {
     let nodes: Api<Node> = Api::all(access(pki)?.client);
-    let nodes = patiently(|| async { nodes.list(&ListParams::default()).await }).await?;
+    let nodes = with_retries(|| async { nodes.list(&ListParams::default()).await }).await?;
     refuse_kubelets(&nodes.items)?;
     ensure!(
         !nodes.items.iter().any(|node| is_simulated(&node.metadata)),
@@ -170,28 +170,28 @@ impl Rotation {
                 self.board.write(&record).await?;
             }
             if step == Step::Trust {
-                let revoking = until(PATIENCE, || self.revoke_tokens());
+                let revoking = until(STEP_TIMEOUT, || self.revoke_tokens());
                 steps.step("revoking join tokens", revoking).await?;
                 // Idle nodes poll rarely. This lets them notice the rotation while the servers restart. After an
                 // interruption, they may have the new CAs already, and must keep them.
                 if !self.is_resumed {
-                    until(PATIENCE, || self.publish(self.keys.api.before(), true)).await?;
+                    until(STEP_TIMEOUT, || self.publish(self.keys.api.before(), true)).await?;
                 }
             }
-            until(PATIENCE, || self.tell_aggregated(step)).await?;
-            for (address, has_api) in until(PATIENCE, || self.machines()).await? {
+            until(STEP_TIMEOUT, || self.tell_aggregated(step)).await?;
+            for (address, has_api) in until(STEP_TIMEOUT, || self.machines()).await? {
                 let began = Instant::now();
-                let turn = until(PATIENCE, || self.advance(&address, has_api, began));
+                let turn = until(STEP_TIMEOUT, || self.advance(&address, has_api, began));
                 steps.step(&format!("{address} {machine}"), turn).await?;
             }
             let following = async {
                 let bundle = self.keys.api.after(step).public;
-                until(PATIENCE, || self.publish(&bundle, true)).await?;
-                until(PATIENCE, || self.nodes_follow(step)).await
+                until(STEP_TIMEOUT, || self.publish(&bundle, true)).await?;
+                until(STEP_TIMEOUT, || self.nodes_follow(step)).await
             };
             steps.step(nodes, following).await?;
             if step == Step::Use {
-                let renewing = until(PATIENCE, || self.renew_tokens());
+                let renewing = until(STEP_TIMEOUT, || self.renew_tokens());
                 steps
                     .step("replacing service account tokens in Secrets", renewing)
                     .await?;
@@ -207,7 +207,7 @@ impl Rotation {
             }
         }
         let bundle = self.keys.api.after(Step::Forget).public;
-        until(PATIENCE, || self.publish(&bundle, false)).await?;
+        until(STEP_TIMEOUT, || self.publish(&bundle, false)).await?;
         self.board.clear().await
     }
 
@@ -240,7 +240,10 @@ impl Rotation {
         if !self.machines().await?.contains_key(address) {
             // A server of an earlier release writes no machine record, so it is missing from the list while it
             // restarts.
-            ensure!(began.elapsed() >= RETURN, "the server isn't ready again yet");
+            ensure!(
+                began.elapsed() >= RESTART_TIMEOUT,
+                "the server isn't ready again yet"
+            );
             return Ok(());
         }
         let done = self.board.done().await?;
@@ -290,7 +293,7 @@ impl Rotation {
 
     async fn nodes_follow(&self, step: Step) -> anyhow::Result<()> {
         let nodes: Api<Node> = Api::all(access(&self.pki)?.client);
-        let nodes = patiently(|| async { nodes.list(&ListParams::default()).await })
+        let nodes = with_retries(|| async { nodes.list(&ListParams::default()).await })
             .await?
             .items;
         let wanted = fingerprint(&self.keys.api.after(step).public);
@@ -313,7 +316,7 @@ impl Rotation {
         let mut data = json!({BUNDLE: bundle});
         if waits {
             let nodes: Api<Node> = Api::all(client.clone());
-            let count = patiently(|| async { nodes.list(&ListParams::default()).await })
+            let count = with_retries(|| async { nodes.list(&ListParams::default()).await })
                 .await?
                 .items
                 .len();
@@ -323,18 +326,18 @@ impl Rotation {
             json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": AUTHORITIES}, "data": data});
         let maps: Api<ConfigMap> = Api::namespaced(client.clone(), SYSTEM);
         let params = PatchParams::apply("trireme").force();
-        patiently(|| async { maps.patch(AUTHORITIES, &params, &Patch::Apply(&map)).await }).await?;
+        with_retries(|| async { maps.patch(AUTHORITIES, &params, &Patch::Apply(&map)).await }).await?;
         let rules = json!([{"apiGroups": [""], "resources": ["configmaps"], "resourceNames": [AUTHORITIES], "verbs": ["get"]}]);
         let nodes =
             json!([{"apiGroup": "rbac.authorization.k8s.io", "kind": "Group", "name": "system:nodes"}]);
-        permissions::let_read(&client, AUTHORITIES, &Value::Null, &rules, &nodes).await
+        permissions::grant_role(&client, AUTHORITIES, &Value::Null, &rules, &nodes).await
     }
 
     /// Re-encrypts the stored Secrets. All API servers must already encrypt with the new key.
     async fn encrypt_anew(&self, steps: &Steps) -> anyhow::Result<()> {
         let providers = self.server.protection.encryption_provider_config.as_deref();
         let codec = encryption::codec(&self.pki, providers, &self.env.random)?;
-        let encrypting = until(PATIENCE, || secrets::encrypt_anew(self.board.store(), &codec));
+        let encrypting = until(STEP_TIMEOUT, || secrets::encrypt_anew(self.board.store(), &codec));
         let unreadable = steps
             .step("encrypting stored Secrets with the new key", encrypting)
             .await?;
@@ -352,7 +355,7 @@ impl Rotation {
         let secrets: Api<Secret> = Api::all(access(&self.pki)?.client);
         let tokens = ListParams::default().fields(&format!("type={ACCOUNT_TOKEN}"));
         let signer = self.keys.account_key_id()?;
-        for secret in patiently(|| secrets.list(&tokens)).await?.items {
+        for secret in with_retries(|| secrets.list(&tokens)).await?.items {
             let (Some(namespace), Some(name)) = (secret.metadata.namespace, secret.metadata.name) else {
                 continue;
             };
@@ -370,7 +373,7 @@ async fn merge<K>(api: &Api<K>, name: &str, patch: &Value) -> anyhow::Result<()>
 where
     K: Clone + std::fmt::Debug + serde::de::DeserializeOwned,
 {
-    let patched = patiently(|| async {
+    let patched = with_retries(|| async {
         api.patch(name, &PatchParams::default(), &Patch::Merge(patch))
             .await
     })

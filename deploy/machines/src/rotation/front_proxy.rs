@@ -7,11 +7,11 @@ use apiserver_server::FrontProxyCa;
 use std::path::Path;
 use support::Env;
 use trireme_config::pki::Pki;
-use trireme_config::store::Notes;
+use trireme_config::store::StoreClient;
 
 /// Reads the current front-proxy CA, if there is one. If the stored CA can't be decrypted, returns a newly generated
 /// one, so that a rotation replaces the unreadable CA.
-pub async fn read(env: &Env, store: &Notes, pki: &Path) -> anyhow::Result<Option<Key>> {
+pub async fn read(env: &Env, store: &StoreClient, pki: &Path) -> anyhow::Result<Option<Key>> {
     let Some(stored) = store.bytes(FrontProxyCa::KEY).await? else {
         return Ok(None);
     };
@@ -29,7 +29,7 @@ pub async fn read(env: &Env, store: &Notes, pki: &Path) -> anyhow::Result<Option
 ///
 /// # Errors
 /// Fails if the store doesn't respond, or the CA was changed concurrently.
-pub async fn write(env: &Env, store: &Notes, pki: &Path, key: Key) -> anyhow::Result<()> {
+pub async fn write(env: &Env, store: &StoreClient, pki: &Path, key: Key) -> anyhow::Result<()> {
     let ca = FrontProxyCa {
         cert_pem: key.public,
         key_pem: key.private,

@@ -20,9 +20,9 @@ use trireme_config::pki::{ENCRYPTION_KEY, Pki, file_names, mode_of};
 use trireme_host::files;
 
 /// Polling interval for the rotation record. Each poll reads one key, normally from the local member.
-const LOOK: Duration = Duration::from_secs(2);
+const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Polling interval during a rotation, when all other machines may be waiting for this one.
-const BUSY: Duration = Duration::from_millis(250);
+const BUSY_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Staging subdirectory for the new files.
 const NEXT: &str = "next";
 /// Marker file that is written last, once the staging directory is complete.
@@ -32,16 +32,16 @@ const COMPLETE: &str = "complete";
 pub async fn follow(env: &Env, server: &Server) -> Restart {
     let (mut board, mut confirmed) = (None, None);
     // After a restart, the first polls may fail because the member doesn't serve yet.
-    let mut pause = BUSY;
+    let mut pause = BUSY_POLL_INTERVAL;
     loop {
-        match look(env, server, &mut board, &mut confirmed).await {
+        match reconcile(env, server, &mut board, &mut confirmed).await {
             Ok(Found::New) => return Restart,
-            Ok(Found::Busy) => pause = BUSY,
-            Ok(Found::Quiet) => pause = LOOK,
+            Ok(Found::Busy) => pause = BUSY_POLL_INTERVAL,
+            Ok(Found::Quiet) => pause = IDLE_POLL_INTERVAL,
             Err(error) => {
                 // Rebuild the client, because the store members may have changed.
                 board = None;
-                pause = LOOK.min(pause * 2);
+                pause = IDLE_POLL_INTERVAL.min(pause * 2);
                 tracing::debug!(
                     error = format!("{error:#}"),
                     "failed to check whether keys must be replaced"
@@ -53,7 +53,7 @@ pub async fn follow(env: &Env, server: &Server) -> Restart {
 }
 
 /// Performs this machine's next step, if there is one.
-async fn look(
+async fn reconcile(
     env: &Env,
     server: &Server,
     board: &mut Option<Board>,
@@ -84,7 +84,7 @@ async fn look(
     // If the new key files are in place, this process already uses them, because it restarts right after installing
     // them.
     if are_in(pki, &files) {
-        board.tell(&address, &done).await?;
+        board.report(&address, &done).await?;
         *confirmed = Some(done);
         return Ok(Found::Busy);
     }

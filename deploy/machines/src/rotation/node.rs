@@ -31,9 +31,9 @@ pub const SPREAD: &str = "spread-seconds";
 /// Node annotation with the fingerprint of the CAs that the node trusts and uses.
 pub const TRUSTS: &str = "trireme.io/trusts";
 /// Polling intervals for the ConfigMap: during a rotation, after an error, and otherwise.
-const BUSY: Duration = Duration::from_secs(2);
-const RETRY: Duration = Duration::from_secs(5);
-const QUIET: Duration = Duration::from_secs(30);
+const BUSY_POLL_INTERVAL: Duration = Duration::from_secs(2);
+const RETRY_DELAY: Duration = Duration::from_secs(5);
+const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Returns the value of [`TRUSTS`] for these CAs.
 pub fn fingerprint(bundle: &str) -> String {
@@ -49,20 +49,20 @@ pub async fn follow(env: &Env, agent: &Agent) -> Restart {
     };
     let mut confirmed = false;
     loop {
-        let pause = match look(env, agent, &used, &mut confirmed).await {
+        let pause = match reconcile(env, agent, &used, &mut confirmed).await {
             Ok(Found::New) => return Restart,
-            Ok(Found::Busy) => BUSY,
-            Ok(Found::Quiet) => env.random.jitter(QUIET, 0.5),
+            Ok(Found::Busy) => BUSY_POLL_INTERVAL,
+            Ok(Found::Quiet) => env.random.jitter(IDLE_POLL_INTERVAL, 0.5),
             Err(error) => {
                 tracing::debug!(error = format!("{error:#}"), "failed to read the cluster's CAs");
-                RETRY
+                RETRY_DELAY
             }
         };
         sleep(pause).await;
     }
 }
 
-async fn look(env: &Env, agent: &Agent, used: &str, confirmed: &mut bool) -> anyhow::Result<Found> {
+async fn reconcile(env: &Env, agent: &Agent, used: &str, confirmed: &mut bool) -> anyhow::Result<Found> {
     let Some(client) = as_node(env, agent)? else {
         return Ok(Found::Quiet);
     };

@@ -1,12 +1,12 @@
 //! Encrypts the Secrets in the store with the new key, once all API servers write with it.
 
 use apiserver_server::{Codec, SEALED_PREFIXES};
-use trireme_config::store::Notes;
+use trireme_config::store::StoreClient;
 
 /// Re-encrypts all stored values with the first encryption key, then compacts the store so that its history needs no
 /// old key either. It is safe to interrupt and run again. Returns the store keys of values that no key decrypts; these
 /// were already unreadable.
-pub async fn encrypt_anew(store: &Notes, codec: &Codec) -> anyhow::Result<Vec<String>> {
+pub async fn encrypt_anew(store: &StoreClient, codec: &Codec) -> anyhow::Result<Vec<String>> {
     let mut unreadable = Vec::new();
     for directory in SEALED_PREFIXES {
         for key in store.keys(directory).await? {
@@ -26,6 +26,6 @@ pub async fn encrypt_anew(store: &Notes, codec: &Codec) -> anyhow::Result<Vec<St
             }
         }
     }
-    store.forget_history().await?;
+    store.compact().await?;
     Ok(unreadable)
 }

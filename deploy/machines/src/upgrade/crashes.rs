@@ -7,12 +7,12 @@ use trireme_host::process::Identity;
 
 /// The server or agent is restarted 2 s after it exits. So if no process is seen for this long, either the process
 /// exits too quickly to be seen, or nothing restarts it.
-const ABSENT: Duration = Duration::from_secs(15);
+const RESTART_TIMEOUT: Duration = Duration::from_secs(15);
 /// Number of exits that count as a crash loop. A single exit may have a transient cause.
 const ENDS: u32 = 2;
 /// A process that runs for this long counts as stable.
-pub const STEADY: Duration = Duration::from_secs(10);
-const LOOK: Duration = Duration::from_millis(200);
+pub const STABLE_PERIOD: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Returns only if the process that `find` looks up keeps exiting, or never appears.
 pub async fn noticed(find: impl Fn() -> Option<Identity>) -> anyhow::Error {
@@ -20,41 +20,41 @@ pub async fn noticed(find: impl Fn() -> Option<Identity>) -> anyhow::Error {
     loop {
         if let Some(process) = find() {
             while process.is_alive() {
-                sleep(LOOK).await;
+                sleep(POLL_INTERVAL).await;
             }
             (ended, seen) = (ended + 1, Instant::now());
         }
         if ended == ENDS {
             return anyhow::anyhow!("the process has ended {ENDS} times");
         }
-        if seen.elapsed() >= ABSENT {
+        if seen.elapsed() >= RESTART_TIMEOUT {
             return anyhow::anyhow!("the process exits right after its start, or nothing restarts it");
         }
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Checks that a running process stays alive. A broken release may only crash once its control loops have work to do.
 ///
 /// # Errors
-/// Fails if the process isn't running, or exits within [`STEADY`].
+/// Fails if the process isn't running, or exits within [`STABLE_PERIOD`].
 pub async fn outlasts(process: Option<Identity>) -> anyhow::Result<()> {
     let process = process.context("the process isn't running")?;
-    sleep(STEADY).await;
+    sleep(STABLE_PERIOD).await;
     ensure!(process.is_alive(), "the process has ended");
     Ok(())
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{ABSENT, noticed, outlasts};
+    use super::{RESTART_TIMEOUT, noticed, outlasts};
     use tokio::time::timeout;
     use trireme_host::process::Identity;
 
     #[tokio::test(start_paused = true)]
     async fn only_a_process_that_ends_or_is_absent_counts() {
         let own = Identity::of(std::process::id() as i32);
-        assert!(timeout(ABSENT * 20, noticed(|| own)).await.is_err());
+        assert!(timeout(RESTART_TIMEOUT * 20, noticed(|| own)).await.is_err());
         assert!(
             noticed(|| None)
                 .await

@@ -10,7 +10,7 @@ use tokio::time::timeout;
 use trireme_host::files;
 
 const LARGEST: usize = 512 << 20;
-const PATIENCE: Duration = Duration::from_secs(900);
+const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(900);
 
 /// Returns the file that a path or an HTTPS URL names. A download lasts as long as its directory. The caller checks the
 /// digest.
@@ -20,8 +20,15 @@ pub async fn provide(from: &str) -> anyhow::Result<(PathBuf, Option<TempDir>)> {
     }
     let tls = ClientTls::with_alpn(&Trust::System.read()?.unwrap_or_default(), None, &[b"http/1.1"])?;
     let env = Env::production();
-    let fetching =
-        async { anyhow::Ok(timeout(PATIENCE, http_client::fetch(&*env.net, &tls, from, LARGEST)).await??) };
+    let fetching = async {
+        anyhow::Ok(
+            timeout(
+                DOWNLOAD_TIMEOUT,
+                http_client::fetch(&*env.net, &tls, from, LARGEST),
+            )
+            .await??,
+        )
+    };
     let content = fetching.await.context("failed to download the release")?;
     // Programs can run here, unlike in a `/tmp` with `noexec`.
     let program = std::env::current_exe()?;

@@ -8,7 +8,7 @@
 //! - If the server or the agent doesn't start, the whole machine rolls back to the previous binary, and the other
 //!   machines abort their upgrades.
 
-use super::TURN;
+use super::TURN_TIMEOUT;
 use super::release::{Installed, Release};
 use super::service::{Config, Goal, Service};
 use super::turns::{Attempt, Board, Outcome, Permission, offer_to_nodes};
@@ -24,12 +24,12 @@ use trireme_config::flags::Server;
 use trireme_config::machine::{Part, admin_conf};
 use trireme_config::members::{self, Members};
 use trireme_config::pki::Pki;
-use trireme_config::store::Notes;
+use trireme_config::store::StoreClient;
 use trireme_host::output::explain;
 use trireme_host::steps::{Steps, Waiting, until};
 
 /// How long to retry reporting the outcome to the other machines. If that fails, the turn expires by itself.
-const TELLING: Duration = Duration::from_secs(30);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The release wasn't tried, because it has failed on this other machine.
 #[derive(Debug, thiserror::Error)]
@@ -107,7 +107,7 @@ impl Machine {
         let installed = match installing.await {
             Ok(installed) => installed,
             Err(error) => {
-                self.tell(Outcome::NotTried, Duration::ZERO).await;
+                self.report_outcome(Outcome::NotTried, Duration::ZERO).await;
                 return Err(error);
             }
         };
@@ -119,20 +119,20 @@ impl Machine {
         for (index, service) in self.services.iter().enumerate() {
             let step = format!("upgrading its {}", service.part.role());
             if let Err(error) = self.steps.step(&step, service.restart(wanted)).await {
-                eprintln!("{}", service.last_words());
+                eprintln!("{}", service.log_tail());
                 // Roll back before ending the turn, so that no other machine restarts while this one is down.
                 let back = self.roll_back(&installed, &self.services[..=index], goal).await;
-                self.tell(Outcome::Failed, TELLING).await;
+                self.report_outcome(Outcome::Failed, REPORT_TIMEOUT).await;
                 let now = back.unwrap_or_else(|error| explain(&error));
                 bail!("{}; {now}", explain(&error));
             }
         }
-        let patience = if goal == Goal::Ready {
-            TELLING
+        let time_limit = if goal == Goal::Ready {
+            REPORT_TIMEOUT
         } else {
             Duration::ZERO
         };
-        self.tell(Outcome::Worked, patience).await;
+        self.report_outcome(Outcome::Worked, time_limit).await;
         if let Some(previous) = installed.iter().find_map(|installed| installed.previous.as_ref()) {
             println!("  the previous program is {}", previous.display());
         }
@@ -183,9 +183,9 @@ impl Machine {
 
     /// Waits until it is this machine's turn and the cluster can tolerate its loss.
     async fn wait(&self) -> anyhow::Result<()> {
-        let mut waiting = Waiting::new(TURN);
+        let mut waiting = Waiting::new(TURN_TIMEOUT);
         loop {
-            let reason = match self.ask().await {
+            let reason = match self.request_turn().await {
                 Ok(Permission::Go) => return Ok(()),
                 Ok(Permission::Stop(machine)) => return Err(FailedElsewhere(machine).into()),
                 Ok(Permission::Wait(machine)) => format!("{machine} is being upgraded"),
@@ -195,7 +195,7 @@ impl Machine {
         }
     }
 
-    async fn ask(&self) -> anyhow::Result<Permission> {
+    async fn request_turn(&self) -> anyhow::Result<Permission> {
         let boards = self.boards()?;
         // Take the turn before checking the cluster's health, so that two servers can't both pass the check.
         let permission = boards[0].take(&self.attempt).await?;
@@ -219,18 +219,18 @@ impl Machine {
                 vec![Board::Nodes(client)]
             }
             Config::Server(server) if server.store_only => {
-                vec![Board::Servers(Notes::new(&self.env, server)?)]
+                vec![Board::Servers(StoreClient::new(&self.env, server)?)]
             }
             Config::Server(server) => vec![
-                Board::Servers(Notes::new(&self.env, server)?),
+                Board::Servers(StoreClient::new(&self.env, server)?),
                 Board::Nodes(api::of_server(&self.env, server)?),
             ],
         })
     }
 
-    /// Reports the upgrade's outcome, and lets the next machine proceed. Tries at least once, even if `patience` is
+    /// Reports the upgrade's outcome, and lets the next machine proceed. Tries at least once, even if `time_limit` is
     /// zero.
-    async fn tell(&self, outcome: Outcome, patience: Duration) {
+    async fn report_outcome(&self, outcome: Outcome, time_limit: Duration) {
         // Success on a server without an agent proves nothing for nodes, so it isn't reported to them.
         let has_agent = self.services.iter().any(|service| service.part == Part::Agent);
         let concerned = if outcome == Outcome::Failed || has_agent {
@@ -238,7 +238,7 @@ impl Machine {
         } else {
             1
         };
-        let telling = until(patience, async || {
+        let telling = until(time_limit, async || {
             for board in self.boards()?.iter().take(concerned) {
                 board.finish(&self.attempt, outcome).await?;
             }

@@ -1,6 +1,6 @@
 //! Turns for restarts that aren't upgrades. They use the records of upgrades, so that the two never overlap.
 
-use super::TURN;
+use super::TURN_TIMEOUT;
 use super::machine::overview;
 use super::service::{Goal, Service};
 use super::turns::{Attempt, Board, Outcome, Permission};
@@ -10,7 +10,7 @@ use anyhow::{Context as _, bail, ensure};
 use support::Env;
 use trireme_config::flags::Server;
 use trireme_config::machine::{Part, config};
-use trireme_config::store::Notes;
+use trireme_config::store::StoreClient;
 use trireme_host::files;
 use trireme_host::output::explain;
 use trireme_host::steps::{Steps, until};
@@ -33,7 +33,7 @@ impl<'a> Turn<'a> {
         Ok(Self {
             env,
             server,
-            board: Board::Servers(Notes::new(env, server)?),
+            board: Board::Servers(StoreClient::new(env, server)?),
             attempt: Attempt {
                 machine: format!("{} ({purpose})", server.name),
                 release: purpose.to_owned(),
@@ -120,7 +120,7 @@ pub async fn restart_server(
     let (env, pki) = (Env::production(), &server.keys.pki);
     let service = Service::find(&env, pki, Part::Server)?.context("the server's configuration is gone")?;
     let turn = Turn::new(&env, server, "restart")?;
-    let waiting = until(TURN, async || turn.take().await);
+    let waiting = until(TURN_TIMEOUT, async || turn.take().await);
     steps.step("waiting for this server's turn", waiting).await?;
     // The server may have restarted meanwhile, because another one has given the cluster the same settings.
     let is_current = service.running().is_some_and(|process| process.is_this_program());
@@ -132,7 +132,7 @@ pub async fn restart_server(
             .await;
     }
     if let (Err(error), Some(former)) = (&restarted, former) {
-        eprintln!("{}", service.last_words());
+        eprintln!("{}", service.log_tail());
         files::write_theirs(&config(pki, Part::Server), former.as_bytes())?;
         steps
             .step("returning to the former settings", service.restart(Goal::Ready))

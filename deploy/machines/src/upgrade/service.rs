@@ -1,8 +1,8 @@
 //! Restarts this machine's server or agent through its supervisor, and checks that it comes back.
 
-use super::PATIENCE;
-use super::crashes::{self, STEADY};
-use crate::processes::{self, Running, STOP};
+use super::READY_TIMEOUT;
+use super::crashes::{self, STABLE_PERIOD};
+use crate::processes::{self, Running, STOP_TIMEOUT};
 use crate::setup::node_is_ready;
 use crate::{overview, systemd};
 use anyhow::{Context as _, ensure};
@@ -115,7 +115,7 @@ impl Service {
         let since = self.env.clock.now();
         if matches!(self.starter, Starter::Systemd) {
             systemd::restart(self.part)?;
-            until(PATIENCE, async || {
+            until(READY_TIMEOUT, async || {
                 ensure!(
                     !old.is_some_and(|old| old.is_alive()),
                     "the old process is still running"
@@ -124,17 +124,17 @@ impl Service {
             })
             .await?;
         } else {
-            process::end(old.as_slice(), STOP).await?;
+            process::end(old.as_slice(), STOP_TIMEOUT).await?;
         }
         let outlasts = async || crashes::outlasts(self.running().map(|running| running.identity)).await;
-        let ready = until(PATIENCE, async || {
+        let ready = until(READY_TIMEOUT, async || {
             self.is_ready(since).await?;
             if goal == Goal::Steady {
                 outlasts().await?;
             }
             Ok(())
         });
-        let started = until(PATIENCE, async || {
+        let started = until(READY_TIMEOUT, async || {
             self.listens().await?;
             outlasts().await
         });
@@ -147,11 +147,11 @@ impl Service {
     }
 
     /// Returns the last lines of this service's log, formatted for an error message.
-    pub fn last_words(&self) -> String {
+    pub fn log_tail(&self) -> String {
         let words = match &self.starter {
-            Starter::Systemd => systemd::last_words(self.part),
-            Starter::Foreground(command) => command.last_words(),
-            Starter::Unknown => self.running().and_then(|running| running.last_words()),
+            Starter::Systemd => systemd::log_tail(self.part),
+            Starter::Foreground(command) => command.log_tail(),
+            Starter::Unknown => self.running().and_then(|running| running.log_tail()),
         };
         match words {
             Some(words) => format!("--- last lines of its log\n{}\n---", words.trim_end()),
@@ -172,7 +172,7 @@ impl Service {
     }
 
     async fn connect(&self, address: &str) -> anyhow::Result<()> {
-        let connected = timeout(STEADY, self.env.net.connect(address)).await?;
+        let connected = timeout(STABLE_PERIOD, self.env.net.connect(address)).await?;
         connected
             .map(drop)
             .with_context(|| format!("nothing listens on {address}"))

@@ -12,7 +12,7 @@ use kube::api::{Api, Patch, PatchParams};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use trireme_config::api::{bounded, is_status};
-use trireme_config::store::{Notes, TURN};
+use trireme_config::store::{StoreClient, TURN};
 
 /// Name of the nodes' ConfigMap, and of its Role and RoleBinding.
 const NAME: &str = "trireme-upgrade";
@@ -109,7 +109,7 @@ pub enum Outcome {
 
 /// The location of an upgrade record: the store for servers, or a ConfigMap for nodes.
 pub enum Board {
-    Servers(Notes),
+    Servers(StoreClient),
     Nodes(kube::Client),
 }
 
@@ -119,7 +119,7 @@ pub async fn offer_to_nodes(admin: &kube::Client) -> anyhow::Result<()> {
     let nodes = json!([{"apiGroup": "rbac.authorization.k8s.io", "kind": "Group", "name": "system:nodes"}]);
     let map = json!({"metadata": {"name": NAME, "namespace": SYSTEM}});
     permissions::create::<ConfigMap>(&Api::namespaced(admin.clone(), SYSTEM), map).await?;
-    permissions::let_read(admin, NAME, &Value::Null, &rules, &nodes).await
+    permissions::grant_role(admin, NAME, &Value::Null, &rules, &nodes).await
 }
 
 impl Board {
@@ -165,7 +165,7 @@ impl Board {
     /// Reads the current record, and its version for a later compare-and-swap.
     async fn read(&self) -> anyhow::Result<Option<(Record, String)>> {
         let (text, version) = match self {
-            Self::Servers(notes) => match notes.bytes(TURN).await? {
+            Self::Servers(store) => match store.bytes(TURN).await? {
                 Some(note) => (Some(note.content.to_vec()), note.revision.to_string()),
                 None => (None, 0.to_string()),
             },
@@ -188,7 +188,7 @@ impl Board {
 
     async fn replace(&self, version: &str, record: &Record) -> anyhow::Result<()> {
         let written = match self {
-            Self::Servers(notes) => notes.replace(TURN, version.parse()?, record).await?,
+            Self::Servers(store) => store.replace(TURN, version.parse()?, record).await?,
             Self::Nodes(client) => {
                 let data = json!({RECORD: serde_json::to_string(record)?});
                 let patch = Patch::Merge(json!({"metadata": {"resourceVersion": version}, "data": data}));

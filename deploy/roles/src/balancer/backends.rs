@@ -9,11 +9,11 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 /// How long an unready server keeps its connections. This is enough for a graceful shutdown or a store election.
-const UNREADY_FOR: Duration = Duration::from_secs(15);
+const UNREADY_GRACE_PERIOD: Duration = Duration::from_secs(15);
 /// How often a connection to an unready server checks whether another server is ready.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Timeouts grow with a server's measured response time, but that time is capped at this value.
-const SLOWEST: Duration = Duration::from_secs(1);
+const MAX_RESPONSE_TIME: Duration = Duration::from_secs(1);
 
 /// The state of a server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -101,7 +101,10 @@ impl Backends {
         loop {
             // This can't fail, because `server` owns the sender.
             let _ = health.wait_for(|health| *health == Health::Unready).await;
-            let recovers = timeout(UNREADY_FOR, health.wait_for(|health| *health != Health::Unready));
+            let recovers = timeout(
+                UNREADY_GRACE_PERIOD,
+                health.wait_for(|health| *health != Health::Unready),
+            );
             if recovers.await.is_ok() {
                 continue;
             }
@@ -113,7 +116,7 @@ impl Backends {
                 {
                     return;
                 }
-                sleep(LOOK).await;
+                sleep(POLL_INTERVAL).await;
             }
         }
     }
@@ -139,12 +142,12 @@ impl Backend {
     }
 
     /// Returns the timeout `base`, extended by twice this server's measured response time.
-    pub fn patience(&self, base: Duration) -> Duration {
+    pub fn scaled_timeout(&self, base: Duration) -> Duration {
         base + *self.answer_time.read() * 2
     }
 
     pub fn answers_within(&self, time: Duration) {
-        *self.answer_time.write() = time.min(SLOWEST);
+        *self.answer_time.write() = time.min(MAX_RESPONSE_TIME);
     }
 
     /// Records the result of a probe that got a response.
@@ -206,7 +209,7 @@ impl Silence {
 
 #[cfg(test)]
 mod tests {
-    use super::{Backends, UNREADY_FOR, timeout};
+    use super::{Backends, UNREADY_GRACE_PERIOD, timeout};
 
     fn list(names: &[&str]) -> Vec<String> {
         names.iter().map(|name| (*name).to_owned()).collect()
@@ -250,10 +253,10 @@ mod tests {
                 .for_each(|(server, ready)| server.answered(ready));
             timeout(within, &mut superseded).await.is_ok()
         };
-        assert!(!ends([false, true], UNREADY_FOR / 2).await);
-        assert!(!ends([true, true], UNREADY_FOR * 4).await);
-        assert!(!ends([false, false], UNREADY_FOR * 4).await);
-        assert!(ends([false, true], UNREADY_FOR / 2).await);
+        assert!(!ends([false, true], UNREADY_GRACE_PERIOD / 2).await);
+        assert!(!ends([true, true], UNREADY_GRACE_PERIOD * 4).await);
+        assert!(!ends([false, false], UNREADY_GRACE_PERIOD * 4).await);
+        assert!(ends([false, true], UNREADY_GRACE_PERIOD / 2).await);
     }
 
     #[tokio::test]

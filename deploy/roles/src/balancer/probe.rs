@@ -19,12 +19,12 @@ use trireme_host::output::explain;
 const INTERVAL: Duration = Duration::from_millis(500);
 /// Probe timeout. It exceeds the two seconds that an API server may need to notice an unresponsive store, and the four
 /// seconds after which clients drop a connection.
-const PATIENCE: Duration = Duration::from_secs(5);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a running server may take for a TLS handshake.
-const HELLO: Duration = Duration::from_secs(2);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 /// After this long without a response, try a TCP handshake to tell a partitioned server from a busy one. A busy machine
 /// still completes the handshake, but a partitioned one doesn't.
-const SUSPICION: Duration = Duration::from_secs(1);
+const TCP_CHECK_DELAY: Duration = Duration::from_secs(1);
 
 /// Probes one server.
 pub struct Prober {
@@ -66,16 +66,16 @@ impl Prober {
         tokio::select! {
             biased;
             () = server.dismissed() => {}
-            () = panics::supervise("readiness check", || self.ask_again_and_again()) => {}
+            () = panics::supervise("readiness check", || self.probe_periodically()) => {}
         }
     }
 
-    async fn ask_again_and_again(&self) {
+    async fn probe_periodically(&self) {
         loop {
             let (began, mut cut_off) = (Instant::now(), pin!(self.is_cut_off()));
             let response = tokio::select! {
                 biased;
-                response = timeout(self.server.patience(PATIENCE), self.ask()) => Some(response),
+                response = timeout(self.server.scaled_timeout(PROBE_TIMEOUT), self.send_probe()) => Some(response),
                 () = &mut cut_off => None,
             };
             match response {
@@ -122,15 +122,18 @@ impl Prober {
     /// Returns once a TCP connection attempt to the server times out.
     async fn is_cut_off(&self) {
         loop {
-            sleep(SUSPICION).await;
+            sleep(TCP_CHECK_DELAY).await;
             let connecting = self.env.net.connect(self.server.address());
-            if timeout(self.server.patience(HELLO), connecting).await.is_err() {
+            if timeout(self.server.scaled_timeout(HANDSHAKE_TIMEOUT), connecting)
+                .await
+                .is_err()
+            {
                 return;
             }
         }
     }
 
-    async fn ask(&self) -> kube::Result<()> {
+    async fn send_probe(&self) -> kube::Result<()> {
         let request = Request::get(api::READY)
             .body(Vec::new())
             .map_err(kube::Error::HttpError)?;
@@ -144,7 +147,9 @@ impl Prober {
             let stream = self.env.net.connect(address).await?;
             self.tls.connect(address, stream).await.map(drop)
         };
-        timeout(self.server.patience(HELLO), hello).await.is_err()
+        timeout(self.server.scaled_timeout(HANDSHAKE_TIMEOUT), hello)
+            .await
+            .is_err()
     }
 }
 

@@ -8,13 +8,13 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy_bidirectional};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 /// Timeout for connecting to a server.
-const CONNECT: Duration = Duration::from_secs(1);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a server may take to respond to the client's first bytes.
-const FIRST_WORD: Duration = Duration::from_secs(2);
+const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a client waits for any server: long enough for a restart of the only one, and less than the ten seconds that
 /// Go's clients wait for a TLS handshake.
-const PATIENCE: Duration = Duration::from_secs(8);
-const PAUSE: Duration = Duration::from_millis(200);
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(8);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// How many of the client's first bytes are buffered for retries. A TLS ClientHello is one record of at most this size.
 const GREETING: usize = 16 << 10;
 
@@ -27,11 +27,11 @@ pub async fn relay(mut client: BoxedIo, env: &Env, backends: &Backends) -> io::R
     if client.read_buf(&mut greeting).await? == 0 {
         return Ok(());
     }
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + FAILOVER_TIMEOUT;
     loop {
         let tried = relay_once(&mut client, &mut greeting, env, backends).await;
         match tried {
-            Err(Missed::Server(_)) if Instant::now() < until => sleep(PAUSE).await,
+            Err(Missed::Server(_)) if Instant::now() < until => sleep(RETRY_DELAY).await,
             Err(Missed::Server(error) | Missed::Client(error)) => return Err(error),
             Ok(()) => return Ok(()),
         }
@@ -86,12 +86,15 @@ async fn greet(
     backend: &Backend,
 ) -> Result<BoxedIo, Missed> {
     let late = |_| Missed::Server(io::ErrorKind::TimedOut.into());
-    let connected = timeout(backend.patience(CONNECT), env.net.connect(backend.address()))
-        .await
-        .map_err(late)?;
+    let connected = timeout(
+        backend.scaled_timeout(CONNECT_TIMEOUT),
+        env.net.connect(backend.address()),
+    )
+    .await
+    .map_err(late)?;
     let mut server = connected.map_err(Missed::Server)?;
     server.write_all(greeting).await.map_err(Missed::Server)?;
-    let until = Instant::now() + backend.patience(FIRST_WORD);
+    let until = Instant::now() + backend.scaled_timeout(FIRST_BYTE_TIMEOUT);
     let mut word = Vec::with_capacity(GREETING);
     loop {
         let said = greeting.len();

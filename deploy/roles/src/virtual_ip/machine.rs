@@ -18,7 +18,7 @@ const LIFETIME_SECONDS: u32 = 3;
 const TIMEOUT: Duration = Duration::from_secs(10);
 const PROBES: usize = 3;
 /// How long a probe waits for a reply.
-const PROBE_WAIT: Duration = Duration::from_millis(200);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
 
 #[derive(Clone, Copy)]
 pub struct Machine {
@@ -110,7 +110,7 @@ pub fn check(address: Ipv4Addr) -> anyhow::Result<()> {
         for _ in 0..PROBES {
             send(sender.as_mut(), &arp::probe(mac, address))?;
             let sent_at = Instant::now();
-            while sent_at.elapsed() < PROBE_WAIT {
+            while sent_at.elapsed() < PROBE_TIMEOUT {
                 if let Some(owner) = receiver.next().ok().and_then(|frame| arp::owner(frame, address)) {
                     bail!(
                         "the machine with the MAC address {} already has it: choose an unused IP address",
@@ -135,8 +135,8 @@ fn open(link: &NetworkInterface) -> io::Result<(Box<dyn DataLinkSender>, Box<dyn
     let config = Config {
         socket_fd: Some(socket.into_raw_fd()),
         promiscuous: false,
-        read_timeout: Some(PROBE_WAIT),
-        write_timeout: Some(PROBE_WAIT),
+        read_timeout: Some(PROBE_TIMEOUT),
+        write_timeout: Some(PROBE_TIMEOUT),
         ..Config::default()
     };
     match pnet_datalink::channel(link, config)? {

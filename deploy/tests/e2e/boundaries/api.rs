@@ -1,6 +1,6 @@
 //! Sends the sweep's requests as the administrator.
 
-use crate::world::{PATIENCE, World};
+use crate::world::{WAIT_TIMEOUT, World};
 use base64::Engine as _;
 use http::{Method, StatusCode};
 use kubeclient::{ClientConfig, Credentials};
@@ -71,7 +71,7 @@ impl Api {
             }
             anyhow::Ok(Response { status, body })
         };
-        let response = tokio::time::timeout(PATIENCE, exchange)
+        let response = tokio::time::timeout(WAIT_TIMEOUT, exchange)
             .await
             .unwrap_or_else(|late| Err(late.into()));
         response.unwrap_or_else(|error| panic!("{method} {path}: {error:#}\nrequest: {body}"))

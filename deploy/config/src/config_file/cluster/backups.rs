@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 use yaml::Node;
 
-const EVERY: Duration = Duration::from_secs(6 * 3600);
+const DEFAULT_INTERVAL: Duration = Duration::from_secs(6 * 3600);
 const KEEP: usize = 28;
 
 /// The cluster's scheduled backups. It holds no secret, only the paths of files.
@@ -86,7 +86,7 @@ impl Policy {
     }
 
     pub fn interval(&self) -> anyhow::Result<Duration> {
-        let every = self.every.as_deref().map_or(Ok(EVERY), duration);
+        let every = self.every.as_deref().map_or(Ok(DEFAULT_INTERVAL), duration);
         Ok(every
             .context("`every` isn't a duration such as 6h")?
             .max(Duration::from_secs(1)))

@@ -174,7 +174,7 @@ async fn send(
     body: &Value,
 ) -> anyhow::Result<Option<Value>> {
     let request = request(method.clone(), path, body)?;
-    match api::patiently(|| client.request(request.clone())).await {
+    match api::with_retries(|| client.request(request.clone())).await {
         Err(error) if api::is_status(&error, 404) || api::is_status(&error, 409) => Ok(None),
         sent => sent
             .map(Some)

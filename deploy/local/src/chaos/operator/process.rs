@@ -19,8 +19,8 @@ use tokio::time::{Instant, timeout};
 use trireme_config::api;
 
 /// An operator that exits by itself is started again after this time, as a kubelet would do it.
-const RESTART: Duration = Duration::from_secs(1);
-const STOP_PATIENCE: Duration = Duration::from_secs(5);
+const RESTART_DELAY: Duration = Duration::from_secs(1);
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub enum Process {
     Command(Command),
@@ -67,7 +67,7 @@ impl Process {
     }
 
     /// Says why the operator can't be killed, if so.
-    pub fn immortality(&self) -> Option<&'static str> {
+    pub fn why_unkillable(&self) -> Option<&'static str> {
         match self {
             Self::Elsewhere(reason) => Some(reason),
             _ => None,
@@ -92,7 +92,7 @@ impl Process {
             && let Some((mut group, _)) = command.running.take()
         {
             group.signal(Signal::TERM);
-            let _killed_when_dropped = timeout(STOP_PATIENCE, group.ended()).await;
+            let _killed_when_dropped = timeout(STOP_TIMEOUT, group.ended()).await;
         }
     }
 
@@ -122,7 +122,7 @@ impl Process {
             return Ok(());
         };
         let status = match &mut *command.running.borrow_mut() {
-            Some((group, started)) if started.elapsed() >= RESTART => group.0.try_wait()?,
+            Some((group, started)) if started.elapsed() >= RESTART_DELAY => group.0.try_wait()?,
             _ => None,
         };
         let Some(status) = status else { return Ok(()) };
@@ -137,7 +137,7 @@ impl Process {
     }
 
     /// Returns the end of a command's output, for an error message.
-    pub fn last_words(&self) -> String {
+    pub fn log_tail(&self) -> String {
         let Self::Command(command) = self else {
             return String::new();
         };
@@ -195,7 +195,7 @@ async fn kill_pods(
     for (pod, sandbox) in running {
         // The pod must not act on the deletion's SIGTERM, and its container must not be restarted before that deletion.
         sandbox.signal(Signal::STOP);
-        let doomed = Doomed(sandbox);
+        let doomed = KillOnDrop(sandbox);
         if !pod.owner_references().is_empty() {
             pods::delete(client, &doomed.0, DeleteParams::default().grace_period(0)).await?;
         }
@@ -204,9 +204,9 @@ async fn kill_pods(
 }
 
 /// Kills a pod when it is dropped, so that no error or interrupt leaves the pod suspended.
-struct Doomed(crate::cluster::fault::pods::Sandbox);
+struct KillOnDrop(crate::cluster::fault::pods::Sandbox);
 
-impl Drop for Doomed {
+impl Drop for KillOnDrop {
     fn drop(&mut self) {
         self.0.signal(Signal::KILL);
     }

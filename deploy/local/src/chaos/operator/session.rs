@@ -18,7 +18,7 @@ use tokio::time::{Instant, interval};
 use trireme_config::api;
 use trireme_machines::access::Access;
 
-const TICK: Duration = Duration::from_millis(50);
+const TICK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The lines from all servers, each with the index of its server. `None` means that the server has ended the session.
 pub type Notices = SelectAll<BoxStream<'static, (usize, Option<String>)>>;
@@ -102,7 +102,7 @@ impl Session {
             bail!("an API server has ended the test's session")
         };
         let ticking = async {
-            let mut ticks = interval(TICK);
+            let mut ticks = interval(TICK_INTERVAL);
             loop {
                 ticks.tick().await;
                 self.direct(Director::end_faults);

@@ -15,13 +15,13 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use trireme_config::api;
 
-const POLL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A command may compile the operator first.
-const START_PATIENCE: Duration = Duration::from_secs(120);
+const START_TIMEOUT: Duration = Duration::from_secs(120);
 /// A step has this long in addition to `--max-recovery`.
-const STEP_PATIENCE: Duration = Duration::from_secs(60);
+const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 /// An operator that has opened a watch has started once it has opened no other for this long.
-const STARTED: Duration = Duration::from_millis(500);
+const START_QUIET_PERIOD: Duration = Duration::from_millis(500);
 
 pub struct Bench<'a> {
     options: &'a Operator,
@@ -69,13 +69,13 @@ impl<'a> Bench<'a> {
             let (mut state, mut since, began) =
                 (self.state(&namespace).await?, Instant::now(), Instant::now());
             while since.elapsed() < self.options.settle * times
-                || (began.elapsed() < STEP_PATIENCE && self.has_garbage().await?)
+                || (began.elapsed() < STEP_TIMEOUT && self.has_garbage().await?)
             {
-                sleep(POLL).await;
+                sleep(POLL_INTERVAL).await;
                 let next = self.state(&namespace).await?;
                 if next != state {
                     ensure!(
-                        began.elapsed() < self.options.max_recovery + STEP_PATIENCE,
+                        began.elapsed() < self.options.max_recovery + STEP_TIMEOUT,
                         "without any fault, the state after step {number} keeps changing; --ignore leaves a field out: {}",
                         Expectation::exactly(&state)
                             .differences(&next)
@@ -169,7 +169,7 @@ impl<'a> Bench<'a> {
             if is_overdue || unsettled.elapsed() >= hold {
                 return Ok(differences);
             }
-            sleep(POLL).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -178,7 +178,7 @@ impl<'a> Bench<'a> {
         let namespace = namespaces::create(self.client, LABEL).await?;
         self.namespace.replace(Some(namespace.clone()));
         let accounts: Api<ServiceAccount> = Api::namespaced(self.client.clone(), &namespace);
-        api::wait_for(START_PATIENCE, || async {
+        api::wait_for(START_TIMEOUT, || async {
             Ok(api::bounded(accounts.get_opt("default"))
                 .await?
                 .ok_or_else(|| "the namespace has no ServiceAccount".to_owned()))
@@ -202,7 +202,7 @@ impl<'a> Bench<'a> {
     async fn await_start(&self) -> anyhow::Result<()> {
         let (began, mut since, mut seen) = (Instant::now(), Instant::now(), (0, false));
         loop {
-            sleep(POLL).await;
+            sleep(POLL_INTERVAL).await;
             let trace = self.trace();
             let now = (
                 trace
@@ -217,12 +217,12 @@ impl<'a> Bench<'a> {
             }
             // An operator that polls opens no watch.
             match seen {
-                (1.., _) if since.elapsed() >= STARTED => return Ok(()),
+                (1.., _) if since.elapsed() >= START_QUIET_PERIOD => return Ok(()),
                 (0, true) if since.elapsed() >= self.options.settle * 3 => return Ok(()),
                 _ => ensure!(
-                    began.elapsed() < START_PATIENCE && !self.process.keeps_exiting(),
+                    began.elapsed() < START_TIMEOUT && !self.process.keeps_exiting(),
                     "the operator has sent no request{}",
-                    self.process.last_words()
+                    self.process.log_tail()
                 ),
             }
         }
@@ -234,7 +234,7 @@ impl<'a> Bench<'a> {
             Api::<Namespace>::all(self.client.clone()),
             ListParams::default().limit(1),
         );
-        let listed = api::patiently(|| namespaces.list_metadata(&one)).await?;
+        let listed = api::with_retries(|| namespaces.list_metadata(&one)).await?;
         let revision = listed
             .metadata
             .resource_version
@@ -243,13 +243,13 @@ impl<'a> Bench<'a> {
         self.session
             .direct(|director, now| director.begin_step(revision, now));
         while !self.session.is_idle() {
-            sleep(POLL / 10).await;
+            sleep(POLL_INTERVAL / 10).await;
         }
         let mut shell = check::shell(command);
         shell
             .env("KUBECONFIG", self.accounts.kubeconfig(STEPS))
             .env("TRIREME_NAMESPACE", namespace);
-        let ran = check::run(shell, self.options.max_recovery + STEP_PATIENCE).await;
+        let ran = check::run(shell, self.options.max_recovery + STEP_TIMEOUT).await;
         self.session.director.borrow_mut().command_ended(self.now());
         Ok(ran)
     }
@@ -279,7 +279,7 @@ impl<'a> Bench<'a> {
         };
         namespaces::delete(self.client, &namespace).await?;
         self.deleted.borrow_mut().push(namespace.clone());
-        let gone = api::wait_for(START_PATIENCE, || async {
+        let gone = api::wait_for(START_TIMEOUT, || async {
             let written = objects::written(self.session.director.borrow().trace());
             let found = objects::remove(self.client, &written, &namespace).await?;
             Ok(found
@@ -312,7 +312,7 @@ impl<'a> Bench<'a> {
     async fn await_deletions(&self) -> anyhow::Result<()> {
         let namespaces: Api<Namespace> = Api::all(self.client.clone());
         for namespace in self.deleted.take() {
-            let gone = api::wait_for(START_PATIENCE, || async {
+            let gone = api::wait_for(START_TIMEOUT, || async {
                 let left = api::bounded(namespaces.get_opt(&namespace)).await?;
                 Ok(left.map_or(Ok(()), |_| {
                     Err(format!("`trireme why namespace/{namespace}` says what is left"))

@@ -20,8 +20,8 @@ use trireme_config::members::{CLIENT_PORT, Members};
 use trireme_host::output::explain;
 
 /// The test writes all the time, so a watch that is silent for this long is opened again.
-const SILENCE: Duration = Duration::from_secs(10);
-const PAUSE: Duration = Duration::from_millis(500);
+const WATCH_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 const PAGE: i64 = 500;
 /// As a key and as the end of its range, this stands for all keys.
 const EVERYTHING: Bytes = Bytes::from_static(&[0]);
@@ -72,7 +72,7 @@ impl Recorder {
                 loop {
                     let _member_is_away =
                         follow(&members, (&name, &endpoint), &mut next, &history, &journal).await;
-                    sleep(PAUSE).await;
+                    sleep(RETRY_DELAY).await;
                 }
             });
         }
@@ -80,8 +80,8 @@ impl Recorder {
     }
 
     /// Waits until the history has all that the store has now, and returns it.
-    pub async fn finish(&mut self, patience: Duration) -> anyhow::Result<History> {
-        let last = api::wait_for(patience, || async {
+    pub async fn finish(&mut self, time_limit: Duration) -> anyhow::Result<History> {
+        let last = api::wait_for(time_limit, || async {
             Ok(self.revision().await.map_err(|error| explain(&error)))
         });
         let last = last.await.context("failed to read the store")?;
@@ -90,7 +90,7 @@ impl Recorder {
                 .then_some(())
                 .ok_or_else(|| format!("no member has sent revision {last}"))
         };
-        api::wait_for(patience, || async { Ok(has_all()) }).await?;
+        api::wait_for(time_limit, || async { Ok(has_all()) }).await?;
         self.watches.shutdown().await;
         let history = std::mem::take(&mut *self.history.lock());
         match &history.unreadable {
@@ -135,7 +135,7 @@ impl Recorder {
         for endpoint in &self.endpoints {
             let mut client =
                 KvClient::new(self.members.channel(endpoint)).max_decoding_message_size(usize::MAX);
-            match timeout(SILENCE, client.range(request.clone())).await {
+            match timeout(WATCH_IDLE_TIMEOUT, client.range(request.clone())).await {
                 Ok(Ok(response)) => return Ok(response.into_inner()),
                 Ok(Err(status)) => failure = anyhow!("{endpoint}: {}", status.message()),
                 Err(_) => failure = anyhow!("{endpoint} doesn't answer"),
@@ -163,8 +163,10 @@ async fn follow(
     };
     let mut client = WatchClient::new(members.channel(endpoint)).max_decoding_message_size(usize::MAX);
     let requests = futures::stream::iter([request]).chain(futures::stream::pending());
-    let mut responses = timeout(SILENCE, client.watch(requests)).await??.into_inner();
-    while let Some(response) = timeout(SILENCE, responses.message()).await?? {
+    let mut responses = timeout(WATCH_IDLE_TIMEOUT, client.watch(requests))
+        .await??
+        .into_inner();
+    while let Some(response) = timeout(WATCH_IDLE_TIMEOUT, responses.message()).await?? {
         let mut history = history.lock();
         if response.canceled {
             // The member has compacted what it had missed. Others have sent that.

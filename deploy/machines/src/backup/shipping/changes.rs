@@ -28,16 +28,16 @@ use tokio::time::{Instant, sleep, timeout};
 use tonic::transport::Channel;
 
 /// The interval between uploads.
-const EVERY: Duration = Duration::from_secs(3);
-const PAUSE: Duration = Duration::from_millis(250);
+const UPLOAD_INTERVAL: Duration = Duration::from_secs(3);
+const RETRY_DELAY: Duration = Duration::from_millis(250);
 const BUFFER_BYTES: usize = 16 << 20;
 /// One revision can delete many keys.
 const LARGEST_MESSAGE: usize = 128 << 20;
 /// A member that sends nothing for this long is cut off, because the turn's Lease changes more often.
-const SILENCE: Duration = Duration::from_secs(5);
-const RECORD_EVERY: Duration = Duration::from_secs(30);
+const WATCH_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
+const RECORD_INTERVAL: Duration = Duration::from_secs(30);
 /// After failures for this long, another server may try.
-const GIVE_UP: Duration = Duration::from_secs(120);
+const FAILURE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The revisions after `from` up to `to`, which haven't been taken for an upload.
 #[derive(Default)]
@@ -72,7 +72,7 @@ pub(super) async fn ship(shipper: &Shipper<'_>, shipped: Option<i64>) -> anyhow:
 async fn collect(shipper: &Shipper<'_>, buffer: &Mutex<Buffer>, mut has_gap: bool) -> anyhow::Result<()> {
     let mut member = 0;
     loop {
-        sleep(PAUSE).await;
+        sleep(RETRY_DELAY).await;
         {
             let (mut buffer, snapshot) = (buffer.lock(), shipper.snapshot.load(SeqCst));
             if has_gap && snapshot <= buffer.to {
@@ -114,9 +114,11 @@ async fn watch(channel: Channel, cluster: u64, buffer: &Mutex<Buffer>) -> anyhow
     };
     let requests = futures::stream::iter([create]).chain(futures::stream::pending());
     let mut client = WatchClient::new(channel).max_decoding_message_size(LARGEST_MESSAGE);
-    let mut responses = timeout(SILENCE, client.watch(requests)).await??.into_inner();
+    let mut responses = timeout(WATCH_IDLE_TIMEOUT, client.watch(requests))
+        .await??
+        .into_inner();
     loop {
-        let response = timeout(SILENCE, responses.message())
+        let response = timeout(WATCH_IDLE_TIMEOUT, responses.message())
             .await??
             .context("the watch has ended")?;
         if response.header.is_some_and(|header| header.cluster_id != cluster) {
@@ -153,12 +155,14 @@ async fn upload(shipper: &Shipper<'_>, buffer: &Mutex<Buffer>) -> anyhow::Result
         tokio::task::spawn_blocking(move || Series::new(&passphrase, &Random::from_os())).await??;
     let (mut taken_at, mut recorded) = (Instant::now(), None::<Instant>);
     loop {
-        sleep(PAUSE).await;
+        sleep(RETRY_DELAY).await;
         let Buffer {
             from, to, batches, ..
         } = {
             let mut buffer = buffer.lock();
-            if buffer.batches.is_empty() || taken_at.elapsed() < EVERY && buffer.bytes < BUFFER_BYTES {
+            if buffer.batches.is_empty()
+                || taken_at.elapsed() < UPLOAD_INTERVAL && buffer.bytes < BUFFER_BYTES
+            {
                 continue;
             }
             let empty = Buffer {
@@ -190,16 +194,19 @@ async fn upload(shipper: &Shipper<'_>, buffer: &Mutex<Buffer>) -> anyhow::Result
             },
         )?;
         while let Err(error) = shipper.bucket.put(&name, sealed.clone()).await {
-            if taken_at.elapsed() > GIVE_UP {
+            if taken_at.elapsed() > FAILURE_TIMEOUT {
                 return Err(error);
             }
             progress::failed(shipper.client, Work::Changes, &shipper.server.name, &error).await;
             recorded = None;
-            sleep(EVERY).await;
+            sleep(UPLOAD_INTERVAL).await;
         }
-        if recorded.is_none_or(|recorded| recorded.elapsed() > RECORD_EVERY) {
+        if recorded.is_none_or(|recorded| recorded.elapsed() > RECORD_INTERVAL) {
             // If this fails, the next upload tries again.
-            let recording = timeout(EVERY, progress::succeeded(shipper.client, Work::Changes, reached));
+            let recording = timeout(
+                UPLOAD_INTERVAL,
+                progress::succeeded(shipper.client, Work::Changes, reached),
+            );
             recorded = matches!(recording.await, Ok(Ok(()))).then(Instant::now);
         }
     }

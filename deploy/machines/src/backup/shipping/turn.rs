@@ -15,7 +15,7 @@ use trireme_config::api;
 
 const NAME: &str = "trireme-backups";
 /// Renewals also keep the watch of the store from being silent.
-const RENEW: Duration = Duration::from_secs(2);
+const RENEW_INTERVAL: Duration = Duration::from_secs(2);
 pub const DURATION: Duration = Duration::from_secs(7);
 
 struct Candidate<'a> {
@@ -38,11 +38,11 @@ pub async fn hold(
         since: Instant::now(),
     };
     while !matches!(candidate.claim().await, Ok(true)) {
-        sleep(RENEW).await;
+        sleep(RENEW_INTERVAL).await;
     }
     let renewing = async {
         while !matches!(candidate.claim().await, Ok(false)) {
-            sleep(RENEW).await;
+            sleep(RENEW_INTERVAL).await;
         }
     };
     tokio::select! {

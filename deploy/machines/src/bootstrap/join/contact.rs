@@ -15,7 +15,7 @@ use trireme_host::ip;
 use trireme_host::steps::{Steps, until};
 
 /// How long a machine with a cluster file waits for the first server.
-const WAIT: Duration = Duration::from_secs(3600);
+const FIRST_SERVER_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// A verified server, and what it has said.
 pub struct Contact {
@@ -55,7 +55,7 @@ impl Contact {
 pub async fn find(env: &Env, options: &Join, token: &Token, right: TokenRole) -> anyhow::Result<String> {
     let file = options.machine.cluster_file()?;
     let servers = candidates(options, file.as_ref())?;
-    let Some(patience) = options.wait.or(file.map(|_| WAIT)) else {
+    let Some(time_limit) = options.wait.or(file.map(|_| FIRST_SERVER_TIMEOUT)) else {
         return Ok(servers[0].clone());
     };
     let attempt = async |server: &str| {
@@ -69,7 +69,7 @@ pub async fn find(env: &Env, options: &Join, token: &Token, right: TokenRole) ->
         }
         anyhow::Ok(())
     };
-    let finding = until(patience, async || {
+    let finding = until(time_limit, async || {
         let mut reasons = Vec::new();
         for server in &servers {
             match attempt(server).await {
