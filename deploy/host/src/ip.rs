@@ -44,7 +44,7 @@ mod tests {
         echo; read end";
 
     #[test]
-    fn an_address_that_can_only_be_bound_is_not_local() {
+    fn as_root_an_address_that_can_only_be_bound_is_not_local() {
         let mut holder = Command::new("unshare")
             .args(["--net", "sh", "-ec", NETWORK])
             .stdin(Stdio::piped())
