@@ -71,8 +71,8 @@ pub enum Ending {
     Interrupted,
 }
 
-/// Executes the plan until it is over or `interrupt` completes. `time_limit` is how long the cluster may take to recover
-/// from each fault.
+/// Executes the plan until it is over or `interrupt` completes. `time_limit` is how long the cluster may take
+/// to recover from each fault.
 ///
 /// The machines are healed before this returns, also after an error or a panic.
 ///

@@ -16,8 +16,8 @@ impl Pki {
         files::read(&self.path("sa.key"))
     }
 
-    /// Reads the public keys that verify service account tokens, including that of the signing key. Returns an empty
-    /// string if the file is missing.
+    /// Reads the public keys that verify service account tokens, including that of the signing key. Returns
+    /// an empty string if the file is missing.
     pub fn account_public_keys(&self) -> anyhow::Result<String> {
         let path = self.path("sa.pub");
         if path.exists() {
@@ -27,8 +27,8 @@ impl Pki {
         }
     }
 
-    /// Reads the keys that encrypt Secrets in the store. There is at least one, and two during a rotation. API servers
-    /// encrypt with the first and decrypt with any.
+    /// Reads the keys that encrypt Secrets in the store. There is at least one, and two during a rotation.
+    /// API servers encrypt with the first and decrypt with any.
     ///
     /// # Errors
     /// Fails if the file is missing or corrupt.

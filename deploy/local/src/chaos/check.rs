@@ -100,7 +100,8 @@ pub fn shell(command: &str) -> Command {
     shell
 }
 
-/// Runs a [`shell`], and kills it after `time_limit`. The error has its status and the last line of its standard error.
+/// Runs a [`shell`], and kills it after `time_limit`. The error has its status and the last line of its
+/// standard error.
 pub async fn run(mut shell: Command, time_limit: Duration) -> Result<(), String> {
     let spawned = shell.stderr(Stdio::piped()).spawn();
     let mut group = Group(spawned.map_err(|error| format!("failed to start sh: {error}"))?);

@@ -111,7 +111,9 @@ async fn reduce(options: &Run, failed: &Report, interrupts: &mut Interrupts) -> 
             let mut shell = check::shell(command);
             shell.env("TRIREME_PROFILE", name);
             tokio::select! {
-                reset = check::run(shell, RESET_TIMEOUT) => reset.map_err(|error| anyhow!("--reset has failed: {error}"))?,
+                reset = check::run(shell, RESET_TIMEOUT) => {
+                    reset.map_err(|error| anyhow!("--reset has failed: {error}"))?
+                }
                 _ = interrupts.next() => bail!("it was interrupted"),
             }
         }
@@ -143,7 +145,8 @@ async fn reduce(options: &Run, failed: &Report, interrupts: &mut Interrupts) -> 
     Ok(())
 }
 
-/// Runs the plan once, and prints its report. The cluster and the application get `time_limit` to be ready for it.
+/// Runs the plan once, and prints its report. The cluster and the application get `time_limit` to be ready
+/// for it.
 async fn execute(
     options: &Run,
     cluster: &Cluster,

@@ -189,7 +189,8 @@ impl Cluster {
     }
 }
 
-/// Repeats `check` until no node is late. The `time_limit` begins anew whenever fewer are late than ever before.
+/// Repeats `check` until no node is late. The `time_limit` begins anew whenever fewer are late than ever
+/// before.
 async fn wait_while_progressing<F>(time_limit: Duration, check: impl Fn() -> F) -> anyhow::Result<()>
 where
     F: Future<Output = anyhow::Result<Result<(), Late>>>,

@@ -319,7 +319,7 @@ impl Bucket {
                 .send_with_retries(Method::POST, url.as_str(), body.into(), LARGEST_DOCUMENT)
                 .await?;
             // This request can fail after its status was sent.
-            error_code(&answer).map_or(Ok(()), |error_code| Err(anyhow!(error_code)))
+            error_code(&answer).map_or(Ok(()), |code| Err(anyhow!(code)))
         };
         let sent = sending.await;
         if sent.is_err() {

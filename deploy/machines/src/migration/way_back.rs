@@ -26,7 +26,8 @@ use trireme_host::{command, files, sudo};
 const STAGE: &str = "trireme-restore";
 /// Certificates that end within this time are renewed.
 const RENEWAL_WINDOW: SignedDuration = SignedDuration::from_hours(30 * 24);
-/// What a renewed certificate must have left. kubeadm's `certificateValidityPeriod` may be shorter than [`RENEWAL_WINDOW`].
+/// What a renewed certificate must have left. kubeadm's `certificateValidityPeriod` may be shorter than
+/// [`RENEWAL_WINDOW`].
 const MIN_VALIDITY: SignedDuration = SignedDuration::from_mins(10);
 
 pub async fn run(options: &Export, open: fn(&Target) -> anyhow::Result<Access>) -> anyhow::Result<()> {

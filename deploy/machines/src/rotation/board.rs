@@ -49,8 +49,11 @@ impl Board {
 
     /// Returns each machine's progress, by address.
     pub async fn done(&self) -> anyhow::Result<BTreeMap<String, Done>> {
-        let store = self.0.below(DONE).await?;
-        Ok(store.into_iter().map(|note| (note.key, note.content)).collect())
+        let entries = self.0.below(DONE).await?;
+        Ok(entries
+            .into_iter()
+            .map(|entry| (entry.key, entry.content))
+            .collect())
     }
 
     /// Records the progress of the machine at `address`.

@@ -228,8 +228,8 @@ impl Machine {
         })
     }
 
-    /// Reports the upgrade's outcome, and lets the next machine proceed. Tries at least once, even if `time_limit` is
-    /// zero.
+    /// Reports the upgrade's outcome, and lets the next machine proceed. Tries at least once, even if
+    /// `time_limit` is zero.
     async fn report_outcome(&self, outcome: Outcome, time_limit: Duration) {
         // Success on a server without an agent proves nothing for nodes, so it isn't reported to them.
         let has_agent = self.services.iter().any(|service| service.part == Part::Agent);

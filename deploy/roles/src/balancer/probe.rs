@@ -75,7 +75,9 @@ impl Prober {
             let (began, mut cut_off) = (Instant::now(), pin!(self.is_cut_off()));
             let response = tokio::select! {
                 biased;
-                response = timeout(self.server.scaled_timeout(PROBE_TIMEOUT), self.send_probe()) => Some(response),
+                response = timeout(self.server.scaled_timeout(PROBE_TIMEOUT), self.send_probe()) => {
+                    Some(response)
+                }
                 () = &mut cut_off => None,
             };
             match response {
