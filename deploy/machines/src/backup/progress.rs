@@ -10,7 +10,7 @@ use kube::api::{Api, Patch, PatchParams, PostParams};
 use parking_lot::Mutex;
 use serde_json::json;
 use std::collections::BTreeMap;
-use support::prometheus::{declare, describe, sample};
+use support::prometheus::{self, declare, sample};
 use trireme_config::api;
 use trireme_config::config_file::cluster::backups::Policy;
 
@@ -155,7 +155,7 @@ pub fn metrics() -> String {
     let samples = *SAMPLES.lock();
     let mut text = String::new();
     for ((name, help), value) in GAUGES.into_iter().zip(samples) {
-        describe(&mut text, name, help);
+        prometheus::describe(&mut text, name, help);
         declare(&mut text, name, "gauge");
         if let Some(value) = value {
             sample(&mut text, name, "", value);
