@@ -1,6 +1,7 @@
 //! Maintains the store records that describe servers and dedicated store machines. See [`Machine`].
 
 use apiserver_server::store_health::{MACHINES, Machine, host};
+use std::net::IpAddr;
 use std::time::Duration;
 use support::Env;
 use tokio::time::sleep;
@@ -96,7 +97,9 @@ pub async fn current(store: &StoreClient) -> anyhow::Result<Vec<Machine>> {
 }
 
 fn is_current(machine: &Machine, peer_urls: &[String]) -> bool {
-    !machine.member || peer_urls.iter().any(|url| host(url) == machine.address)
+    // `--member` also takes host names, and such a member may be that of any machine.
+    let may_be_own = |peer: &str| peer == machine.address || peer.parse::<IpAddr>().is_err();
+    !machine.member || peer_urls.iter().any(|url| may_be_own(host(url)))
 }
 
 /// Removes the record of the machine at this address. If that machine is still running, it writes a new one.
@@ -136,5 +139,7 @@ mod tests {
         assert!(is_current(&machine("192.0.2.10", true), &peer_urls));
         assert!(!is_current(&machine("192.0.2.1", true), &peer_urls));
         assert!(is_current(&machine("192.0.2.1", false), &peer_urls));
+        let named = ["https://m1:2380".to_owned()];
+        assert!(is_current(&machine("192.0.2.1", true), &named));
     }
 }
