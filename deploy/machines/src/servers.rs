@@ -199,19 +199,20 @@ pub(crate) async fn remove(name: &str, directories: &Directories) -> anyhow::Res
             "{name} is still running; run `trireme leave` on it"
         );
     }
-    for machine in &machines {
-        records::remove(&notes, &machine.address).await?;
-    }
-    if member.is_none() {
-        println!("{name} is no longer a server of the cluster");
-    }
     if !name.starts_with(DEDICATED) {
-        crate::revocation::of_removed_server(&notes, name).await?;
+        crate::revocation::of_removed_server(&notes, name, &machines).await?;
         let client = client_of(&env, &directories.admin())?;
         api::delete_node(&client, name)
             .await
             .context("failed to remove the server's Node object")?;
         println!("node {name} is removed");
+    }
+    // The record goes last, because a repeated command finds the server only through it.
+    for machine in &machines {
+        records::remove(&notes, &machine.address).await?;
+    }
+    if member.is_none() {
+        println!("{name} is no longer a server of the cluster");
     }
     println!(
         "{name} may still have the keys of the cluster's authorities: unless you erase its disk, replace them with \

@@ -68,11 +68,18 @@ fn five_commands_make_a_cluster_that_survives_its_machines() {
     let is_moved = |line: &str| line.contains("10.77.0.13 ") && !line.contains(" down ");
     assert!(servers.lines().any(is_moved), "{servers}");
 
-    // A server that is gone is removed by another one.
+    // A server that is gone is removed by another one. The first attempt can't revoke its node.
+    let damage = "cd /etc/trireme; etcdctl --endpoints https://10.77.0.2:2379 --cacert store-ca.crt \
+                  --cert apiserver-store-client.crt --key apiserver-store-client.key --dial-timeout 30s \
+                  --command-timeout 30s put /registry/trireme/revocations damaged";
+    machines[1].run("sh", &["-c", damage]);
     let name = machines[2].name().to_owned();
     machines[2].kill();
-    let removed = machines[1].trireme(&format!("server remove {name}"));
+    let removed = machines[1].refuses(&format!("server remove {name}"));
     assert!(removed.contains("has left the store"), "{removed}");
+    assert!(removed.contains("failed to revoke"), "{removed}");
+    machines[1].trireme("keys unrevoke --all");
+    machines[1].trireme(&format!("server remove {name}"));
     machines[1].kubectl("create configmap after-removal");
     // It boots, and its node stays out.
     machines[2].start("agent --config /etc/trireme/agent.yaml");

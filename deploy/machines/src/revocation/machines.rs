@@ -1,8 +1,10 @@
-//! Keeps removed machines out: `trireme remove`, and the last step of `trireme server remove`.
+//! Keeps removed machines out: `trireme remove`, and a step of `trireme server remove`.
 
 use super::{NODE_PREFIX, is_server, open, stored};
 use crate::cli::revocation::Remove;
+use crate::records;
 use anyhow::{Context as _, ensure};
+use apiserver_server::store_health::Machine;
 use apiserver_server::{Revocation, Revoked};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
@@ -39,15 +41,21 @@ pub async fn remove(options: &Remove) -> anyhow::Result<()> {
 }
 
 /// Revokes the certificates of a removed server's node, unless another server has taken its name.
-pub async fn of_removed_server(store: &StoreClient, name: &str) -> anyhow::Result<()> {
+/// `own` has the removed server's records, which are still in the store.
+pub async fn of_removed_server(store: &StoreClient, name: &str, own: &[Machine]) -> anyhow::Result<()> {
+    let is_namesake =
+        |other: &Machine| other.name == name && own.iter().all(|own| own.address != other.address);
     let revoking = async {
-        match is_server(store, name).await? {
+        match records::all(store).await?.iter().any(is_namesake) {
             true => Ok(()),
             false => revoke_node(store, name).await,
         }
     };
     let revoked: anyhow::Result<()> = revoking.await;
-    revoked.with_context(|| format!("failed to revoke the node's certificate; run `trireme remove {name}`"))
+    revoked.with_context(|| {
+        let command = if own.is_empty() { "remove" } else { "server remove" };
+        format!("failed to revoke the node's certificate; run `trireme {command} {name}`")
+    })
 }
 
 async fn revoke_node(store: &StoreClient, name: &str) -> anyhow::Result<()> {
