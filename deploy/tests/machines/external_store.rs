@@ -57,6 +57,12 @@ fn a_stock_etcd_is_the_store_of_five_machines() {
         5,
         "{nodes}"
     );
+
+    let token = machines[0].trireme("token create --store").trim().to_owned();
+    let member = lan.machine(6);
+    let refusal = member.refuses(&format!("join {} --store --token {token}", machines[0].address));
+    assert!(refusal.contains("store is external"), "{refusal}");
+    assert!(!member.path("/etc/trireme/store-ca.key").exists());
     drop(machines);
     running.kill().expect("it runs");
     running.wait().expect("collected");

@@ -359,6 +359,10 @@ impl<'a> Joining<'a> {
             let bundle = tokens::fetch(client, self.token, TokenRole::Store).await?;
             let first = saved::server_of(&bundle.server)
                 .context("failed to read the first server's configuration")?;
+            // Check this first, so that a refused machine doesn't keep the key of the store's CA.
+            if !first.external.is_ours() {
+                bail!("the cluster's store is external: add members to it with its own tools");
+            }
             let mut server = self.server(&first);
             server.name = format!("{DEDICATED}{}", self.name);
             server.store_only = true;
@@ -372,17 +376,14 @@ impl<'a> Joining<'a> {
                 ownership.put_key(name, text, mode_of(name))?;
             }
             pki.issue(&OF_STORES, &server.names()?, Timestamp::now())?;
-            anyhow::Ok((server, first.external))
+            anyhow::Ok(server)
         };
-        let (mut server, external) = steps
+        let mut server = steps
             .step(
                 "fetching the store's shared keys and creating certificates",
                 getting,
             )
             .await?;
-        if !external.is_ours() {
-            bail!("the cluster's store is external: add members to it with its own tools");
-        }
         server.external = ExternalStore::default();
         let joining = self.join_store(&pki, &server, store);
         steps.step("joining the store", joining).await?;
