@@ -23,6 +23,7 @@ pub fn towards(other: &str) -> anyhow::Result<IpAddr> {
 /// Whether the address is assigned to this machine.
 pub fn is_local(address: IpAddr) -> bool {
     // With `ip_nonlocal_bind`, any address can be bound. Connecting needs a local one, and sends nothing.
+    // Linux checks that only for IPv4.
     let connected = UdpSocket::bind((address, 0)).and_then(|socket| socket.connect(socket.local_addr()?));
     !connected
         .is_err_and(|error| matches!(error.kind(), AddrNotAvailable | InvalidInput | NetworkUnreachable))
