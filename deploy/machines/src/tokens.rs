@@ -237,13 +237,15 @@ where
     G: Future<Output = kube::Result<T>>,
     D: Future<Output = kube::Result<U>>,
 {
-    match with_retries(get).await {
+    let was_seen = match with_retries(get).await {
         Err(error) if is_status(&error, 404) => return Ok(false),
-        response => response.map(drop)?,
-    }
+        // A role may grant `delete` without `get`.
+        Err(error) if is_status(&error, 403) => false,
+        response => response.map(|_| true)?,
+    };
     match with_retries(delete).await {
-        Err(error) if !is_status(&error, 404) => Err(error),
-        _ => Ok(true),
+        Err(error) if is_status(&error, 404) => Ok(was_seen),
+        response => response.map(|_| true),
     }
 }
 
@@ -273,5 +275,7 @@ mod tests {
         assert_eq!(delete(&[200, 504, 404]).await, Some(true));
         assert_eq!(delete(&[503, 404]).await, Some(false));
         assert_eq!(delete(&[200, 403]).await, None);
+        assert_eq!(delete(&[403, 200]).await, Some(true));
+        assert_eq!(delete(&[403, 404]).await, Some(false));
     }
 }
