@@ -6,7 +6,7 @@ mod machines;
 mod own;
 mod stored;
 
-pub use machines::{of_removed_server, remove};
+pub use machines::{remove, revoke_node};
 pub use own::keep_valid;
 
 use crate::cli::Output;

@@ -4,10 +4,12 @@ use crate::access::{Access, client_of};
 use crate::cli::Output;
 use crate::overview::{self, Overview};
 use crate::records;
+use crate::revocation::revoke_node;
 use anyhow::{Context as _, bail, ensure};
-use apiserver_server::store_health::{Quorum, host};
+use apiserver_server::store_health::{Machine, Quorum, host};
 use proto::etcdserverpb::Member;
 use serde_json::json;
+use std::net::IpAddr;
 use std::time::Duration;
 use support::Env;
 use tokio::time::timeout;
@@ -178,6 +180,8 @@ pub(crate) async fn remove(name: &str, directories: &Directories) -> anyhow::Res
     );
     let mut machines = records::all(&notes).await?;
     machines.retain(|machine| match member {
+        // A record has an IP address, but `--member` also takes host names.
+        Some(member) if address(member).parse::<IpAddr>().is_err() => machine.name == member.name,
         Some(member) => machine.address == address(member),
         None => is_meant(&machine.name, &machine.address),
     });
@@ -188,6 +192,7 @@ pub(crate) async fn remove(name: &str, directories: &Directories) -> anyhow::Res
         (None, []) => bail!("no server `{name}`; `trireme server list` lists them"),
         (None, _) => bail!("several servers are called `{name}`; name one by its address"),
     };
+    let has_node = owns_node(name, &machines, &records::current(&notes).await?);
     if let (Some(store), Some(member)) = (&store, member) {
         ensure!(members.len() > 1, "{name} has the only copy of the data");
         store.remove(member.id).await?;
@@ -199,8 +204,15 @@ pub(crate) async fn remove(name: &str, directories: &Directories) -> anyhow::Res
             "{name} is still running; run `trireme leave` on it"
         );
     }
-    if !name.starts_with(DEDICATED) {
-        crate::revocation::of_removed_server(&notes, name, &machines).await?;
+    if has_node {
+        revoke_node(&notes, name).await.with_context(|| {
+            let command = if machines.is_empty() {
+                "remove"
+            } else {
+                "server remove"
+            };
+            format!("failed to revoke the node's certificate; run `trireme {command} {name}`")
+        })?;
         let client = client_of(&env, &directories.admin())?;
         api::delete_node(&client, name)
             .await
@@ -219,4 +231,28 @@ pub(crate) async fn remove(name: &str, directories: &Directories) -> anyhow::Res
          `trireme keys rotate`"
     );
     Ok(())
+}
+
+/// Whether the Node `name` belongs to the server with the records `own`, and not to a successor.
+fn owns_node(name: &str, own: &[Machine], current: &[Machine]) -> bool {
+    let is_namesake =
+        |other: &Machine| other.name == name && own.iter().all(|own| own.address != other.address);
+    !name.starts_with(DEDICATED) && !current.iter().any(is_namesake)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Machine, owns_node};
+
+    #[test]
+    fn a_removed_server_leaves_the_node_to_the_server_that_has_taken_its_name() {
+        let all =
+            [("a", "192.0.2.1"), ("b", "192.0.2.2"), ("a", "192.0.2.3")].map(|(name, address)| Machine {
+                name: name.to_owned(),
+                address: address.to_owned(),
+                ..Machine::default()
+            });
+        assert!(owns_node("a", &all[..1], &all[..2]));
+        assert!(!owns_node("a", &all[..1], &all));
+    }
 }

@@ -2,9 +2,7 @@
 
 use super::{NODE_PREFIX, is_server, open, stored};
 use crate::cli::revocation::Remove;
-use crate::records;
 use anyhow::{Context as _, ensure};
-use apiserver_server::store_health::Machine;
 use apiserver_server::{Revocation, Revoked};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
@@ -40,25 +38,8 @@ pub async fn remove(options: &Remove) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Revokes the certificates of a removed server's node, unless another server has taken its name.
-/// `own` has the removed server's records, which are still in the store.
-pub async fn of_removed_server(store: &StoreClient, name: &str, own: &[Machine]) -> anyhow::Result<()> {
-    let is_namesake =
-        |other: &Machine| other.name == name && own.iter().all(|own| own.address != other.address);
-    let revoking = async {
-        match records::all(store).await?.iter().any(is_namesake) {
-            true => Ok(()),
-            false => revoke_node(store, name).await,
-        }
-    };
-    let revoked: anyhow::Result<()> = revoking.await;
-    revoked.with_context(|| {
-        let command = if own.is_empty() { "remove" } else { "server remove" };
-        format!("failed to revoke the node's certificate; run `trireme {command} {name}`")
-    })
-}
-
-async fn revoke_node(store: &StoreClient, name: &str) -> anyhow::Result<()> {
+/// Revokes a node's certificates that were issued until now.
+pub async fn revoke_node(store: &StoreClient, name: &str) -> anyhow::Result<()> {
     let revocation = Revocation {
         time: Timestamp::now(),
         reason: "the machine was removed".to_owned(),
