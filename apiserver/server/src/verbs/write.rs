@@ -240,12 +240,13 @@ pub(super) async fn mutate(
     old: Option<&Value>,
     ownership: &Ownership,
 ) -> Result<(), ApiError> {
-    resource_lists::round(new, old, resource);
-    match old {
-        // As upstream, a binding only adds the node to the stored pod.
-        Some(_) if writer.subresource == "binding" => {}
-        Some(old) => resource.strategy.default_update(new, old),
-        None => resource.strategy.default(new),
+    // As upstream, a binding only adds the node to the stored pod.
+    if writer.subresource != "binding" {
+        resource_lists::round(new, old, resource);
+        match old {
+            Some(old) => resource.strategy.default_update(new, old),
+            None => resource.strategy.default(new),
+        }
     }
     writer.warnings.extend(owner_references::deduplicate(new, false));
     match ownership {
