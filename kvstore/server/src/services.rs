@@ -19,6 +19,7 @@ mod snapshot_stream;
 mod wait_queue;
 mod watch;
 mod watch_catch_up;
+mod watch_responses;
 mod watch_stream;
 
 pub use auth::AuthService;

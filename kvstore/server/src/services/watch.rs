@@ -1,10 +1,11 @@
 //! Watch: each client stream is served by its own task. Responses are encoded once for all watchers that receive the
 //! same events, so the method is served separately from the generated tonic service.
 
+use super::watch_responses::{self, ResponseStream};
 use super::watch_stream::{StreamOptions, serve};
 use super::{Shared, requires_leader};
 use crate::auth::Origin;
-use crate::encoded::{Encoded, EncodedCodec};
+use crate::encoded::EncodedCodec;
 use crate::route::Route;
 use crate::status;
 use futures::future::ready;
@@ -12,16 +13,10 @@ use http::Request as HttpRequest;
 use proto::etcdserverpb::WatchRequest;
 use std::pin::pin;
 use std::sync::Arc;
-use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
 use tonic::body::Body;
 use tonic::server::Grpc;
 use tonic::{Request, Response, Status, Streaming};
 use tower::service_fn;
-
-/// The maximum number of responses queued for the client's connection. When this queue is full, further events wait in
-/// the watch hub's queue for this stream.
-const QUEUE: usize = 16;
 
 /// The only method of etcd's Watch service.
 pub const PATH: &str = "/etcdserverpb.Watch/Watch";
@@ -39,7 +34,7 @@ pub fn watch_method(shared: Shared, limit: usize) -> Route {
 fn start(
     shared: &Shared,
     request: Request<Streaming<WatchRequest>>,
-) -> Result<Response<ReceiverStream<Result<Encoded, Status>>>, Status> {
+) -> Result<Response<ResponseStream>, Status> {
     if shared.store.stalls.is_refusing() && !requires_leader(&request) {
         // etcd's client resumes a watch after this error, but ends it after "no leader".
         return Err(status::stopped());
@@ -59,7 +54,7 @@ fn start(
         fragment_bytes: shared.max_request_bytes + (512 << 10),
         leaderless_timeout: requires_leader(&request).then_some(shared.consensus.failover_time()),
     };
-    let (sender, receiver) = mpsc::channel(QUEUE);
+    let (sender, receiver) = watch_responses::channel();
     let (store, id) = (Arc::clone(&shared.store), shared.consensus.id);
     let stop = shared.cancel.child_token();
     support::spawn(async move {
@@ -73,5 +68,5 @@ fn start(
         }
         serving.await;
     });
-    Ok(Response::new(ReceiverStream::new(receiver)))
+    Ok(Response::new(receiver))
 }

@@ -1,6 +1,7 @@
 //! A client's watch stream (etcd `server/etcdserver/api/v3rpc/watch.go`).
 
 use super::watch_catch_up::{Page, Silence, page};
+use super::watch_responses::{Gone, Responses};
 use crate::access::Access;
 use crate::auth::Origin;
 use crate::consensus::Consensus;
@@ -19,7 +20,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use support::{Bug, Random};
-use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::{Status, Streaming};
@@ -48,14 +48,11 @@ pub struct StreamOptions {
     pub leaderless_timeout: Option<Duration>,
 }
 
-/// The client is gone.
-struct Gone;
-
 /// Serves the stream until its client ends it or `cancel` is cancelled.
 pub async fn serve(
     options: StreamOptions,
     mut requests: Streaming<WatchRequest>,
-    responses: mpsc::Sender<Result<Encoded, Status>>,
+    responses: Responses,
     cancel: CancellationToken,
 ) {
     let subscription = options.store.hub.subscribe();
@@ -88,7 +85,7 @@ struct WatcherOptions {
 struct WatchStream {
     options: StreamOptions,
     subscription: Subscription,
-    responses: mpsc::Sender<Result<Encoded, Status>>,
+    responses: Responses,
     watchers: BTreeMap<i64, WatcherOptions>,
     next_id: i64,
     last_caught_up: i64,
@@ -338,18 +335,14 @@ impl WatchStream {
 
     async fn send_events(&mut self, delivery: Delivery) -> Result<(), Gone> {
         let (events, begun) = (delivery.events, Instant::now());
-        let (common, mut count) = (self.response(delivery.revision), 0);
+        let common = self.response(delivery.revision);
+        let mut count: usize = 0;
+        let mut responses = Vec::with_capacity(delivery.watch_ids.len());
         for watch_id in delivery.watch_ids {
             let Some(watcher) = self.watchers.get(&watch_id) else {
                 // The watch was cancelled while these events were queued.
                 continue;
             };
-            self.options
-                .store
-                .metrics
-                .state
-                .events_sent
-                .inc_by(events.len() as u64);
             count += events.len();
             if watcher.progress_notify {
                 self.busy.insert(watch_id);
@@ -366,10 +359,12 @@ impl WatchStream {
             };
             let last = parts.pop().unwrap_or_else(|| events.whole());
             for part in parts {
-                self.send_with(response(watcher.fragment), part).await?;
+                responses.push(encode(&response(watcher.fragment), part));
             }
-            self.send_with(response(false), last).await?;
+            responses.push(encode(&response(false), last));
         }
+        self.options.store.metrics.state.events_sent.inc_by(count as u64);
+        self.responses.send(responses).await?;
         self.options.store.metrics.watching.sent(count, begun.elapsed());
         Ok(())
     }
@@ -445,16 +440,15 @@ impl WatchStream {
     }
 
     async fn send(&self, response: WatchResponse) -> Result<(), Gone> {
-        self.send_with(response, Bytes::new()).await
-    }
-
-    /// Sends `response` with the already encoded `events` appended.
-    async fn send_with(&self, response: WatchResponse, events: Bytes) -> Result<(), Gone> {
-        let response = Encoded([response.encode_to_vec().into(), events, Bytes::new()]);
-        self.responses.send(Ok(response)).await.map_err(|_| Gone)
+        self.responses.send(vec![encode(&response, Bytes::new())]).await
     }
 
     async fn fail(&self, status: Status) -> Result<(), Gone> {
-        self.responses.send(Err(status)).await.map_err(|_| Gone)
+        self.responses.fail(status).await
     }
+}
+
+/// Encodes `response` with the already encoded `events` appended.
+fn encode(response: &WatchResponse, events: Bytes) -> Encoded {
+    Encoded([response.encode_to_vec().into(), events, Bytes::new()])
 }
