@@ -31,8 +31,8 @@ pub mod usage;
 pub use apiserver_objects_core::{
     ApiError, ErrorList, FieldError, FieldErrorKind, FieldPath, GroupResource, GroupVersionKind,
     GroupVersionResource, Reason, RequestInfo, Resource, conversion, custom, defaults, field_error,
-    field_selector, field_validation, label_selector, names, options, request_info, resource, status,
-    strategy, table, tree, zero_values,
+    field_selector, field_validation, label_selector, names, object_meta, options, request_info, resource,
+    status, strategy, table, tree, zero_values,
 };
 pub use apiserver_strategies_core::validation;
 pub use registry::Registry;

@@ -4,7 +4,8 @@
 
 use crate::backend::{WebhookError, call_webhook};
 use crate::state::State;
-use apiserver_core::{ApiError, GroupVersionKind, Resource};
+use apiserver_core::object_meta::{validate_annotations, validate_labels};
+use apiserver_core::{ApiError, FieldPath, GroupVersionKind, Resource, field_error};
 use jsontree::{Value, json};
 use kubeview::apiextensions_v1::{ConversionReview, WebhookConversion};
 use kubeview::meta_v1::{ObjectMeta, TypeMeta};
@@ -114,9 +115,19 @@ fn restored(converted: &Value, original: &Value, api_version: &str) -> Result<Va
     let mut object = converted.clone();
     let mut edit = Object::edit(&mut object);
     edit.metadata().set(original["metadata"].clone());
-    for field in [ObjectMeta::LABELS, ObjectMeta::ANNOTATIONS] {
-        edit.metadata()
-            .copy_from(Object::new(converted).metadata(), field);
+    let metadata = Object::new(converted).metadata();
+    let path = FieldPath::new("metadata");
+    let labels = validate_labels(metadata.labels(), &path.child(ObjectMeta::LABELS));
+    let annotations = validate_annotations(metadata.annotations(), &path.child(ObjectMeta::ANNOTATIONS));
+    for (field, errors) in [
+        (ObjectMeta::LABELS, labels),
+        (ObjectMeta::ANNOTATIONS, annotations),
+    ] {
+        let name: &str = field.as_ref();
+        if !errors.is_empty() && converted["metadata"][name] != original["metadata"][name] {
+            return Err(field_error::aggregate(&errors));
+        }
+        edit.metadata().copy_from(metadata, field);
     }
     Ok(object)
 }
@@ -144,6 +155,9 @@ mod tests {
                 "spec": {}})
             ])
         );
+        let invalid =
+            json!({"apiVersion": "a/v2", "kind": "Toy", "metadata": {"labels": {"b": "no spaces"}}});
+        assert!(read(json!([invalid])).is_err_and(|why| why.contains("metadata.labels: Invalid value")));
         assert!(read(json!([])).is_err_and(|why| why.contains("returned 0 objects, expected 1")));
         assert!(read(json!([original])).is_err_and(|why| why.contains("expected a/v2, received a/v1")));
     }
