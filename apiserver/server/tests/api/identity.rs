@@ -121,7 +121,8 @@ async fn a_service_account_token_does_what_its_roles_say_until_the_account_is_go
     );
     let (code, _) = admin.delete(&format!("{accounts}/robot")).await;
     assert_eq!(code, 200);
-    assert_eq!(robot.get(pods).await.0, 401);
+    // As upstream, tokens are checked against a cache, which sees the deletion after its response.
+    until("the token is refused", async || robot.get(pods).await.0 == 401).await;
 }
 
 /// Many CI systems and dashboards wait for such a token.
@@ -161,7 +162,10 @@ async fn a_token_in_a_secret_is_good_until_the_secret_goes() {
     );
     let (code, _) = admin.delete(&path).await;
     assert_eq!(code, 200);
-    assert_eq!(robot.post(reviews, json!({})).await.0, 401);
+    until("the token is refused", async || {
+        robot.post(reviews, json!({})).await.0 == 401
+    })
+    .await;
     // A Secret is deleted with its account.
     admin.create(secrets, secret).await;
     until("the second Secret gets a token", async || {
