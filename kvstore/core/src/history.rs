@@ -3,7 +3,7 @@
 use crate::encoding::{self, Kind, Position};
 use crate::key_range::KeyRange;
 use crate::meta::Meta;
-use crate::range::get_at;
+use crate::past::get_at;
 use crate::read::{Read, ReadError, Space};
 use crate::revision::Revision;
 use proto::mvccpb::{Event, event::EventType};

@@ -27,6 +27,7 @@ mod mutation;
 mod newest;
 mod overlay;
 mod page_counts;
+mod past;
 mod quota;
 mod range;
 mod read;

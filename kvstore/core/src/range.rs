@@ -1,10 +1,11 @@
 //! Reading keys, now or at an earlier revision (etcd `server/etcdserver/txn/range.go`).
 
 use crate::count;
-use crate::encoding::{self, Kind, Position};
+use crate::encoding;
 use crate::key_range::KeyRange;
 use crate::meta::Meta;
 use crate::page_counts::PageCounts;
+use crate::past::{count_past, past};
 use crate::read::{Read, ReadError, Space};
 use crate::rejection::{Error, Rejection};
 use crate::revision::Revision;
@@ -13,11 +14,6 @@ use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use proto::etcdserverpb::{RangeRequest, RangeResponse, ResponseHeader};
 use proto::mvccpb::KeyValue;
 use std::cmp::Ordering;
-use std::collections::BTreeMap;
-
-/// The number of keys at an earlier revision is computed from the current number by undoing later changes, for at most
-/// this many revisions. For older revisions, counting the keys one by one is cheaper.
-const MAX_UNDONE_REVISIONS: i64 = 2_000;
 
 /// The tag of field 2, `kvs`, of an `etcdserverpb.RangeResponse`.
 const KVS_TAG: u8 = 2 << 3 | 2;
@@ -347,141 +343,6 @@ fn live(
         cursor.advance()?;
     }
     Ok(())
-}
-
-/// Like [`live`], for the keys at `revision`.
-fn past(
-    view: &dyn Read,
-    range: &KeyRange,
-    revision: Revision,
-    take: usize,
-    mut visit: impl FnMut(&[u8]) -> Result<(), ReadError>,
-) -> Result<(), ReadError> {
-    let mut taken = 0;
-    each_past_key(view, range, revision, |position, unchanged| {
-        // Live keys lie next to each other, whereas each version in the history would need another block.
-        match unchanged.map_or(Ok(None), |key| view.get(Space::Live, key))? {
-            Some(record) => visit(&record)?,
-            None => visit(encoding::history_record(&stored(view, position)?)?)?,
-        }
-        taken += 1;
-        Ok(taken < take)
-    })
-}
-
-/// `key` at `revision`; `None` if it didn't exist or that version is compacted.
-pub fn get_at(view: &dyn Read, key: &[u8], revision: Revision) -> Result<Option<KeyValue>, ReadError> {
-    if let Some(live) = view.get(Space::Live, key)? {
-        let kv = encoding::parse_kv(Space::Live, live)?;
-        if kv.mod_revision <= revision.0 {
-            return Ok(Some(kv));
-        }
-    }
-    let mut cursor = view.cursor(Space::Keys);
-    cursor.seek(&encoding::version_key(key, revision))?;
-    let (_, end) = encoding::key_versions(key);
-    match cursor.entry() {
-        Some((found, value)) if found < end.as_slice() => {
-            let (kind, sub) = encoding::parse_version_value(value)?;
-            let (_, revision) = encoding::parse_version_key(found)?;
-            match kind {
-                Kind::Tombstone => Ok(None),
-                Kind::Put => at(view, Position { revision, sub }).map(Some),
-            }
-        }
-        _ => Ok(None),
-    }
-}
-
-/// Calls `visit` with the position of the version of each key in `range` that existed at `revision`, in key order,
-/// until it returns false. It also gets the key, if that version is still the newest.
-fn each_past_key(
-    view: &dyn Read,
-    range: &KeyRange,
-    revision: Revision,
-    mut visit: impl FnMut(Position, Option<&[u8]>) -> Result<bool, ReadError>,
-) -> Result<(), ReadError> {
-    let mut cursor = view.cursor(Space::Keys);
-    cursor.seek(&encoding::escape(&range.start))?;
-    while let Some((encoded, _)) = cursor.entry() {
-        let (key, newest) = encoding::parse_version_key(encoded)?;
-        if range.is_past(&key) {
-            break;
-        }
-        let (_, end) = encoding::key_versions(&key);
-        if newest > revision {
-            cursor.seek(&encoding::version_key(&key, revision))?;
-        }
-        let mut stands_past_key = false;
-        match cursor.entry() {
-            Some((found, value)) if found < end.as_slice() => {
-                let (kind, sub) = encoding::parse_version_value(value)?;
-                let (_, revision) = encoding::parse_version_key(found)?;
-                let unchanged = (revision == newest).then_some(key.as_slice());
-                if kind == Kind::Put && !visit(Position { revision, sub }, unchanged)? {
-                    break;
-                }
-            }
-            _ => stands_past_key = true,
-        }
-        if !stands_past_key {
-            cursor.seek(&end)?;
-        }
-    }
-    Ok(())
-}
-
-/// The number of keys in `range` at `revision`. For a recent revision, it starts from the current count and undoes the
-/// later changes.
-fn count_past(
-    view: &dyn Read,
-    range: &KeyRange,
-    revision: Revision,
-    current: Revision,
-) -> Result<u64, ReadError> {
-    if current.0 - revision.0 > MAX_UNDONE_REVISIONS {
-        let mut count = 0;
-        each_past_key(view, range, revision, |_, _| {
-            count += 1;
-            Ok(true)
-        })?;
-        return Ok(count);
-    }
-    // The first event of a key after `revision` shows whether the key existed: a put contains the create revision,
-    // and a tombstone implies that it existed. The last event shows whether it exists now.
-    let mut touched: BTreeMap<Bytes, (bool, bool)> = BTreeMap::new();
-    let mut cursor = view.cursor(Space::History);
-    cursor.seek(&encoding::history_key(Position {
-        revision: revision + 1,
-        sub: 0,
-    }))?;
-    while let Some((_, value)) = cursor.entry() {
-        let (kind, kv) = encoding::parse_history_value(value)?;
-        if range.contains(&kv.key) {
-            let existed = kind == Kind::Tombstone || kv.create_revision <= revision.0;
-            let exists = kind == Kind::Put;
-            touched
-                .entry(kv.key)
-                .and_modify(|(_, last)| *last = exists)
-                .or_insert((existed, exists));
-        }
-        cursor.advance()?;
-    }
-    let mut count = count::count(view, range)?;
-    for (existed, exists) in touched.into_values() {
-        count = count + u64::from(existed) - u64::from(exists);
-    }
-    Ok(count)
-}
-
-fn at(view: &dyn Read, position: Position) -> Result<KeyValue, ReadError> {
-    Ok(encoding::parse_history_value(&stored(view, position)?)?.1)
-}
-
-/// Reads the history record at `position`, which comes from the index of a key's versions.
-fn stored(view: &dyn Read, position: Position) -> Result<Bytes, ReadError> {
-    view.get(Space::History, &encoding::history_key(position))?
-        .ok_or_else(|| ReadError::corrupt(Space::Keys, format!("no history at {position:?}")))
 }
 
 #[cfg(test)]

@@ -150,7 +150,7 @@ pub trait Cursor {
     /// Moves to the previous entry, after [`Cursor::seek_back`].
     fn retreat(&mut self) -> Result<(), ReadError>;
 
-    /// Moves to the next entry.
+    /// Moves to the next entry. A cursor without a position keeps none.
     fn advance(&mut self) -> Result<(), ReadError>;
 
     /// The key and value at this position; `None` past the end.

@@ -8,6 +8,7 @@ mod failpoints;
 mod foreign_files;
 mod lost_log;
 mod model;
+mod past;
 mod raft_log;
 mod scripts;
 mod snapshots;
