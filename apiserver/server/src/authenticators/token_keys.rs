@@ -12,7 +12,8 @@ use rcgen::PublicKeyData as _;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// The claims of a bound token (upstream: pkg/serviceaccount/claims.go).
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -55,6 +56,8 @@ pub(crate) struct ObjectRef {
 
 /// How many verified tokens are remembered. That takes about 10 MiB at most.
 const REMEMBERED_TOKENS: usize = 200_000;
+/// For how many of them the claims are kept too, in about 1 MiB.
+const DECODED_TOKENS: usize = 1024;
 
 const SECRET_ISSUER: &str = "kubernetes/serviceaccount";
 
@@ -97,6 +100,7 @@ pub(crate) struct TokenKeys {
     /// The digests of tokens with a valid signature. Keys are never removed, so that result can't change. The lifetime
     /// and the bound objects are checked for every request.
     verified: Mutex<BTreeSet<[u8; 32]>>,
+    decoded: Mutex<BTreeMap<[u8; 32], Arc<Claims>>>,
 }
 
 impl TokenKeys {
@@ -119,6 +123,7 @@ impl TokenKeys {
             audiences: vec![config.issuer.clone()],
             jwks_uri: None,
             verified: Mutex::default(),
+            decoded: Mutex::default(),
         })
     }
 
@@ -184,9 +189,9 @@ impl TokenKeys {
 
     /// Checks the signature, the issuer and the lifetime (`now` is in Unix seconds). The caller must check the audience
     /// and the bound objects.
-    pub(crate) fn verify(&self, token: &str, now: i64) -> Result<Claims, TokenError> {
+    pub(crate) fn verify(&self, token: &str, now: i64) -> Result<Arc<Claims>, TokenError> {
         // The lifetime is checked here and not by the JWT library, so that the injected clock is used.
-        let claims: Claims = self.decode(token)?;
+        let claims = self.claims(token)?;
         if !self.issuers.contains(&claims.iss) {
             return Err(TokenError::Foreign);
         }
@@ -200,6 +205,24 @@ impl TokenKeys {
             return Err(TokenError::Invalid(
                 "service account token is not valid yet".to_owned(),
             ));
+        }
+        Ok(claims)
+    }
+
+    /// Like [`Self::decode`], but a token that is used again isn't parsed again.
+    fn claims(&self, token: &str) -> Result<Arc<Claims>, TokenError> {
+        let digest: [u8; 32] = Sha256::digest(token).into();
+        if let Some(claims) = self.decoded.lock().get(&digest) {
+            return Ok(Arc::clone(claims));
+        }
+        let claims = Arc::new(self.decode::<Claims>(token)?);
+        // Only the audiences, which the requester chooses, can make a token long.
+        if token.len() <= 2048 {
+            let mut decoded = self.decoded.lock();
+            if decoded.len() >= DECODED_TOKENS {
+                decoded.clear();
+            }
+            decoded.insert(digest, Arc::clone(&claims));
         }
         Ok(claims)
     }

@@ -136,6 +136,7 @@ fn a_verified_token_vouches_for_no_other() {
     ] {
         for _ in 0..2 {
             assert!(ours.decode::<Claims>(&forged).is_err(), "{forged}");
+            assert!(ours.verify(&forged, 1500).is_err(), "{forged}");
         }
     }
 }
