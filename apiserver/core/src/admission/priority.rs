@@ -10,7 +10,7 @@ const GROUP: &str = "scheduling.k8s.io";
 const CLASSES: &str = "priorityclasses";
 
 pub(super) fn mutate(request: &Request<'_>, pod: &mut Value, context: &mut Context<'_>) -> Outcome {
-    if !request.is("", "pods") {
+    if !request.is("", "pods") || request.old.is_some_and(|old| old["spec"].shares(&pod["spec"])) {
         return Ok(());
     }
     let mut pod = Pod::edit(pod);
