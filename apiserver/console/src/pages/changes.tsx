@@ -2,9 +2,9 @@
 
 import { usePolled } from "../api/polling";
 import { listChanges } from "../history";
-import { ChangeEntry } from "../parts/changes";
+import { ChangedObject, ChangeEntry } from "../parts/changes";
 import { Entry } from "../parts/entry";
-import { objectLink, useParameter } from "../route";
+import { useParameter } from "../route";
 import { namespace } from "../settings";
 import { at, dateTime } from "../time";
 
@@ -42,17 +42,7 @@ export function ChangesPage() {
         <ol>
           {value?.changes.map((change) => (
             <ChangeEntry key={change.revision} change={change} withStatus={false}>
-              {change.kind || change.resource}{" "}
-              <a
-                href={objectLink(
-                  { group: change.group, name: change.resource },
-                  change.namespace,
-                  change.name,
-                  "changes",
-                )}
-              >
-                {change.name}
-              </a>
+              {change.kind || change.resource} <ChangedObject change={change} />
               {change.namespace && ` in ${change.namespace}`}{" "}
               {change.type !== "Created" && (
                 <code class="quiet">trireme undo --change {change.revision}</code>

@@ -3,6 +3,7 @@
 import type { ComponentChildren } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { changesOf, headline, type Change, type Changes } from "../history";
+import { objectLink } from "../route";
 import { at, dateTime } from "../time";
 import "./changes.css";
 
@@ -104,4 +105,10 @@ export function ChangeEntry({
       {change.omittedFields > 0 && <p class="field quiet">and {change.omittedFields} more fields</p>}
     </li>
   );
+}
+
+/** The name of a change's object, as a link to all its changes. */
+export function ChangedObject({ change }: { change: Change }) {
+  const resource = { group: change.group, name: change.resource };
+  return <a href={objectLink(resource, change.namespace, change.name, "changes")}>{change.name}</a>;
 }

@@ -3,8 +3,8 @@
 import type { Reference } from "../api/objects";
 import { usePolled } from "../api/polling";
 import { headline, listChanges } from "../history";
-import { objectLink } from "../route";
 import { clock, duration } from "../time";
+import { ChangedObject } from "./changes";
 
 const EVERY_MS = 60_000;
 const REACH_MS = 86_400_000;
@@ -30,17 +30,7 @@ export function RecentChanges({ about, dependsOn }: { about: Reference; dependsO
       {changes?.slice(0, MOST_SHOWN).map((change) => (
         <li key={change.revision}>
           {headline(change)} {duration(clock.value - change.time)} ago: {change.kind}{" "}
-          <a
-            href={objectLink(
-              { group: change.group, name: change.resource },
-              change.namespace,
-              change.name,
-              "changes",
-            )}
-          >
-            {change.name}
-          </a>{" "}
-          {change.fields[0]?.path}
+          <ChangedObject change={change} /> {change.fields[0]?.path}
         </li>
       ))}
     </>
