@@ -11,6 +11,7 @@ use clap::{Args, ValueEnum};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use std::num::NonZeroUsize;
+use std::sync::LazyLock;
 
 const NAMESPACES: usize = 20;
 const CLIENTS_PER_CONNECTION: usize = 5;
@@ -112,15 +113,8 @@ impl Worker for Requester {
         let path = format!("{}/{}", collection(any), name(any));
         match self.load {
             Load::Create => {
-                let pod = objects::pod(
-                    &name(number),
-                    &namespace(number),
-                    &objects::node_name(number % self.nodes),
-                );
-                self.connection
-                    .post(&collection(number), pod.to_string())
-                    .await
-                    .map(drop)
+                let pod = pod(number, number % self.nodes);
+                self.connection.post(&collection(number), pod).await.map(drop)
             }
             Load::Get => self.connection.get(&path).await.map(drop),
             Load::List => self.list("").await,
@@ -220,6 +214,16 @@ async fn watch_nodes(client: &Client, nodes: usize, events: &mut Events) -> anyh
     Ok(())
 }
 
+/// Returns the JSON of a pod. Building its tree for each request would take a tenth of a small machine.
+fn pod(number: usize, node: usize) -> String {
+    static FIRST: LazyLock<String> =
+        LazyLock::new(|| objects::pod(&name(0), &namespace(0), &objects::node_name(0)).to_string());
+    FIRST
+        .replace(&name(0), &name(number))
+        .replace(&namespace(0), &namespace(number))
+        .replace(&objects::node_name(0), &objects::node_name(node))
+}
+
 fn name(pod: usize) -> String {
     format!("pod-{pod:06}")
 }
@@ -230,4 +234,15 @@ fn namespace(pod: usize) -> String {
 
 fn collection(pod: usize) -> String {
     format!("/api/v1/namespaces/{}/pods", namespace(pod))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{objects, pod};
+
+    #[test]
+    fn a_pod_from_the_template_has_its_own_names() {
+        let built = objects::pod("pod-001234", "bench-014", "bench-node-00234");
+        assert_eq!(pod(1234, 234), built.to_string());
+    }
 }

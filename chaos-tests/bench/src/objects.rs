@@ -3,6 +3,7 @@
 use crate::client::Connection;
 use serde_json::{Value, json};
 use std::net::Ipv4Addr;
+use std::sync::LazyLock;
 
 pub const NODES: &str = "/api/v1/nodes";
 pub const ZONE: &str = "topology.kubernetes.io/zone";
@@ -54,15 +55,20 @@ pub fn pod(name: &str, namespace: &str, node: &str) -> Value {
 
 /// Returns the patch with which an agent reports that the pod with this number runs.
 pub fn running(number: usize, message: &str) -> String {
-    let address = Ipv4Addr::from(0x0a80_0001 + number as u32);
-    let time = "2026-01-01T00:00:00Z";
-    let conditions = ["PodScheduled", "Initialized", "ContainersReady", "Ready"]
-        .map(|kind| json!({"type": kind, "status": "True", "lastTransitionTime": time}));
-    let status = json!({
-        "phase": "Running", "message": message, "podIP": address, "podIPs": [{"ip": address}],
-        "hostIP": "192.0.2.3", "startTime": time, "conditions": conditions,
+    static TEMPLATE: LazyLock<String> = LazyLock::new(|| {
+        let time = "2026-01-01T00:00:00Z";
+        let conditions = ["PodScheduled", "Initialized", "ContainersReady", "Ready"]
+            .map(|kind| json!({"type": kind, "status": "True", "lastTransitionTime": time}));
+        let status = json!({
+            "phase": "Running", "message": "MESSAGE", "podIP": "ADDRESS", "podIPs": [{"ip": "ADDRESS"}],
+            "hostIP": "192.0.2.3", "startTime": time, "conditions": conditions,
+        });
+        json!({"status": status}).to_string()
     });
-    json!({"status": status}).to_string()
+    let address = Ipv4Addr::from(0x0a80_0001 + number as u32);
+    TEMPLATE
+        .replace("ADDRESS", &address.to_string())
+        .replace(r#""MESSAGE""#, &json!(message).to_string())
 }
 
 /// Returns a ready node with 32 GiB and room for 110 pods, as in upstream's scheduler_perf.
