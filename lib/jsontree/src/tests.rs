@@ -104,8 +104,8 @@ proptest! {
         let (at, member) = (root["b"].as_object().unwrap().span().unwrap().start + 1, r#""z":"1","#);
         let outline = Outline::with_member(&root, at..at + member.len()).unwrap();
         text.insert_str(at, member);
-        assert_alike(&outline.parse(&text), &parse_lazily(text.as_bytes()).unwrap());
-        for previous in [outline.parse(&text), root] {
+        assert_alike(&outline.parse(text.clone()), &parse_lazily(text.as_bytes()).unwrap());
+        for previous in [outline.parse(text.clone()), root] {
             for next in [text.replacen(member, "", 1), format!(r#"[{{"y":1}},{text},{{"z":{text}}}]"#)] {
                 let next = next.as_bytes();
                 assert_alike(&parse_after(next, &previous).unwrap(), &parse_lazily(next).unwrap());
@@ -356,6 +356,15 @@ fn a_guided_parse_gives_up_on_what_is_unusual() {
     for text in [r#"{"a":1,"b":1,"\u0061":1}"#, r#"{"a" :1}"#, deep.as_str()] {
         assert!(unguided(text.as_bytes()).is_none(), "{text}");
     }
+}
+
+#[test]
+fn an_outlined_text_is_not_copied() {
+    let root = parse_lazily(br#"{"b":2}"#).unwrap();
+    let text = r#"{"a":1,"b":2}"#.to_owned();
+    let address = text.as_ptr();
+    let parsed = Outline::with_member(&root, 1..7).unwrap().parse(text);
+    assert_eq!(parsed.as_object().unwrap().text().unwrap().as_ptr(), address);
 }
 
 #[test]

@@ -205,7 +205,7 @@ impl Entry {
 
     /// Returns the object, whose parts are parsed when they are read.
     pub(crate) fn value(&self) -> Value {
-        str::from_utf8(&self.json()).map_or(Value::Null, |text| self.json.outline.parse(text))
+        String::from_utf8(self.json.parts.concat()).map_or(Value::Null, |text| self.json.outline.parse(text))
     }
 
     /// The length of [`Self::json`].

@@ -32,7 +32,7 @@ pub(crate) const WITHOUT_MANAGED_FIELDS: Form = Form {
 #[derive(Debug)]
 pub(super) struct Json {
     /// Slices of the object's own buffer, and between them the pieces that it shares with other objects.
-    parts: Box<[Bytes]>,
+    pub parts: Box<[Bytes]>,
     revision: i64,
     metadata: Range<usize>,
     /// The digits of the resourceVersion, which is the first member of the metadata.

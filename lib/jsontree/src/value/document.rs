@@ -13,7 +13,8 @@ const MIN_OUTLINED_BYTES: usize = 256;
 const MAX_OUTLINED_OBJECTS: usize = 24;
 
 struct Document {
-    text: Arc<str>,
+    /// An `Arc<str>` would copy the `String` that it is made from.
+    text: Arc<String>,
     /// If an object is missing, so are those in it. It is scanned when the object around it is parsed.
     spans: Vec<Span>,
 }
@@ -45,11 +46,11 @@ pub(crate) fn root(text: &str, previous: &Value) -> Option<Value> {
         }));
     }
     let (spans, end) = scan::spans(text, 0, text.len(), &known)?;
-    (end == text.len()).then(|| checked_root(text, spans))
+    (end == text.len()).then(|| checked_root(text.to_owned(), spans))
 }
 
-pub(super) fn checked_root(text: &str, spans: Vec<Span>) -> Value {
-    let text = Arc::<str>::from(text);
+pub(super) fn checked_root(text: String, spans: Vec<Span>) -> Value {
+    let text = Arc::new(text);
     let document = Arc::new(Document { text, spans });
     let mut reader = Reader {
         document: &document,
@@ -91,7 +92,7 @@ impl Outline {
     }
 
     /// Returns what [`parse_lazily`](crate::parse_lazily) does. `text` must be the outlined one, or reading it may panic.
-    pub fn parse(&self, text: &str) -> Value {
+    pub fn parse(&self, text: String) -> Value {
         let spans = self.0.iter().map(|&[start, end, objects, values, depth]| Span {
             start: start.into(),
             end: end.into(),
@@ -191,7 +192,7 @@ impl<'a> Reader<'a> {
     }
 
     fn value(&mut self) -> Value {
-        let text = &*self.document.text;
+        let text = self.document.text.as_str();
         match text.as_bytes()[self.at..] {
             [b'"', ..] => Value::String(self.string().into_owned()),
             [b'{', b'}', ..] => {
@@ -239,7 +240,8 @@ impl<'a> Reader<'a> {
 
     #[inline(always)]
     fn string(&mut self) -> Cow<'a, str> {
-        let (text, start) = (&*self.document.text, self.at);
+        let text = self.document.text.as_str();
+        let start = self.at;
         let special = scan::first_special(text.as_bytes(), start + 1);
         if text.as_bytes()[special] == b'"' {
             self.at = special + 1;

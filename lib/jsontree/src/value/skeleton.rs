@@ -35,7 +35,7 @@ impl Skeleton {
             values,
             depth,
         };
-        (skeleton.depth <= MAX_DEPTH).then(|| checked_root(&skeleton.text, vec![span]))
+        (skeleton.depth <= MAX_DEPTH).then(|| checked_root(skeleton.text, vec![span]))
     }
 
     /// Adds an object, to which `fill` adds members. Its name begins with `prefix`, which must need no escapes.
