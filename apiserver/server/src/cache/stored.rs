@@ -7,18 +7,16 @@ use jsontree::Value;
 const METADATA: &[u8] = b"\"metadata\":{";
 /// How many leading bytes are searched for `metadata`. Only the short `kind` and `apiVersion` come before it.
 const SEARCH: usize = 512;
+/// The most that [`with_resource_version`] adds.
+const VERSION_BYTES: usize = r#""resourceVersion":"9223372036854775807","#.len();
 
 /// Serializes an object for the store: `kind`, `apiVersion` and `metadata` first, without the resourceVersion.
 pub(crate) fn stored_bytes(value: &Value) -> Vec<u8> {
     const FIRST: [&str; 3] = ["kind", "apiVersion", "metadata"];
     let mut members = Vec::from_iter(value.as_object().into_iter().flatten());
-    members.sort_by_key(|(name, _)| {
-        FIRST
-            .iter()
-            .position(|first| first == name)
-            .unwrap_or(FIRST.len())
-    });
-    let mut text = String::with_capacity(4096);
+    let rank = |name: &str| FIRST.iter().take_while(|first| **first != name).count();
+    members.sort_by_key(|(name, _)| rank(name.as_str()));
+    let mut text = String::with_capacity(value.size().bytes + VERSION_BYTES);
     text.push('{');
     for (index, (name, value)) in members.into_iter().enumerate() {
         let mut value = value.clone();
@@ -35,16 +33,18 @@ pub(crate) fn stored_bytes(value: &Value) -> Vec<u8> {
 }
 
 /// Adds the resourceVersion to stored bytes without decoding them.
-pub(crate) fn with_resource_version(stored: &[u8], revision: i64) -> Bytes {
+pub(crate) fn with_resource_version(mut stored: Vec<u8>, revision: i64) -> Bytes {
     let head = &stored[..stored.len().min(SEARCH)];
     // kind and apiVersion are plain names, so the first match is the object's own metadata.
     let Some(at) = head.windows(METADATA.len()).position(|window| window == METADATA) else {
-        return Bytes::copy_from_slice(stored);
+        return stored.into();
     };
     let at = at + METADATA.len();
     let separator = if stored.get(at) == Some(&b'}') { "" } else { "," };
     let text = format!("\"resourceVersion\":\"{revision}\"{separator}");
-    [&stored[..at], text.as_bytes(), &stored[at..]].concat().into()
+    stored.reserve_exact(text.len());
+    stored.splice(at..at, text.bytes());
+    stored.into()
 }
 
 #[cfg(test)]
@@ -71,7 +71,7 @@ mod tests {
             "metadata": {"name": "a", "resourceVersion": "9"}});
         let stored = stored_bytes(&object);
         assert!(stored.starts_with(br#"{"kind":"ConfigMap","apiVersion":"v1","metadata":{"name""#));
-        let shown: Value = serde_json::from_slice(&with_resource_version(&stored, 12)).expect("JSON");
+        let shown: Value = serde_json::from_slice(&with_resource_version(stored, 12)).expect("JSON");
         assert_eq!(shown["metadata"], json!({"name": "a", "resourceVersion": "12"}));
         assert_eq!(shown["data"], object["data"]);
     }

@@ -129,7 +129,7 @@ mod tests {
     fn a_lease_is_stored_with_its_term_first_and_read_back_unchanged() {
         for holder in ["a", "a b", r#"a","metadata":{"#] {
             let stored = term_first(&lease(holder)).expect("an election");
-            let read: Value = serde_json::from_slice(&with_resource_version(&stored, 7)).expect("JSON");
+            let read = jsontree::parse(&with_resource_version(stored.clone(), 7)).expect("JSON");
             assert_eq!(read, lease(holder));
             let fence = Fence::parse(&format!("n/l {TIME} {holder}")).expect("a fence");
             assert!(stored.starts_with(&fence.beginning()) && fence.is_named_in(&stored));
@@ -143,11 +143,9 @@ mod tests {
         let lengths = (300..600).filter_map(|length| term_first(&lease(&"a".repeat(length))));
         let stored: Vec<Vec<u8>> = lengths.collect();
         assert!((1..300).contains(&stored.len()));
-        assert!(
-            stored
-                .iter()
-                .all(|value| with_resource_version(value, 7).len() > value.len())
-        );
+        for value in stored {
+            assert!(with_resource_version(value.clone(), 7).len() > value.len());
+        }
     }
 
     #[test]

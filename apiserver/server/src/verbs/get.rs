@@ -41,7 +41,7 @@ pub(crate) async fn get(state: &State, resource: &Resource, call: &Call) -> Resu
                     return plain(entry.json());
                 }
                 read_object(&stored.value).map_err(|defect| defect.at(&stored.key))?;
-                return plain(with_resource_version(&stored.value, stored.mod_revision));
+                return plain(with_resource_version(stored.value.into(), stored.mod_revision));
             }
             parse(&stored)?
         }

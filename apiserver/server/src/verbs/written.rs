@@ -47,7 +47,7 @@ impl Pending {
                 set_resource_version(&mut tree, revision);
                 Written::Tree(tree)
             }
-            None => Written::Json(with_resource_version(&self.stored, revision)),
+            None => Written::Json(with_resource_version(self.stored, revision)),
         }
     }
 }
