@@ -5,7 +5,7 @@ use bytes::Bytes;
 use futures::Stream;
 use futures::StreamExt as _;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, LOCATION};
-use http::{HeaderValue, StatusCode};
+use http::{HeaderMap, HeaderValue, StatusCode};
 use http_body::{Body as _, Frame};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt as _, Full, StreamBody};
@@ -31,6 +31,8 @@ pub(crate) fn stream_body(stream: impl Stream<Item = io::Result<Bytes>> + Send +
 
 pub(crate) fn bytes_response(status: StatusCode, content_type: &str, body: impl Into<Bytes>) -> Response {
     let mut response = Response::new(full(body));
+    // The handler chain adds more headers than a map holds by default.
+    *response.headers_mut() = HeaderMap::with_capacity(10);
     *response.status_mut() = status;
     if let Ok(value) = HeaderValue::from_str(content_type) {
         response.headers_mut().insert(CONTENT_TYPE, value);
