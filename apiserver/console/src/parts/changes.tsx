@@ -2,7 +2,7 @@
 
 import type { ComponentChildren } from "preact";
 import { useEffect, useState } from "preact/hooks";
-import { changesOf, headline, type Change, type Changes } from "../history";
+import { changesOf, headline, type Change, type Changes, type Listed } from "../history";
 import { objectLink } from "../route";
 import { at, dateTime } from "../time";
 import "./changes.css";
@@ -108,7 +108,7 @@ export function ChangeEntry({
 }
 
 /** The name of a change's object, as a link to all its changes. */
-export function ChangedObject({ change }: { change: Change }) {
+export function ChangedObject({ change }: { change: Listed }) {
   const resource = { group: change.group, name: change.resource };
   return <a href={objectLink(resource, change.namespace, change.name, "changes")}>{change.name}</a>;
 }
