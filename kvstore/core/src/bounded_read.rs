@@ -105,4 +105,9 @@ impl Cursor for BoundedCursor<'_> {
         self.read.spend(entry.map_or(0, |(_, value)| value.len()));
         entry
     }
+
+    fn key(&self) -> Option<&[u8]> {
+        self.read.spend(0);
+        self.cursor.key()
+    }
 }

@@ -93,6 +93,14 @@ pub fn parse_history_head(value: &[u8]) -> Result<(Kind, Head), ReadError> {
     Ok((kind, head))
 }
 
+/// The `version` of an encoded `mvccpb.KeyValue`: how often its key has been written since it was created.
+pub fn parse_version(record: &[u8]) -> Result<i64, ReadError> {
+    #[derive(prost::Message)]
+    struct Version(#[prost(int64, tag = "4")] i64);
+    let version = Version::decode(record).map_err(|error| ReadError::corrupt(Space::Live, error))?;
+    Ok(version.0)
+}
+
 /// Extracts the encoded `mvccpb.KeyValue` from a record of `History`.
 pub fn history_record(value: &[u8]) -> Result<&[u8], ReadError> {
     Kind::parse(Space::History, value.first().copied())?;

@@ -6,6 +6,7 @@ use crate::key_range::KeyRange;
 use crate::read::{Cursor, Read, ReadError, Space};
 use crate::revision::Revision;
 use bytes::Bytes;
+use prost::Message as _;
 use proto::mvccpb::KeyValue;
 use std::collections::BTreeMap;
 
@@ -14,7 +15,16 @@ use std::collections::BTreeMap;
 const MAX_UNDONE_REVISIONS: i64 = 2_000;
 
 /// A seek costs about as much as this many steps of a cursor, because it searches every level of the database.
-const STEPS_PER_SEEK: usize = 8;
+const STEPS_PER_SEEK: i64 = 8;
+
+/// How to get past the older versions of a key.
+enum Next {
+    Stop,
+    /// There are few.
+    Step,
+    /// There may be many. Even if they are compacted, a step would have to cross their deletions.
+    Seek,
+}
 
 /// Calls `visit` with the encoded `KeyValue`s of the first `take` keys that `range` had at `revision`.
 pub fn past(
@@ -24,7 +34,19 @@ pub fn past(
     take: usize,
     mut visit: impl FnMut(&[u8]) -> Result<(), ReadError>,
 ) -> Result<(), ReadError> {
+    if range.is_single() {
+        return get_at(view, &range.start, revision)?.map_or(Ok(()), |kv| visit(&kv.encode_to_vec()));
+    }
     let mut taken = 0;
+    let mut emit = |record: &[u8]| {
+        visit(record)?;
+        taken += 1;
+        Ok(match encoding::parse_version(record)? {
+            _ if taken == take => Next::Stop,
+            ..=STEPS_PER_SEEK => Next::Step,
+            _ => Next::Seek,
+        })
+    };
     let mut live = view.cursor(Space::Live);
     each_past_key(view, range, revision, |position, unchanged| {
         // Live keys lie next to each other, whereas each version in the history would need another block.
@@ -32,11 +54,9 @@ pub fn past(
             skip_to(&mut *live, key)?;
         }
         match unchanged.and_then(|key| live.entry().filter(|(found, _)| *found == key)) {
-            Some((_, record)) => visit(record)?,
-            None => visit(encoding::history_record(&stored(view, position)?)?)?,
+            Some((_, record)) => emit(record),
+            None => emit(encoding::history_record(&stored(view, position)?)?),
         }
-        taken += 1;
-        Ok(taken < take)
     })
 }
 
@@ -65,12 +85,12 @@ pub fn get_at(view: &dyn Read, key: &[u8], revision: Revision) -> Result<Option<
 }
 
 /// Calls `visit` with the position of the version of each key in `range` that existed at `revision`, in key order,
-/// until it returns false. It also gets the key, if that version is still the newest.
+/// until it says to stop. It also gets the key, if that version is still the newest.
 fn each_past_key(
     view: &dyn Read,
     range: &KeyRange,
     revision: Revision,
-    mut visit: impl FnMut(Position, Option<&[u8]>) -> Result<bool, ReadError>,
+    mut visit: impl FnMut(Position, Option<&[u8]>) -> Result<Next, ReadError>,
 ) -> Result<(), ReadError> {
     let mut cursor = view.cursor(Space::Keys);
     cursor.seek(&encoding::escape(&range.start))?;
@@ -83,20 +103,20 @@ fn each_past_key(
         if newest > revision {
             skip_to(&mut *cursor, &encoding::version_key(&key, revision))?;
         }
-        let mut stands_past_key = false;
-        match cursor.entry() {
-            Some((found, value)) if found < end.as_slice() => {
-                let (kind, sub) = encoding::parse_version_value(value)?;
-                let (_, revision) = encoding::parse_version_key(found)?;
-                let unchanged = (revision == newest).then_some(key.as_slice());
-                if kind == Kind::Put && !visit(Position { revision, sub }, unchanged)? {
-                    break;
-                }
-            }
-            _ => stands_past_key = true,
-        }
-        if !stands_past_key {
-            skip_to(&mut *cursor, &end)?;
+        let Some((found, value)) = cursor.entry().filter(|(found, _)| *found < end.as_slice()) else {
+            continue;
+        };
+        let (kind, sub) = encoding::parse_version_value(value)?;
+        let (_, revision) = encoding::parse_version_key(found)?;
+        let unchanged = (revision == newest).then_some(key.as_slice());
+        let next = match kind {
+            Kind::Put => visit(Position { revision, sub }, unchanged)?,
+            Kind::Tombstone => Next::Seek,
+        };
+        match next {
+            Next::Stop => break,
+            Next::Step => skip_to(&mut *cursor, &end)?,
+            Next::Seek => cursor.seek(&end)?,
         }
     }
     Ok(())
@@ -106,8 +126,8 @@ fn each_past_key(
 fn skip_to(cursor: &mut dyn Cursor, key: &[u8]) -> Result<(), ReadError> {
     for _ in 0..STEPS_PER_SEEK {
         cursor.advance()?;
-        match cursor.entry() {
-            Some((found, _)) if found >= key => return Ok(()),
+        match cursor.key() {
+            Some(found) if found >= key => return Ok(()),
             Some(_) => {}
             None => break,
         }
@@ -127,7 +147,7 @@ pub fn count_past(
         let mut count = 0;
         each_past_key(view, range, revision, |_, _| {
             count += 1;
-            Ok(true)
+            Ok(Next::Seek)
         })?;
         return Ok(count);
     }

@@ -155,4 +155,9 @@ pub trait Cursor {
 
     /// The key and value at this position; `None` past the end.
     fn entry(&self) -> Option<(&[u8], &[u8])>;
+
+    /// Like [`Cursor::entry`], for a caller that doesn't read the value.
+    fn key(&self) -> Option<&[u8]> {
+        self.entry().map(|(key, _)| key)
+    }
 }
