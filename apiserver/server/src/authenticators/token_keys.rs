@@ -56,7 +56,7 @@ pub(crate) struct ObjectRef {
 
 /// How many verified tokens are remembered. That takes about 10 MiB at most.
 const REMEMBERED_TOKENS: usize = 200_000;
-/// For how many of them the claims are kept too, in about 1 MiB.
+/// For how many of them the claims are kept too, in 3 MiB at most.
 const DECODED_TOKENS: usize = 1024;
 
 const SECRET_ISSUER: &str = "kubernetes/serviceaccount";
@@ -217,7 +217,7 @@ impl TokenKeys {
         }
         let claims = Arc::new(self.decode::<Claims>(token)?);
         // Only the audiences, which the requester chooses, can make a token long.
-        if token.len() <= 2048 {
+        if token.len() <= 2048 && claims.aud.len() <= 8 {
             let mut decoded = self.decoded.lock();
             if decoded.len() >= DECODED_TOKENS {
                 decoded.clear();
