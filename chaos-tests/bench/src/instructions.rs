@@ -58,12 +58,12 @@ enum Request {
 /// Each pod gets the requests in this order. Each has its row, and its budget in millions of instructions for the package
 /// on x86-64. A budget is about a tenth above the last measurement: lower it after a gain.
 const REQUESTS: [(Request, &str, f64); 6] = [
-    (Request::Create, "create", 1.38),
-    (Request::Bind, "bind", 0.85),
-    (Request::PatchStatus, "patch-status", 0.98),
-    (Request::AddLabel, "add-label", 0.93),
-    (Request::Get, "get", 0.38),
-    (Request::CreateEmpty, "create-empty", 0.46),
+    (Request::Create, "create", 1.30),
+    (Request::Bind, "bind", 0.76),
+    (Request::PatchStatus, "patch-status", 0.88),
+    (Request::AddLabel, "add-label", 0.83),
+    (Request::Get, "get", 0.35),
+    (Request::CreateEmpty, "create-empty", 0.43),
 ];
 
 pub async fn round(setup: &Setup<'_>, options: &Options) -> anyhow::Result<Rows> {
