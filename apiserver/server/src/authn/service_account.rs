@@ -38,12 +38,8 @@ pub(super) async fn authenticate(
             return Ok(user.map(|user| (user, own)));
         }
     };
-    let common: Vec<String> = claims
-        .aud
-        .iter()
-        .filter(|audience| audiences.contains(audience))
-        .cloned()
-        .collect();
+    let mut common = audiences.to_vec();
+    common.retain(|audience| claims.aud.contains(audience));
     if common.is_empty() {
         return Ok(None);
     }
