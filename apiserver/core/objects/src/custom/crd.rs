@@ -338,8 +338,7 @@ impl Crd {
         let kind = self.kind(&self.header.spec.versions[at].name);
         let schema = compiled.table.schema_for(&kind.group, &kind.version, &kind.kind);
         let pruned = schema.is_some_and(|schema| prune(object, schema));
-        let nulls = prune_nulls(object, Some(&compiled.root));
-        fill_defaults(object, &compiled.root) | nulls | pruned
+        fill_defaults(object, &compiled.root) | prune_nulls(object, Some(&compiled.root)) | pruned
     }
 }
 
@@ -383,8 +382,8 @@ impl CustomVersion {
     /// Removes nulls from non-nullable fields and applies defaults.
     pub(super) fn fill(&self, object: &mut Value) {
         let root = self.root();
-        prune_nulls(object, Some(root));
         fill_defaults(object, root);
+        prune_nulls(object, Some(root));
     }
 
     /// Renders `objects` as a Table with the given list `metadata`.

@@ -6,6 +6,7 @@ use jsontree::Value;
 use kubeschema::{Schema, Shape, Type};
 
 use super::schema::Node;
+use super::validation::{as_integer, validate};
 
 /// Removes fields that aren't in the schema. Metadata is left unchanged.
 pub(super) fn prune(value: &mut Value, schema: Schema<'_>) -> bool {
@@ -36,7 +37,7 @@ pub(super) fn prune(value: &mut Value, schema: Schema<'_>) -> bool {
 }
 
 /// Removes nulls from non-nullable fields that have no default (`PruneNonNullableNullsWithoutDefaults`). Also turns
-/// `1.0` into `1` in integer fields, as Go's encoder does.
+/// `1.0` into `1`, as Go's encoder does.
 pub(super) fn prune_nulls(value: &mut Value, node: Option<&Node>) -> bool {
     match value {
         Value::Object(map) => {
@@ -59,13 +60,17 @@ pub(super) fn prune_nulls(value: &mut Value, node: Option<&Node>) -> bool {
             list.iter_mut()
                 .fold(false, |changed, entry| prune_nulls(entry, schema) | changed)
         }
-        Value::Number(number)
-            if number.is_f64() && node.is_some_and(|node| node.types.contains(&"integer")) =>
-        {
-            let whole = number.as_f64().and_then(super::validation::as_integer);
-            whole.map(|whole| *number = whole.into()).is_some()
-        }
-        _ => false,
+        _ => whole(value, node).map(|whole| *value = whole.into()).is_some(),
+    }
+}
+
+/// An invalid float stays one, because an integer is compared with only the whole part of a limit.
+fn whole(value: &Value, node: Option<&Node>) -> Option<i64> {
+    let float = value.as_f64().filter(|x| value.is_f64() && x.fract() == 0.0)?;
+    match node {
+        Some(node) if node.types.contains(&"integer") => as_integer(float),
+        Some(node) if !validate(node, value, None, "").is_empty() => None,
+        _ => float.to_string().parse().ok(),
     }
 }
 

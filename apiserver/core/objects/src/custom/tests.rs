@@ -394,3 +394,13 @@ fn an_object_without_additional_properties_has_no_fields() {
         ["spec: Invalid value: \"a\": a in body is a forbidden property"]
     );
 }
+
+#[test]
+fn a_whole_float_becomes_an_integer_unless_that_would_make_it_valid() {
+    let list = json!({"type": "array", "items": {"type": "number", "minimum": 0.5}});
+    let node = super::schema::Node::compile(&json!({"type": "object", "properties": {"n": list}}));
+    let mut object = json!({"n": [1.0, 1.5, 0.0], "free": [1e18, 1e21]});
+    assert!(super::pruning::prune_nulls(&mut object, Some(&node)));
+    assert_eq!(object["n"], json!([1, 1.5, 0.0]));
+    assert_eq!(object["free"], json!([10_i64.pow(18), 1e21]));
+}
