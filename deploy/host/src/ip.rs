@@ -1,7 +1,8 @@
 //! This machine's IP addresses.
 
+pub use support::ip::is_local;
+
 use anyhow::Context as _;
-use std::io::ErrorKind::{AddrNotAvailable, InvalidInput, NetworkUnreachable};
 use std::net::{IpAddr, UdpSocket};
 
 /// A remote address that is only used to look up the local source address. Nothing is sent to it.
@@ -20,15 +21,6 @@ pub fn towards(other: &str) -> anyhow::Result<IpAddr> {
     find().with_context(|| format!("this machine has no route to {other}; choose its address with --address"))
 }
 
-/// Whether the address is assigned to this machine.
-pub fn is_local(address: IpAddr) -> bool {
-    // With `ip_nonlocal_bind`, any address can be bound. Connecting needs a local one, and sends nothing.
-    // Linux checks that only for IPv4.
-    let connected = UdpSocket::bind((address, 0)).and_then(|socket| socket.connect(socket.local_addr()?));
-    !connected
-        .is_err_and(|error| matches!(error.kind(), AddrNotAvailable | InvalidInput | NetworkUnreachable))
-}
-
 #[cfg(test)]
 mod tests {
     use super::is_local;
@@ -40,8 +32,14 @@ mod tests {
 
     const NETWORK: &str = "ip link add eth0 type veth peer name port
         ip address add 192.0.2.1/24 dev eth0
+        ip address add 192.0.2.53/32 dev lo scope host
+        ip address add 2001:db8::1/64 dev eth0 nodad
         for link in lo eth0 port; do ip link set $link up; done
         echo 1 >/proc/sys/net/ipv4/ip_nonlocal_bind
+        echo 1 >/proc/sys/net/ipv6/ip_nonlocal_bind
+        ip route add unreachable 2001:db8:1::/64
+        ip route add prohibit 2001:db8:2::/64
+        until ip -6 route show table local | grep -q 2001:db8::1; do sleep 0.1; done
         echo; read end";
 
     #[test]
@@ -58,8 +56,19 @@ mod tests {
         holder.wait().unwrap();
         let inside = std::thread::spawn(move || {
             move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network)).unwrap();
-            ["192.0.2.1", "192.0.2.2"].map(|address| is_local(address.parse().unwrap()))
+            for own in ["192.0.2.1", "192.0.2.53", "2001:db8::1", "::1"] {
+                assert!(is_local(own.parse().unwrap()), "{own}");
+            }
+            for foreign in [
+                "192.0.2.2",
+                "2001:db8::2",
+                "2001:db8:1::1",
+                "2001:db8:2::1",
+                "2001:db8:3::1",
+            ] {
+                assert!(!is_local(foreign.parse().unwrap()), "{foreign}");
+            }
         });
-        assert_eq!(inside.join().unwrap(), [true, false]);
+        inside.join().unwrap();
     }
 }

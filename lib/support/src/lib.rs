@@ -15,6 +15,7 @@ mod grpc;
 mod hand_over;
 mod handshakes;
 mod injected_bug;
+pub mod ip;
 mod net;
 pub mod panics;
 mod private_directory;

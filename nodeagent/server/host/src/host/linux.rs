@@ -23,7 +23,7 @@ use rustix::fs::{Mode, OFlags};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::{self, Read as _, Seek as _, SeekFrom};
-use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use support::{BoxedIo, Env};
@@ -154,13 +154,7 @@ impl NodeHost for LinuxHost {
     }
 
     async fn has_address(&self, address: IpAddr) -> bool {
-        // Binding isn't enough, because `ip_nonlocal_bind` allows any address. Connecting succeeds only from a local
-        // address, and sends no packet.
-        let used = UdpSocket::bind((address, 0)).and_then(|socket| socket.connect(socket.local_addr()?));
-        !used.is_err_and(|error| {
-            use io::ErrorKind::{AddrNotAvailable, InvalidInput, NetworkUnreachable};
-            matches!(error.kind(), AddrNotAvailable | InvalidInput | NetworkUnreachable)
-        })
+        support::ip::is_local(address)
     }
 
     async fn shutdown(&self) -> Option<Shutdown> {

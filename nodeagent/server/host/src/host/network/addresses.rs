@@ -4,7 +4,7 @@ use super::kernel::{apply, links};
 use ipnet::IpNet;
 use netlink::{Address, Change, Scope, Verb};
 use std::io;
-use std::net::{IpAddr, UdpSocket};
+use std::net::IpAddr;
 use tokio::sync::Mutex;
 
 /// The label on the addresses that the agent adds. Cleanup finds them by this label, without needing the configuration.
@@ -51,8 +51,7 @@ pub async fn claim(wanted: &[IpAddr]) -> io::Result<bool> {
     Ok(wanted.iter().any(|address| !present.contains(address)))
 }
 
-/// Checks cheaply, by binding a socket, whether the machine has lost `address`. Always returns false if
-/// `ip_nonlocal_bind` is enabled.
+/// Checks cheaply, without listing the devices, whether the machine has lost `address`.
 pub fn is_lost(address: IpAddr) -> bool {
-    UdpSocket::bind((address, 0)).is_err_and(|error| error.kind() == io::ErrorKind::AddrNotAvailable)
+    !support::ip::is_local(address)
 }
