@@ -103,6 +103,15 @@ enum Depth {
     Status,
 }
 
+/// Why no API server can be used.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum ApiUnavailable {
+    #[error("no quorum of the store can be reached")]
+    NoQuorum,
+    #[error("no API server answers")]
+    NoServer,
+}
+
 /// An API server or a node.
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct Part {
@@ -164,14 +173,14 @@ impl Overview {
                 };
                 overview.add_reports(reports);
             }
-            Err(reason) => overview.lacks_diagnosis(&diagnosis::Error::Unavailable(reason.to_owned())),
+            Err(reason) => overview.lacks_diagnosis(&diagnosis::Error::Unavailable(reason.to_string())),
         }
         overview.add_own_problems();
         overview.certificates = certificates(access.keys.iter().chain(keys));
         overview
     }
 
-    async fn of_parts(access: &Access, depth: Depth) -> (Self, Result<kube::Client, &'static str>) {
+    async fn of_parts(access: &Access, depth: Depth) -> (Self, Result<kube::Client, ApiUnavailable>) {
         let (mut overview, client) = Self::of_control_plane(access).await;
         match &client {
             Ok(client) => {
@@ -200,7 +209,7 @@ impl Overview {
                 let sections = [Section::Leaders, Section::Nodes, Section::LastBackup];
                 overview
                     .unknown
-                    .extend(sections.map(|section| (section, (*reason).to_owned())));
+                    .extend(sections.map(|section| (section, reason.to_string())));
             }
         }
         if depth == Depth::Status {
@@ -212,7 +221,7 @@ impl Overview {
 
     /// Queries only the store and the API servers. Also returns a client for a working API server, or the reason why
     /// there is none.
-    pub fn of_control_plane(access: &Access) -> BoxFuture<'_, (Self, Result<kube::Client, &'static str>)> {
+    pub fn of_control_plane(access: &Access) -> BoxFuture<'_, (Self, Result<kube::Client, ApiUnavailable>)> {
         Box::pin(async move {
             let mut overview = Self::default();
             let (health, listed) = tokio::join!(store::health(access), servers::probe_listed(access));
@@ -226,10 +235,10 @@ impl Overview {
             }
             let ready = overview.servers.iter().find(|server| server.healthy);
             let client = match (&listed, ready) {
-                _ if overview.quorum == Quorum::Lost => Err("no quorum of the store can be reached"),
+                _ if overview.quorum == Quorum::Lost => Err(ApiUnavailable::NoQuorum),
                 (Ok(_), _) => Ok(access.client.clone()),
-                (Err(_), Some(ready)) => access.client_of(&ready.name).or(Err("no API server answers")),
-                (Err(_), None) => Err("no API server answers"),
+                (Err(_), Some(ready)) => access.client_of(&ready.name).or(Err(ApiUnavailable::NoServer)),
+                (Err(_), None) => Err(ApiUnavailable::NoServer),
             };
             if overview.servers.is_empty() {
                 let reason = listed.map_or_else(|error| explain(&error), |_| "none is listed".to_owned());

@@ -24,8 +24,17 @@ use std::sync::Arc;
 use std::time::Duration;
 use view::{MemoryView, UNREADABLE};
 
-/// The operating system's message for a full disk.
-const NO_SPACE: &str = "No space left on device (os error 28)";
+/// Why an operation on the simulated disk has failed.
+#[derive(Debug, thiserror::Error)]
+enum DiskError {
+    /// Has the operating system's message.
+    #[error("No space left on device (os error 28)")]
+    Full,
+    #[error("the disk was reopened by a later boot")]
+    Reopened,
+    #[error("simulated failure")]
+    Failing,
+}
 
 /// A disk that outlives the engines opened on it.
 #[derive(Clone, Default)]
@@ -223,7 +232,7 @@ impl MemoryEngine {
     fn guarded(
         &self,
         name: &'static str,
-        operation: impl FnOnce(&mut DiskState) -> Result<(), &'static str>,
+        operation: impl FnOnce(&mut DiskState) -> Result<(), DiskError>,
     ) -> Result<(), StorageError> {
         let mut poison = self.poison.lock();
         if let Some(reason) = poison.as_ref() {
@@ -231,17 +240,17 @@ impl MemoryEngine {
         }
         let mut disk_state = self.disk.lock();
         let outcome = if disk_state.boot != self.boot {
-            Err("the disk was reopened by a later boot")
+            Err(DiskError::Reopened)
         } else if disk_state.faults.failing {
-            Err("simulated failure")
+            Err(DiskError::Failing)
         } else {
             operation(&mut disk_state)
         };
         outcome.map_err(|reason| {
-            *poison = Some(reason.to_owned());
+            *poison = Some(reason.to_string());
             StorageError::Io {
                 operation: name,
-                reason: reason.to_owned(),
+                reason: reason.to_string(),
             }
         })
     }
@@ -266,7 +275,7 @@ impl Engine for MemoryEngine {
     fn write(&self, batch: &Batch) -> Result<(), StorageError> {
         self.guarded("write a batch", |disk_state| match disk_state.take(batch) {
             true => Ok(()),
-            false => Err(NO_SPACE),
+            false => Err(DiskError::Full),
         })
     }
 
@@ -282,7 +291,7 @@ impl Engine for MemoryEngine {
             }
             match disk_state.take(&whole) {
                 true => Ok(()),
-                false => Err(NO_SPACE),
+                false => Err(DiskError::Full),
             }
         })
     }
@@ -298,7 +307,7 @@ impl Engine for MemoryEngine {
         self.guarded("write to the staging area", |disk_state| {
             match disk_state.take_staged(batch) {
                 true => Ok(()),
-                false => Err(NO_SPACE),
+                false => Err(DiskError::Full),
             }
         })
     }

@@ -7,11 +7,16 @@ use serde::{Deserialize, Serialize};
 #[serde(try_from = "u32", into = "u32")]
 pub(crate) struct Version1;
 
+/// A version other than 1.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("unknown version")]
+pub(crate) struct UnknownVersion;
+
 impl TryFrom<u32> for Version1 {
-    type Error = &'static str;
+    type Error = UnknownVersion;
 
     fn try_from(version: u32) -> Result<Self, Self::Error> {
-        (version == 1).then_some(Self).ok_or("unknown version")
+        (version == 1).then_some(Self).ok_or(UnknownVersion)
     }
 }
 

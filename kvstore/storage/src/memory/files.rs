@@ -2,7 +2,7 @@
 //!
 //! A crash keeps arbitrary sectors of the unsynced writes, because a disk may write them in any order.
 
-use super::{MemoryDisk, NO_SPACE};
+use super::{DiskError, MemoryDisk};
 use crate::log_files::LogFiles;
 use std::collections::BTreeMap;
 use std::io;
@@ -141,7 +141,7 @@ impl LogFiles for MemoryFiles {
                 .len()
                 .max(usize::try_from(size).unwrap_or(usize::MAX));
             if room.is_some_and(|room| (size - file.content.len()) as u64 > room) {
-                return Err(io::Error::other(NO_SPACE));
+                return Err(io::Error::other(DiskError::Full));
             }
             file.content.resize(size, 0);
             file.sync();

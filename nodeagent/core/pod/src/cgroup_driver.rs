@@ -51,13 +51,18 @@ impl CgroupDriver {
     }
 }
 
+/// A name that no [`CgroupDriver`] has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("expected cgroupfs or systemd")]
+pub struct UnknownCgroupDriver;
+
 impl FromStr for CgroupDriver {
-    type Err = &'static str;
+    type Err = UnknownCgroupDriver;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let mut all = [Self::Cgroupfs, Self::Systemd].into_iter();
         all.find(|driver| driver.name() == text)
-            .ok_or("expected cgroupfs or systemd")
+            .ok_or(UnknownCgroupDriver)
     }
 }
 

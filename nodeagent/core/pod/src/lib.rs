@@ -23,7 +23,7 @@ mod runtime_spec;
 mod status;
 
 pub use admission::ResizePending;
-pub use cgroup_driver::CgroupDriver;
+pub use cgroup_driver::{CgroupDriver, UnknownCgroupDriver};
 pub use container::{
     ClassShares, ConfigError, EnvironmentSources, NodeInfo, PodCgroups, QosClass, References, RootUser,
     VolumePaths, VolumeReferences, cgroup_resources, class_shares, container_config, cpu_shares, environment,
@@ -49,9 +49,9 @@ pub use probe::{
     resolve_port,
 };
 pub use runtime_spec::{
-    CapabilitySet, ContainerConfig, Device, LinuxResources, Mount, MountPropagation, NamespaceMode,
-    Namespaces, PortMapping, SandboxConfig, SeLinuxLabel, SecurityContext, SecurityProfile, UserRange,
-    annotation, label,
+    CapabilitySet, ContainerConfig, Device, InvalidRangeStart, LinuxResources, Mount, MountPropagation,
+    NamespaceMode, Namespaces, PortMapping, SandboxConfig, SeLinuxLabel, SecurityContext, SecurityProfile,
+    UserRange, annotation, label,
 };
 pub use status::{StatusInputs, is_own_condition};
 

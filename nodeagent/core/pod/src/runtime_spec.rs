@@ -51,14 +51,17 @@ pub struct UserRange {
     pub first: u32,
 }
 
+/// An ID that isn't the first of a [`UserRange`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("no range starts at this ID")]
+pub struct InvalidRangeStart;
+
 impl TryFrom<u32> for UserRange {
-    type Error = &'static str;
+    type Error = InvalidRangeStart;
 
     fn try_from(first: u32) -> Result<Self, Self::Error> {
         let is_start = first.is_multiple_of(Self::LENGTH) && (1..Self::MAX).contains(&(first / Self::LENGTH));
-        is_start
-            .then_some(Self { first })
-            .ok_or("no range starts at this ID")
+        is_start.then_some(Self { first }).ok_or(InvalidRangeStart)
     }
 }
 
