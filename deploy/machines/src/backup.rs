@@ -158,7 +158,7 @@ pub async fn write(
              or use --allow-stale to save the possibly outdated data"
         ),
     };
-    let fetched = fetch(access, keys, &endpoint, (&snapshot, &unsealed)).await;
+    let fetched = fetch(access, keys, &endpoint, &snapshot, &unsealed).await;
     fetched.with_context(|| format!("failed to fetch a snapshot from store member {endpoint}"))?;
 
     let fresh = files::with_suffix(file, "new.part");
@@ -268,7 +268,8 @@ pub(crate) async fn fetch(
     access: &Access,
     keys: &Path,
     endpoint: &str,
-    (file, path): (&File, &Path),
+    file: &File,
+    path: &Path,
 ) -> anyhow::Result<()> {
     let options = ConnectOptions {
         endpoint: endpoint.to_owned(),

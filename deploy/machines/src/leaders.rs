@@ -48,7 +48,8 @@ impl std::fmt::Display for Leader {
 pub async fn within(client: &kube::Client, time_limit: Duration) -> Vec<Leader> {
     let deadline = Instant::now() + time_limit;
     loop {
-        let leaders = futures::future::join_all(COMPONENTS.map(|names| leader(client, names))).await;
+        let leaders =
+            futures::future::join_all(COMPONENTS.map(|(of, component)| leader(client, of, component))).await;
         if leaders.iter().all(|leader| leader.healthy) || Instant::now() >= deadline {
             return leaders;
         }
@@ -64,7 +65,7 @@ pub async fn wait(client: &kube::Client, time_limit: Duration) -> anyhow::Result
     Ok(())
 }
 
-async fn leader(client: &kube::Client, (of, component): (&'static str, &str)) -> Leader {
+async fn leader(client: &kube::Client, of: &'static str, component: &str) -> Leader {
     let (holder, works) = match holder(client, component).await {
         Ok(holder) => (Some(holder), works(client, component).await),
         Err(error) => (None, Err(error)),

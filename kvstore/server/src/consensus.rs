@@ -330,7 +330,7 @@ impl Consensus {
                     let number = || self.random.u64().max(1);
                     let forwarded =
                         forwarded.get_or_insert_with(|| Forwarded::new(command, &bytes, number(), &lost));
-                    if let Some(response) = self.propose_at((id, &node), forwarded).await? {
+                    if let Some(response) = self.propose_at(id, &node, forwarded).await? {
                         return Ok(response);
                     }
                 }

@@ -249,7 +249,8 @@ fn is_grpc<B>(request: &Request<B>) -> bool {
 /// Accepts connections and serves `router` on each until `stop`, then waits for open requests.
 pub async fn serve(
     listener: Box<dyn Listener>,
-    (endpoint, security): (Endpoint, Security),
+    endpoint: Endpoint,
+    security: Security,
     router: Router,
     limits: ConnectionLimits,
     stop: CancellationToken,

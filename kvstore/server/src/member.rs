@@ -132,7 +132,8 @@ impl OpenMember {
         for peers in self.config.all_peer_listeners() {
             let listener = listeners.take(&self.env, &peers.address).await?;
             tasks.spawn(self.serve_peers(
-                (peers, listener),
+                peers,
+                listener,
                 Arc::clone(&gate),
                 for_peers.clone(),
                 services.clone(),
@@ -216,7 +217,8 @@ impl OpenMember {
         for clients in self.config.all_client_listeners() {
             let listener = listeners.take(&self.env, &clients.address).await?;
             tasks.spawn(self.serve_clients(
-                (clients, listener),
+                clients,
+                listener,
                 shared.clone(),
                 changes.clone(),
                 services.clone(),
@@ -227,8 +229,9 @@ impl OpenMember {
             let security = Security::from(self.config.client_tls.clone().filter(|_| metrics.tls));
             let limits = self.config.client_limits;
             let router = Router::default().with_http(HttpEndpoints::observed(shared.clone()));
-            let endpoint = (Endpoint::Client, security);
-            tasks.spawn(grpc_server::serve(listener, endpoint, router, limits, services.clone()).map(Ok));
+            let stop = services.clone();
+            let serving = grpc_server::serve(listener, Endpoint::Client, security, router, limits, stop);
+            tasks.spawn(serving.map(Ok));
         }
         // A sole voter can elect itself without waiting for the election timeout.
         let status = consensus.cluster_status();
@@ -429,7 +432,8 @@ impl OpenMember {
 
     fn serve_clients(
         &self,
-        (clients, listener): (ClientListener, Box<dyn Listener>),
+        clients: ClientListener,
+        listener: Box<dyn Listener>,
         shared: Shared,
         changes: Changes,
         stop: CancellationToken,
@@ -484,14 +488,15 @@ impl OpenMember {
                 .only(clients.serves);
             let secure = !matches!(security, Security::Plain);
             tracing::info!(address = clients.address, secure, "serving client traffic");
-            grpc_server::serve(listener, (Endpoint::Client, security), router, limits, stop).await;
+            grpc_server::serve(listener, Endpoint::Client, security, router, limits, stop).await;
             Ok(())
         }
     }
 
     fn serve_peers(
         &self,
-        (peers, listener): (PeerListener, Box<dyn Listener>),
+        peers: PeerListener,
+        listener: Box<dyn Listener>,
         gate: Arc<RaftGate>,
         late: ForPeers,
         stop: CancellationToken,
@@ -520,7 +525,7 @@ impl OpenMember {
                 )
                 .with(late.leader)
                 .with(late.integrity);
-            grpc_server::serve(listener, (Endpoint::Peer, security), router, limits, stop).await;
+            grpc_server::serve(listener, Endpoint::Peer, security, router, limits, stop).await;
             Ok(())
         }
     }

@@ -59,7 +59,7 @@ const UNUSED_NUMBERS: [&str; 3] = ["000000.", "000001.", "000002."];
 /// Whether a store gives this name to an entry of its data directory.
 pub fn is_store_entry(name: &OsStr) -> bool {
     let name = final_name(name);
-    let is_numbered = |form| digits(name, form).is_some_and(|digits| digits.len() >= 6);
+    let is_numbered = |(before, after)| digits(name, before, after).is_some_and(|digits| digits.len() >= 6);
     let is_unused = |number| matches!(name.strip_prefix(number), Some("log" | "sst"));
     NAMES.contains(&name)
         || NUMBERED.into_iter().any(is_numbered) && !UNUSED_NUMBERS.into_iter().any(is_unused)
@@ -158,7 +158,7 @@ pub fn set_store_aside(dir: &Path, log: Option<&Path>) -> Result<PathBuf, Storag
 pub fn endangered_file(dir: &Path) -> io::Result<Option<PathBuf>> {
     let is_claimed = |name: &str| {
         let mut forms = NUMBERED.into_iter().chain([("", ".ldb"), ("", ".blob")]);
-        name.ends_with(".trash") || forms.any(|form| digits(name, form).is_some())
+        name.ends_with(".trash") || forms.any(|(before, after)| digits(name, before, after).is_some())
     };
     let is_endangered =
         |entry: &DirEntry| entry.file_name().to_str().is_some_and(is_claimed) && !is_own(entry);
@@ -238,7 +238,7 @@ fn final_name(name: &OsStr) -> &str {
         .unwrap_or(name)
 }
 
-fn digits<'a>(name: &'a str, (before, after): (&str, &str)) -> Option<&'a str> {
+fn digits<'a>(name: &'a str, before: &str, after: &str) -> Option<&'a str> {
     let digits = name.strip_prefix(before)?.strip_suffix(after)?;
     (!digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit())).then_some(digits)
 }

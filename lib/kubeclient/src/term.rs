@@ -117,8 +117,11 @@ impl Term {
                 Some(at) if at.elapsed() < UNFENCED_PERIOD => Protection::Margin,
                 _ => Protection::Fence,
             };
-            announced = (protection, duration_of(protection));
-            margin.valid_until = margin.valid_until.min(valid_until(Instant::now(), announced));
+            let duration = duration_of(protection);
+            announced = (protection, duration);
+            margin.valid_until = margin
+                .valid_until
+                .min(valid_until(Instant::now(), protection, duration));
             false
         });
         announced
@@ -126,11 +129,12 @@ impl Term {
 
     /// Records that the renewal sent at `sent_at` has succeeded.
     pub(crate) fn renewed(&self, sent_at: Instant, announced: (Protection, Duration)) {
+        let (protection, duration) = announced;
         self.margin
-            .send_modify(|margin| margin.valid_until = valid_until(sent_at, announced));
+            .send_modify(|margin| margin.valid_until = valid_until(sent_at, protection, duration));
     }
 }
 
-fn valid_until(sent_at: Instant, (protection, duration): (Protection, Duration)) -> Option<Instant> {
+fn valid_until(sent_at: Instant, protection: Protection, duration: Duration) -> Option<Instant> {
     (protection == Protection::Margin).then(|| sent_at + duration.saturating_sub(UNFENCED_MARGIN))
 }

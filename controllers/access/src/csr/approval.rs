@@ -114,7 +114,7 @@ pub fn plan(
             "Auto approving kubelet serving certificate for the node's own names and addresses."
         }
     };
-    let approved = status::with_condition(request, ("Approved", "AutoApproved"), message, now);
+    let approved = status::with_condition(request, "Approved", "AutoApproved", message, now);
     vec![Action::UpdateSubresource(Body::of(&approved), "approval")].into()
 }
 

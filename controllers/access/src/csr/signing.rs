@@ -38,8 +38,8 @@ pub fn plan(
             issued
         }
         Err(error) => {
-            let failed = ("Failed", "SignerValidationFailure");
-            status::with_condition(request, failed, &error.to_string(), now)
+            let reason = "SignerValidationFailure";
+            status::with_condition(request, "Failed", reason, &error.to_string(), now)
         }
     };
     Ok(vec![Action::update_status(&updated)].into())

@@ -35,7 +35,8 @@ fn has(request: &CertificateSigningRequest, kind: &str) -> bool {
 /// A copy of the CSR with an additional true condition.
 pub fn with_condition(
     request: &CertificateSigningRequest,
-    (kind, reason): (&str, &str),
+    kind: &str,
+    reason: &str,
     message: &str,
     now: Timestamp,
 ) -> CertificateSigningRequest {

@@ -87,7 +87,10 @@ impl Urgency {
                 Self::Later
             }
             Self::Soon if pod_state::is_starting(old, new) => Self::Later,
-            Self::Now if pod_state::is_starting(old, new) && old.zip(new).is_some_and(is_binding) => {
+            Self::Now
+                if pod_state::is_starting(old, new)
+                    && old.zip(new).is_some_and(|(old, new)| is_binding(old, new)) =>
+            {
                 Self::Later
             }
             other => other,
@@ -101,7 +104,7 @@ impl Urgency {
 }
 
 /// Whether the pod got a node. That may add the node's topology labels.
-fn is_binding((old, new): (&Pod, &Pod)) -> bool {
+fn is_binding(old: &Pod, new: &Pod) -> bool {
     let keeps = |labels| kuberules::selector::includes(new.metadata.labels.as_ref(), labels);
     pod_state::node(old).is_empty()
         && !pod_state::node(new).is_empty()

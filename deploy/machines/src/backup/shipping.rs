@@ -199,7 +199,7 @@ impl Shipper<'_> {
         let spool = data.join(".trireme-backup");
         let (snapshot, sealed) = (files::nameless(&spool)?, files::nameless(&spool)?);
         let endpoint = current(&access, pki).await?.context("the store has no quorum")?;
-        fetch(&access, pki, &endpoint, (&snapshot, &spool)).await?;
+        fetch(&access, pki, &endpoint, &snapshot, &spool).await?;
         let time = layout::second_of(Timestamp::now().as_millisecond());
         let (passphrase, random) = (self.settings.key.clone(), access.env.random.fork());
         let packing = tokio::task::spawn_blocking(move || {

@@ -52,7 +52,8 @@ impl Consensus {
     /// The leader's error, or an error if the result can't be determined any more.
     pub(super) async fn propose_at(
         &self,
-        (id, node): (MemberId, &PeerNode),
+        id: MemberId,
+        node: &PeerNode,
         proposal: &Forwarded<'_>,
     ) -> Result<Option<Reply>, Status> {
         let to = Target {

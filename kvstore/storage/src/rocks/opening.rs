@@ -61,9 +61,9 @@ enum Access {
 /// When the store is absent, in use, damaged, or of another format.
 pub fn verify_store(path: &Path) -> Result<(), StorageError> {
     let mut store = VerifiedStore::lock(path, RocksOptions::default())?;
-    let state = store.read_state()?;
+    let (db, manifest) = store.read_state()?;
     store.log.clone_from(&store.recorded.outside);
-    store.read_log(state).map(drop)
+    store.read_log(db, manifest).map(drop)
 }
 
 impl VerifiedStore {
@@ -91,8 +91,8 @@ impl VerifiedStore {
             store.recorded.choose(path, store.log.as_deref())?;
             return Ok((store, None));
         }
-        let state = store.read_state()?;
-        let contents = store.read_log(state)?;
+        let (db, manifest) = store.read_state()?;
+        let contents = store.read_log(db, manifest)?;
         Ok((store, Some(contents)))
     }
 
@@ -226,7 +226,7 @@ impl VerifiedStore {
         Ok((db, manifest))
     }
 
-    fn read_log(&self, (db, manifest): (DB, PathBuf)) -> Result<StoreContents, StorageError> {
+    fn read_log(&self, db: DB, manifest: PathBuf) -> Result<StoreContents, StorageError> {
         let dir = self.recorded.choose(&self.path, self.log.as_deref())?;
         let engine: Arc<dyn Engine> = Arc::new(self.engine(db, LogDir::read_only(dir, &self.path))?);
         match inspect(&engine) {

@@ -95,9 +95,9 @@ pub(super) const FUNCTIONS: &[Function] = &[
         name: "containsIP",
         signatures: &["cidr.(ip) -> bool", "cidr.(string) -> bool"],
         call: |args| match &args[1] {
-            Value::Ip(address) => contains(&args[0], (*address, bits(*address))),
+            Value::Ip(address) => contains(&args[0], *address, bits(*address)),
             Value::String(text) => {
-                address(text).and_then(|address| contains(&args[0], (address, bits(address))))
+                address(text).and_then(|address| contains(&args[0], address, bits(address)))
             }
             _ => Err(EvalError::no_such_overload()),
         },
@@ -106,8 +106,11 @@ pub(super) const FUNCTIONS: &[Function] = &[
         name: "containsCIDR",
         signatures: &["cidr.(cidr) -> bool", "cidr.(string) -> bool"],
         call: |args| match &args[1] {
-            Value::Cidr(address, length) => contains(&args[0], (*address, *length)),
-            Value::String(text) => contains(&args[0], range(text)?),
+            Value::Cidr(address, length) => contains(&args[0], *address, *length),
+            Value::String(text) => {
+                let (address, length) = range(text)?;
+                contains(&args[0], address, length)
+            }
             _ => Err(EvalError::no_such_overload()),
         },
     },
@@ -203,7 +206,7 @@ fn masked(address: IpAddr, length: u8) -> IpAddr {
 }
 
 /// Whether `cidr` contains the whole subnet `address/inner_length`.
-fn contains<'a>(cidr: &Value<'a>, (address, inner_length): (IpAddr, u8)) -> Outcome<'a> {
+fn contains<'a>(cidr: &Value<'a>, address: IpAddr, inner_length: u8) -> Outcome<'a> {
     let Value::Cidr(network, length) = *cidr else {
         return Err(EvalError::no_such_overload());
     };

@@ -230,8 +230,9 @@ impl<'a> Search<'a> {
         alternative: &Alternative<'_>,
         candidate: &Candidate<'_>,
     ) -> Result<bool, Reason> {
+        let (slice, device) = candidate.at;
         for (class, index, expression) in alternative.selectors() {
-            match self.devices.selectors.selects(expression, candidate.at) {
+            match self.devices.selectors.selects(expression, slice, device) {
                 Ok(true) => {}
                 Ok(false) => return Ok(false),
                 Err(error) => {

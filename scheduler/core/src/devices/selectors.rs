@@ -115,7 +115,8 @@ impl Selectors {
     pub(super) fn selects(
         &self,
         expression: &str,
-        (slice, index): (&str, usize),
+        slice: &str,
+        index: usize,
     ) -> Result<bool, &SelectorError> {
         let judge = self.by_expression.get(expression).ok_or(&NOT_EVALUATED)?;
         if let Err(error) = &judge.program {

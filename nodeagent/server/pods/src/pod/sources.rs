@@ -41,8 +41,8 @@ pub(super) struct Fetched {
 impl Fetched {
     pub fn into_sources(self, context: &Context, pod_ips: &[String]) -> EnvironmentSources {
         EnvironmentSources {
-            config_maps: self.config_maps.into_iter().map(copied).collect(),
-            secrets: self.secrets.into_iter().map(copied).collect(),
+            config_maps: copied(self.config_maps).collect(),
+            secrets: copied(self.secrets).collect(),
             pod_ips: pod_ips.to_vec(),
             host_ips: context.host_ips(),
             allocatable: context.allocatable(),
@@ -51,8 +51,10 @@ impl Fetched {
     }
 }
 
-fn copied<K: Clone>((name, object): (String, Arc<K>)) -> (String, K) {
-    (name, Arc::unwrap_or_clone(object))
+fn copied<K: Clone>(objects: Vec<(String, Arc<K>)>) -> impl Iterator<Item = (String, K)> {
+    objects
+        .into_iter()
+        .map(|(name, object)| (name, Arc::unwrap_or_clone(object)))
 }
 
 /// Fetches the objects that the environment variables of a pod's containers refer to.
