@@ -31,7 +31,8 @@ pub(crate) fn run(options: &Options, recovery: Recovery) -> Summary {
     let (directory, exits) = (Arc::new(Directory::new(&machines)), Exits::default());
     let hardware = populate(
         &mut sim,
-        (&seeds, &network_model),
+        &seeds,
+        &network_model,
         &machines,
         &directory,
         &exits,

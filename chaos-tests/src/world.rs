@@ -103,7 +103,8 @@ pub fn run(options: Options) -> Report {
     let calls = Calls::default();
     let hardware = populate(
         &mut sim,
-        (&seeds, &network_model),
+        &seeds,
+        &network_model,
         &machines,
         &directory,
         &exits,
@@ -111,16 +112,25 @@ pub fn run(options: Options) -> Report {
     );
     let working = users_of(
         &options,
-        (&seeds, &network_model),
+        &seeds,
+        &network_model,
         &directory,
-        (&board, &desired, &sessions, &calls),
+        UserState {
+            board: &board,
+            desired: &desired,
+            sessions: &sessions,
+            calls: &calls,
+        },
     );
     let seen_slices = SeenSlices::default();
     let tenants = tenants_of(
         &options,
-        (&seeds, &network_model),
+        &seeds,
+        &network_model,
         &directory,
-        (&board, &desired, &seen_slices),
+        &board,
+        &desired,
+        &seen_slices,
     );
     let sentinels = sentinels(&seeds, &directory, &board, &progress);
     sim.client(USERS, async move {
@@ -145,17 +155,20 @@ pub fn run(options: Options) -> Report {
     network_model.lay_out(&sim);
     let mut faults = faults_of(
         &options,
-        (&seeds, &network_model),
+        &seeds,
+        &network_model,
         &machines,
         &hardware,
-        (&board, &progress),
+        &board,
+        &progress,
     );
     let mut health = Vec::new();
     let ended = step_to_the_end(
         &mut sim,
         &mut faults,
         &options,
-        (&board, &exits),
+        &board,
+        &exits,
         &hardware,
         &mut health,
     );
@@ -194,8 +207,11 @@ pub fn run(options: Options) -> Report {
     }
     let ending = Ending::new(
         violation,
-        (simulated, healed_in, revision),
-        (&faults, &seeds.trace),
+        simulated,
+        healed_in,
+        revision,
+        &faults,
+        &seeds.trace,
         || final_state::lines(&changes),
     );
     Report {
@@ -216,7 +232,8 @@ fn directory_of(options: &Options, machines: &[Machine]) -> Directory {
 
 pub(crate) fn populate(
     sim: &mut Sim<'_>,
-    (seeds, network_model): (&Seeds, &NetworkModel),
+    seeds: &Seeds,
+    network_model: &NetworkModel,
     machines: &[Machine],
     directory: &Arc<Directory>,
     exits: &Exits,
@@ -274,12 +291,27 @@ fn sentinels(seeds: &Seeds, directory: &Directory, board: &Board, progress: &Pro
     working
 }
 
+/// The state that the users share with the checks.
+struct UserState<'a> {
+    board: &'a Board,
+    desired: &'a DesiredStates,
+    sessions: &'a Sessions,
+    calls: &'a Calls,
+}
+
 fn users_of(
     options: &Options,
-    (seeds, network_model): (&Seeds, &NetworkModel),
+    seeds: &Seeds,
+    network_model: &NetworkModel,
     directory: &Directory,
-    (board, desired, sessions, calls): (&Board, &DesiredStates, &Sessions, &Calls),
+    state: UserState<'_>,
 ) -> UserTasks {
+    let UserState {
+        board,
+        desired,
+        sessions,
+        calls,
+    } = state;
     let mut working = UserTasks::default();
     let user = |name: String, config: kubeclient::ClientConfig| {
         let env = seeds.env_in(network_model, USERS);
@@ -338,9 +370,12 @@ fn users_of(
 
 fn tenants_of(
     options: &Options,
-    (seeds, network_model): (&Seeds, &NetworkModel),
+    seeds: &Seeds,
+    network_model: &NetworkModel,
     directory: &Arc<Directory>,
-    (board, desired, seen_slices): (&Board, &DesiredStates, &SeenSlices),
+    board: &Board,
+    desired: &DesiredStates,
+    seen_slices: &SeenSlices,
 ) -> UserTasks {
     let mut working = UserTasks::default();
     if options.tenants.iter().any(|kind| kind.needs_webhook_server()) {
@@ -379,10 +414,12 @@ fn tenants_of(
 
 fn faults_of(
     options: &Options,
-    (seeds, network_model): (&Seeds, &NetworkModel),
+    seeds: &Seeds,
+    network_model: &NetworkModel,
     machines: &[Machine],
     hardware: &BTreeMap<&'static str, Hardware>,
-    (board, progress): (&Board, &Progress),
+    board: &Board,
+    progress: &Progress,
 ) -> Faults {
     let runtimes: BTreeMap<&'static str, NodeHardware> = hardware
         .iter()
@@ -429,9 +466,11 @@ fn faults_of(
     kinds.retain(|kind, _| *kind != FaultKind::BadDisk && !kind.is_for_stores_only());
     Faults::new(
         seeds.random.fork(),
-        (&kinds, options.trouble.pace),
+        &kinds,
+        options.trouble.pace,
         targets,
-        (board.clone(), progress.clone()),
+        board.clone(),
+        progress.clone(),
     )
     .with_disk_bug(options.trouble.injected_bug)
     .with_monotonic_clocks(seeds)
@@ -463,7 +502,8 @@ fn step_to_the_end<'a>(
     sim: &mut Sim<'_>,
     faults: &mut Faults,
     options: &Options,
-    (board, exits): (&Board, &Exits),
+    board: &Board,
+    exits: &Exits,
     hardware: &'a BTreeMap<&'static str, Hardware>,
     health: &mut Vec<Sample<'a>>,
 ) -> Result<(), Violation> {

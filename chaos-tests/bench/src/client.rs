@@ -115,22 +115,25 @@ impl Connection {
     }
 
     pub async fn get(&self, path: &str) -> anyhow::Result<Bytes> {
-        success(path, self.call(Method::GET, path, JSON, String::new()).await?)
+        let (status, response) = self.call(Method::GET, path, JSON, String::new()).await?;
+        success(path, status, response)
     }
 
     pub async fn post(&self, path: &str, body: String) -> anyhow::Result<Bytes> {
-        success(path, self.call(Method::POST, path, JSON, body).await?)
+        let (status, response) = self.call(Method::POST, path, JSON, body).await?;
+        success(path, status, response)
     }
 
     pub async fn patch(&self, path: &str, content_type: &str, body: String) -> anyhow::Result<()> {
-        success(path, self.call(Method::PATCH, path, content_type, body).await?).map(drop)
+        let (status, response) = self.call(Method::PATCH, path, content_type, body).await?;
+        success(path, status, response).map(drop)
     }
 
     /// Creates an object unless it exists.
     pub async fn ensure(&self, path: &str, object: &Value) -> anyhow::Result<()> {
         match self.call(Method::POST, path, JSON, object.to_string()).await? {
             (StatusCode::CONFLICT, _) => Ok(()),
-            response => success(path, response).map(drop),
+            (status, response) => success(path, status, response).map(drop),
         }
     }
 
@@ -189,7 +192,7 @@ impl Watch {
     }
 }
 
-fn success(path: &str, (status, body): (StatusCode, Bytes)) -> anyhow::Result<Bytes> {
+fn success(path: &str, status: StatusCode, body: Bytes) -> anyhow::Result<Bytes> {
     ensure!(
         status.is_success(),
         "{path}: {status}: {}",

@@ -116,7 +116,7 @@ pub async fn run(plan: Plan) -> anyhow::Result<Report> {
             () = tokio::time::sleep(STEP) => {}
         }
     }
-    let clients = clients(&plan.workload, names, &env, (&history, &board));
+    let clients = clients(&plan.workload, names, &env, &history, &board);
     let leaders = || acting(&board);
     let faults = Faults::new(&places, processes, &leaders);
     let mut causing = std::pin::pin!(faults.cause(&steps, &layout));
@@ -189,7 +189,8 @@ fn clients(
     workload: &Workload,
     names: &'static [&'static str],
     env: &dyn Fn() -> Env,
-    (history, board): (&History, &Board),
+    history: &History,
+    board: &Board,
 ) -> JoinSet<()> {
     let client =
         |kind: &str, number: usize| Client::new(format!("{kind}{number}"), env(), names, history.clone());

@@ -16,7 +16,7 @@ pub(super) fn pods(lost: &Lost, found: &mut Failovers) {
         let bound = of_it.clone().filter(|pod| !node(pod).is_empty()).count();
         let was_hit = of_it.clone().any(|pod| node(pod) == lost.machine);
         if wanted > 0 && bound == wanted && was_hit && is_left_alone(lost, key, wanted) {
-            found.add("node", lost.until(replaced(lost, &pods, (uid, wanted))));
+            found.add("node", lost.until(replaced(lost, &pods, uid, wanted)));
         }
     }
 }
@@ -33,7 +33,7 @@ fn is_left_alone(lost: &Lost, key: &str, wanted: usize) -> bool {
 }
 
 /// The change after which this many pods are on other nodes. A lost node that has returned counts as another node.
-fn replaced<'a>(lost: &Lost<'a>, before: &Objects, (uid, wanted): (&str, usize)) -> Option<&'a Change> {
+fn replaced<'a>(lost: &Lost<'a>, before: &Objects, uid: &str, wanted: usize) -> Option<&'a Change> {
     let mut pods = Objects(before.0.clone());
     lost.after.iter().find(|change| {
         if change.is_of(PODS) {

@@ -100,7 +100,7 @@ fn run(options: &BootstrapWorld) -> Summary {
         let story = story.clone();
         let outcome = Arc::clone(&outcome);
         sim.client("operator", async move {
-            let result = Operator::new(env, random, names, (&machines, &story)).run().await;
+            let result = Operator::new(env, random, names, &machines, &story).run().await;
             *outcome.lock() = result.err();
             Ok(())
         });

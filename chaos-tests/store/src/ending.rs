@@ -29,8 +29,11 @@ impl Ending {
     /// `seen` is only called after a violation. Its lines are followed by the last messages on the network.
     pub fn new(
         violation: Option<Violation>,
-        (simulated, healed_in, revision): (Duration, Duration, i64),
-        (faults, trace): (&Faults, &Trace),
+        simulated: Duration,
+        healed_in: Duration,
+        revision: i64,
+        faults: &Faults,
+        trace: &Trace,
         seen: impl FnOnce() -> Vec<String>,
     ) -> Self {
         let mut dump = Vec::new();

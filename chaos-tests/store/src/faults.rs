@@ -123,9 +123,11 @@ pub struct Faults {
 impl Faults {
     pub fn new(
         random: Random,
-        (weights, pace): (&BTreeMap<FaultKind, u64>, Duration),
+        weights: &BTreeMap<FaultKind, u64>,
+        pace: Duration,
         targets: Targets,
-        (board, progress): (Board, Progress),
+        board: Board,
+        progress: Progress,
     ) -> Self {
         Self {
             random,

@@ -72,7 +72,7 @@ impl Links {
                 let wanted = wanted(&self.breaks, a, b);
                 let link = self.links.entry((a, b)).or_default();
                 if *link != wanted {
-                    change(sim, (a, b), *link, wanted);
+                    change(sim, a, b, *link, wanted);
                     *link = wanted;
                 }
             }
@@ -117,7 +117,7 @@ fn wanted(breaks: &BTreeMap<u64, Break>, a: &'static str, b: &'static str) -> Li
 }
 
 /// The simulator's states can't be combined, so each change first repairs the link.
-fn change(sim: &Sim<'_>, (a, b): (&'static str, &'static str), from: Link, to: Link) {
+fn change(sim: &Sim<'_>, a: &'static str, b: &'static str, from: Link, to: Link) {
     match from {
         Link::Whole => {}
         Link::Held => sim.release(a, b),

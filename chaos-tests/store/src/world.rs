@@ -188,10 +188,15 @@ pub fn run(options: Options) -> Report {
     for host in CLIENT_HOSTS {
         let working = clients(
             &options,
-            (&seeds, &network_model),
+            &seeds,
+            &network_model,
             members,
             host,
-            (&history, &board, &replacements),
+            ClientState {
+                history: &history,
+                board: &board,
+                replacements: &replacements,
+            },
         );
         sim.client(host, async move {
             working.join_all().await;
@@ -200,7 +205,7 @@ pub fn run(options: Options) -> Report {
     }
     {
         let (env, history, board, report) = (seeds.env(), history.clone(), board.clone(), findings.clone());
-        let sentinels = sentinels(&seeds, members, (&history, &board, &progress));
+        let sentinels = sentinels(&seeds, members, &history, &board, &progress);
         sim.client(OBSERVER, async move {
             tokio::spawn(sentinels.join_all());
             observer::observe(env, members, history, board, report).await;
@@ -228,9 +233,11 @@ pub fn run(options: Options) -> Report {
     }
     let mut faults = Faults::new(
         seeds.random.fork(),
-        (&kinds, options.trouble.pace),
+        &kinds,
+        options.trouble.pace,
         targets,
-        (board.clone(), progress),
+        board.clone(),
+        progress,
     )
     .with_monotonic_clocks(&seeds)
     .with_disk_bug(options.trouble.injected_bug);
@@ -255,8 +262,11 @@ pub fn run(options: Options) -> Report {
     let violation = violation.or_else(|| oracles::check_outages(&operations, &faults.incidents()).err());
     let ending = Ending::new(
         violation,
-        (simulated, healed_in, revision),
-        (&faults, &seeds.trace),
+        simulated,
+        healed_in,
+        revision,
+        &faults,
+        &seeds.trace,
         || findings.with(|findings| dump(&findings.seen)),
     );
     Report {
@@ -290,7 +300,9 @@ fn dump(seen: &observer::Seen) -> Vec<String> {
 fn sentinels(
     seeds: &Seeds,
     members: &[&'static str],
-    (history, board, progress): (&History, &Board, &Progress),
+    history: &History,
+    board: &Board,
+    progress: &Progress,
 ) -> Working {
     let mut working = Working::default();
     for member in members {
@@ -309,14 +321,27 @@ fn sentinels(
     working
 }
 
+/// The state that the clients of all hosts share.
+struct ClientState<'a> {
+    history: &'a History,
+    board: &'a Board,
+    replacements: &'a Replacements,
+}
+
 /// The clients of one host: every second one of each kind.
 fn clients(
     options: &Options,
-    (seeds, network_model): (&Seeds, &NetworkModel),
+    seeds: &Seeds,
+    network_model: &NetworkModel,
     members: &'static [&'static str],
     host: &'static str,
-    (history, board, replacements): (&History, &Board, &Replacements),
+    state: ClientState<'_>,
 ) -> Working {
+    let ClientState {
+        history,
+        board,
+        replacements,
+    } = state;
     let mut working = Working::default();
     let side = CLIENT_HOSTS.iter().position(|name| *name == host).unwrap_or(0);
     let workload = &options.workload;

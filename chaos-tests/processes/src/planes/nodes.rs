@@ -30,7 +30,8 @@ impl Nodes {
     pub fn start(
         names: &[&'static str],
         servers: &[String],
-        (keys, directory): (&Keys, &Path),
+        keys: &Keys,
+        directory: &Path,
         env: &dyn Fn() -> Env,
     ) -> anyhow::Result<Self> {
         let mut nodes = Self {

@@ -139,7 +139,7 @@ pub async fn run(plan: Plan) -> anyhow::Result<Report> {
     let processes = Processes::start(&places, launches)?;
     let admin = kubeclient::client(&env(), &keys.admin(&apis)?)?;
     prepare::prepare(&admin).await?;
-    let mut nodes = Nodes::start(&machines.nodes, &apis, (&keys, &plan.base), &env)?;
+    let mut nodes = Nodes::start(&machines.nodes, &apis, &keys, &plan.base, &env)?;
 
     let (history, board, findings) = (History::default(), Board::default(), Findings::default());
     let (desired, seen) = (DesiredStates::default(), Seen::default());
@@ -168,9 +168,14 @@ pub async fn run(plan: Plan) -> anyhow::Result<Report> {
     let mut users = working(
         &plan,
         &env,
-        (&keys, &apis),
-        (&board, &desired),
-        (&endpoints, &records),
+        &keys,
+        &apis,
+        &endpoints,
+        UserState {
+            board: &board,
+            desired: &desired,
+            recorded: &records,
+        },
     )?;
 
     let leaders = || seen.with(&board, &names);
@@ -296,14 +301,27 @@ fn endpoints(machines: &Machines, keys: &Keys) -> anyhow::Result<Endpoints> {
     })
 }
 
+/// The state that the users share with the checks.
+struct UserState<'a> {
+    board: &'a Board,
+    desired: &'a DesiredStates,
+    recorded: &'a Recorded,
+}
+
 /// All users.
 fn working(
     plan: &Plan,
     env: &dyn Fn() -> Env,
-    (keys, servers): (&Keys, &[String]),
-    (board, desired): (&Board, &DesiredStates),
-    (endpoints, recorded): (&Endpoints, &Recorded),
+    keys: &Keys,
+    servers: &[String],
+    endpoints: &Endpoints,
+    state: UserState<'_>,
 ) -> anyhow::Result<JoinSet<()>> {
+    let UserState {
+        board,
+        desired,
+        recorded,
+    } = state;
     let mut working = JoinSet::new();
     let admin = keys.admin(servers)?;
     let identity = |name: String, config: &kubeclient::ClientConfig| {

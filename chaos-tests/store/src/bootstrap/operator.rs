@@ -55,7 +55,8 @@ impl Operator {
         env: Env,
         random: Random,
         names: &'static [&'static str],
-        (machines, story): (&Machines, &EventLog),
+        machines: &Machines,
+        story: &EventLog,
     ) -> Self {
         let connect = |name| support::grpc_channel(&env, &format!("{name}:2379"), None);
         Self {

@@ -69,15 +69,15 @@ fn start_pod(world: &World) {
 /// Installs the Python client, and returns the command that runs its checks.
 fn python() -> Command {
     let directory = install(&[REQUIREMENTS, PYTHON], "sh python.sh");
-    let script = ("check.py", include_str!("client_libraries/check.py"));
-    run(&directory, "./python", script)
+    let script = include_str!("client_libraries/check.py");
+    run(&directory, "./python", "check.py", script)
 }
 
 /// Installs the JavaScript client with a Node.js that is recent enough, and returns the command that runs its checks.
 fn javascript() -> Command {
     let directory = install(&[PACKAGE, LOCK], "npm ci --no-audit --no-fund");
-    let script = ("check.mjs", include_str!("client_libraries/check.mjs"));
-    run(&directory, "node_modules/node/bin/node", script)
+    let script = include_str!("client_libraries/check.mjs");
+    run(&directory, "node_modules/node/bin/node", "check.mjs", script)
 }
 
 /// Runs `script` in a directory with `files`. The directory is kept for later runs with the same files.
@@ -103,7 +103,7 @@ fn install(files: &[(&str, &str)], script: &str) -> PathBuf {
     directory
 }
 
-fn run(directory: &Path, interpreter: &str, (name, script): (&str, &str)) -> Command {
+fn run(directory: &Path, interpreter: &str, name: &str, script: &str) -> Command {
     std::fs::write(directory.join(name), script).expect("a file");
     let mut command = Command::new("timeout");
     command.args(["120", interpreter, name]).current_dir(directory);

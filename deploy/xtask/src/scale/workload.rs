@@ -23,7 +23,7 @@ fn pod_spec() -> Value {
     })
 }
 
-fn post(api: &Api, path: &str, (version, kind): (&str, &str), name: &str, spec: Value) -> anyhow::Result<()> {
+fn post(api: &Api, path: &str, version: &str, kind: &str, name: &str, spec: Value) -> anyhow::Result<()> {
     let object = json!({"apiVersion": version, "kind": kind, "metadata": {"name": name}, "spec": spec});
     api.send("POST", path, &object)
 }
@@ -52,7 +52,8 @@ pub fn create_policies_and_services(api: &Api, pods: &Range<u32>, percent: u32) 
             post(
                 api,
                 "/api/v1/namespaces",
-                ("v1", "Namespace"),
+                "v1",
+                "Namespace",
                 &namespace,
                 json!({}),
             )?;
@@ -60,19 +61,13 @@ pub fn create_policies_and_services(api: &Api, pods: &Range<u32>, percent: u32) 
         let own = json!({"matchLabels": {"scale": name}});
         let policy = json!({"podSelector": own, "ingress": [{"from": [{"podSelector": own}]}]});
         let path = format!("/apis/networking.k8s.io/v1/namespaces/{namespace}/networkpolicies");
-        post(
-            api,
-            &path,
-            ("networking.k8s.io/v1", "NetworkPolicy"),
-            &name,
-            policy,
-        )?;
+        post(api, &path, "networking.k8s.io/v1", "NetworkPolicy", &name, policy)?;
         if number * percent % 100 >= percent {
             continue;
         }
         let service = json!({"selector": {"scale": name}, "ports": [{"port": 80}]});
         let path = format!("/api/v1/namespaces/{namespace}/services");
-        post(api, &path, ("v1", "Service"), &name, service)?;
+        post(api, &path, "v1", "Service", &name, service)?;
     }
     Ok(())
 }
@@ -84,7 +79,7 @@ pub fn create_deployments(api: &Api, pods: &Range<u32>) -> anyhow::Result<()> {
         let deployment = json!({"replicas": REPLICAS.min(pods.end - number * REPLICAS), "selector": {"matchLabels": labels},
             "template": {"metadata": {"labels": labels}, "spec": pod_spec()}});
         let path = format!("/apis/apps/v1/namespaces/{namespace}/deployments");
-        post(api, &path, ("apps/v1", "Deployment"), &name, deployment)?;
+        post(api, &path, "apps/v1", "Deployment", &name, deployment)?;
     }
     Ok(())
 }
@@ -94,7 +89,7 @@ pub fn create_unrelated(api: &Api, name: &str, node: &str) -> anyhow::Result<Str
     const PATH: &str = "/api/v1/namespaces/default/pods";
     let mut spec = pod_spec();
     spec["nodeName"] = node.into();
-    post(api, PATH, ("v1", "Pod"), name, spec)?;
+    post(api, PATH, "v1", "Pod", name, spec)?;
     Ok(format!("{PATH}/{name}"))
 }
 

@@ -125,7 +125,7 @@ struct Player<'a> {
 }
 
 impl<'a> Player<'a> {
-    async fn new(store: &'a mut Store, (revision, compacted): (i64, i64)) -> Self {
+    async fn new(store: &'a mut Store, revision: i64, compacted: i64) -> Self {
         let mut streams = Vec::new();
         for _ in 0..STREAMS {
             streams.push(Stream::open(store).await);
@@ -317,8 +317,9 @@ fn watchers_are_told_what_etcds_are_told() {
                 random: Random::seeded(seed),
                 revision,
             };
-            let begin = (revision, compacted);
-            let mut player = Player::new(&mut ours, begin).await;
+            let first_revision = revision;
+            let first_compacted = compacted;
+            let mut player = Player::new(&mut ours, first_revision, first_compacted).await;
             let mut acts = Vec::new();
             for _ in 0..ACTS {
                 let act = generator.act(&player, compacted);
@@ -331,7 +332,7 @@ fn watchers_are_told_what_etcds_are_told() {
             }
             player.witness_all().await;
             let told = (player.revision, player.told());
-            let mut player = Player::new(&mut theirs, begin).await;
+            let mut player = Player::new(&mut theirs, first_revision, first_compacted).await;
             for act in &acts {
                 player.play(act).await;
             }

@@ -33,7 +33,7 @@ const DURABLE: u64 = 60;
 fn written() -> (TempDir, [usize; 2]) {
     let dir = tempfile::tempdir().expect("temp dir");
     let engine = open(dir.path()).expect("opens");
-    workload::run(&engine, (1, DURABLE), &mut |_| ()).expect("works");
+    workload::run(&engine, 1, DURABLE, &mut |_| ()).expect("works");
     let file = newest(&dir.path().join("raft"), "raft");
     let used = || {
         let bytes = std::fs::read(&file).expect("reads");

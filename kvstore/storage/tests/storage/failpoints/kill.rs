@@ -31,7 +31,7 @@ fn victim() {
     let last = workload::recover(&engine).expect("recovers");
     println!("\nSTART {last}");
     let mut out = std::io::stdout().lock();
-    let outcome = workload::run(&engine, (last + 1, STEPS), &mut |index| {
+    let outcome = workload::run(&engine, last + 1, STEPS, &mut |index| {
         // One write of a whole line: a killed process leaves no half of one that could be misread.
         out.write_all(format!("ACK {index}.\n").as_bytes())
             .expect("the parent listens");

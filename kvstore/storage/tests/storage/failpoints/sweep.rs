@@ -12,7 +12,7 @@ fn run(engine: Arc<dyn Engine>, steps: u64, fault: Fault) -> (u64, u64) {
     let faulty = Arc::new(FaultyEngine::new(engine, fault));
     let mut acknowledged = 0;
     let engine: Arc<dyn Engine> = Arc::clone(&faulty) as Arc<dyn Engine>;
-    let outcome = workload::run(&engine, (1, steps), &mut |index| acknowledged = index);
+    let outcome = workload::run(&engine, 1, steps, &mut |index| acknowledged = index);
     assert_eq!(outcome.is_err(), fault != Fault::Never);
     assert_eq!(faulty.failure().is_some(), fault != Fault::Never);
     if fault != Fault::Never {

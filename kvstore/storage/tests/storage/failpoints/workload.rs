@@ -85,7 +85,8 @@ pub fn applied(engine: &dyn Engine) -> Result<u64, StorageError> {
 /// `acknowledge` when an entry is durable.
 pub fn run(
     engine: &Arc<dyn Engine>,
-    (from, to): (u64, u64),
+    from: u64,
+    to: u64,
     acknowledge: &mut dyn FnMut(u64),
 ) -> Result<(), StorageError> {
     let log = RaftLog::open(engine)?;
