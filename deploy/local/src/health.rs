@@ -220,7 +220,7 @@ fn is_well(
 ) -> Result<(), String> {
     let overview = overview.ok_or("unknown: the cluster's API isn't running")?;
     if machine.role.is_control_plane() {
-        overview.is_well(address)?;
+        overview.is_well(address).map_err(|error| error.to_string())?;
     }
     if machine.role == Role::Store {
         return Ok(());

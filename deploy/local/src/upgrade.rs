@@ -175,7 +175,10 @@ async fn ready(access: &Access, machine: &Machine, address: &str) -> anyhow::Res
             let endpoint = format!("{address}:{CLIENT_PORT}");
             api::wait_for(READY_TIMEOUT, || async {
                 Ok(match members.status(&endpoint).await {
-                    Ok(_) => Overview::of_control_plane(access).await.0.is_well(address),
+                    Ok(_) => {
+                        let overview = Overview::of_control_plane(access).await.0;
+                        overview.is_well(address).map_err(|error| error.to_string())
+                    }
                     Err(error) => Err(explain(&error)),
                 })
             })
@@ -216,7 +219,8 @@ async fn wait(access: &Access, server: &str) -> anyhow::Result<()> {
 /// small to tolerate any failure isn't waited for.
 async fn spare(access: &Access, address: &str) -> anyhow::Result<()> {
     api::wait_for(TURN_TIMEOUT, || async {
-        Ok(Overview::of_control_plane(access).await.0.can_spare(address))
+        let overview = Overview::of_control_plane(access).await.0;
+        Ok(overview.can_spare(address).map_err(|error| error.to_string()))
     })
     .await
 }

@@ -16,6 +16,7 @@ mod verdict;
 
 pub use servers::answers;
 pub use store::{StoreMember, store};
+pub use verdict::{MachineNeeded, MachineUnhealthy};
 
 use crate::access::Access;
 use crate::desired::rollout::Rollout;

@@ -4,7 +4,25 @@ use super::{Overview, Section, StoreMember};
 use crate::diagnosis::fails_cluster;
 use apiserver_server::store_health::{host, majority};
 
-const NO_OTHER: &str = "no other API server is ready";
+/// Why a machine can't be stopped now.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum MachineNeeded {
+    #[error("no API server answers: {0}")]
+    ServersUnknown(String),
+    #[error("only {healthy} of the other {others} members of the store are healthy")]
+    ForQuorum { healthy: usize, others: usize },
+    #[error("no other API server is ready")]
+    ForApi,
+}
+
+/// Why a machine doesn't count as healthy.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum MachineUnhealthy {
+    #[error("unknown: no store member or API server is listed at its address")]
+    Unlisted,
+    #[error("{part}: {message}")]
+    Part { part: &'static str, message: String },
+}
 
 impl Overview {
     /// Whether all components are known to be healthy, and the diagnosis finds no failure of the cluster.
@@ -51,22 +69,22 @@ impl Overview {
     ///
     /// # Errors
     /// Returns the reason why the machine is needed.
-    pub fn can_spare(&self, address: &str) -> Result<(), String> {
+    pub fn can_spare(&self, address: &str) -> Result<(), MachineNeeded> {
         self.can_restart(address)?;
         if self.servers.len() > 1 && !self.servers.iter().any(|server| server.healthy) {
-            return Err(NO_OTHER.to_owned());
+            return Err(MachineNeeded::ForApi);
         }
         Ok(())
     }
 
     /// Like [`Self::can_spare`], but also succeeds if no API server is ready. The restart may be what repairs them.
-    pub fn can_restart(&self, address: &str) -> Result<(), String> {
+    pub fn can_restart(&self, address: &str) -> Result<(), MachineNeeded> {
         if let Some(reason) = self.unknown.get(&Section::Servers) {
-            return Err(format!("no API server answers: {reason}"));
+            return Err(MachineNeeded::ServersUnknown(reason.clone()));
         }
         let is_here = |member: &&StoreMember| host(&member.endpoint) == address;
         let voters = self.voters().count();
-        let others = self
+        let healthy = self
             .voters()
             .filter(|member| member.healthy && !is_here(member))
             .count();
@@ -75,19 +93,19 @@ impl Overview {
             .voters()
             .any(|member| is_here(&member) && !member.was_skipped)
             && voters > 2
-            && others < majority(voters)
+            && healthy < majority(voters)
         {
-            return Err(format!(
-                "only {others} of the other {} members of the store are healthy",
-                voters - 1
-            ));
+            return Err(MachineNeeded::ForQuorum {
+                healthy,
+                others: voters - 1,
+            });
         }
         let mut serving = self.servers.iter().filter(|server| server.healthy).peekable();
         if self.servers.len() > 1
             && serving.peek().is_some()
             && serving.all(|server| host(&server.name) == address)
         {
-            return Err(NO_OTHER.to_owned());
+            return Err(MachineNeeded::ForApi);
         }
         Ok(())
     }
@@ -96,7 +114,7 @@ impl Overview {
     ///
     /// # Errors
     /// Returns the reason why the machine isn't healthy.
-    pub fn is_well(&self, address: &str) -> Result<(), String> {
+    pub fn is_well(&self, address: &str) -> Result<(), MachineUnhealthy> {
         let members = self
             .store
             .iter()
@@ -106,10 +124,13 @@ impl Overview {
         let servers = servers.map(|server| ("API server", server.healthy, &server.message));
         let mut parts = members.chain(servers).peekable();
         if parts.peek().is_none() {
-            return Err("unknown: no store member or API server is listed at its address".to_owned());
+            return Err(MachineUnhealthy::Unlisted);
         }
         match parts.find(|(_, healthy, _)| !healthy) {
-            Some((part, _, message)) => Err(format!("{part}: {}", message.as_deref().unwrap_or("not ready"))),
+            Some((part, _, message)) => Err(MachineUnhealthy::Part {
+                part,
+                message: message.as_deref().unwrap_or("not ready").to_owned(),
+            }),
             None => Ok(()),
         }
     }

@@ -261,10 +261,10 @@ impl Rotation {
                 .iter()
                 .any(|server| host(&server.name) == address);
             ensure!(is_listed || !has_api, "the server isn't ready again yet");
-            return overview.is_well(address).map_err(anyhow::Error::msg);
+            return Ok(overview.is_well(address)?);
         }
         if record.turn.as_deref() != Some(address) {
-            overview.can_spare(address).map_err(anyhow::Error::msg)?;
+            overview.can_spare(address)?;
             record.turn = Some(address.to_owned());
             self.board.write(&record).await?;
         }

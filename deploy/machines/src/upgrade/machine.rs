@@ -201,9 +201,7 @@ impl Machine {
         let permission = boards[0].take(&self.attempt).await?;
         if let (Permission::Go, Config::Server(server)) = (&permission, &self.services[0].config) {
             let overview = overview(&self.env, server).await?;
-            overview
-                .can_spare(&server.address.to_string())
-                .map_err(anyhow::Error::msg)?;
+            overview.can_spare(&server.address.to_string())?;
             if let Some(Board::Nodes(admin)) = boards.get(1) {
                 offer_to_nodes(admin).await?;
             }

@@ -58,7 +58,7 @@ impl<'a> Turn<'a> {
         }
         let address = self.server.address.to_string();
         let overview = overview(self.env, self.server).await;
-        let spared = overview.and_then(|overview| overview.can_restart(&address).map_err(anyhow::Error::msg));
+        let spared = overview.and_then(|overview| overview.can_restart(&address).map_err(anyhow::Error::new));
         if spared.is_err() {
             self.end().await?;
         }
