@@ -3,12 +3,13 @@
 use crate::fault::Effect;
 use crate::journal::{Incident, Journal, Record};
 use crate::layout::{Duty, Layout, Leaders};
-use crate::plan::{Hit, Plan, Start, Step};
+use crate::plan::{Hit, Plan, Start, Step, StepError};
 use crate::pods::{Pod, Pods};
 use crate::series::{Series, Source};
 use crate::time::shown;
 use futures::FutureExt as _;
 use std::collections::BTreeSet;
+use std::fmt::Display;
 use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::time::Duration;
 use tokio::time::sleep;
@@ -27,6 +28,8 @@ const STABLE_PERIOD: Duration = Duration::from_secs(5);
 /// The interface through which faults are injected into a cluster's machines.
 pub trait Machines {
     type Error;
+    /// What doesn't work at the moment. The call is retried, and the journal gets the last message.
+    type Trouble: Display;
 
     /// Ends the effects that are only in `before`, and begins those that are only in `after`.
     fn change(
@@ -42,16 +45,16 @@ pub trait Machines {
     fn leaders(&self) -> Leaders;
 
     /// Checks that every part of the cluster works. The error says what doesn't.
-    fn health(&self) -> impl Future<Output = Result<(), String>>;
+    fn health(&self) -> impl Future<Output = Result<(), Self::Trouble>>;
 
     /// Gives a healthy cluster a task, unless it already has the one with this number. The error says what isn't done yet.
-    fn work(&self, _task: usize) -> impl Future<Output = Result<(), String>> {
+    fn work(&self, _task: usize) -> impl Future<Output = Result<(), Self::Trouble>> {
         async { Ok(()) }
     }
 
-    /// Returns all running pods that match, in a stable order.
-    fn pods(&self, _wanted: &Pods) -> impl Future<Output = Result<Vec<Pod>, String>> {
-        async { Err("these machines run no pods".to_owned()) }
+    /// Returns all running pods that match, in a stable order, or `None` if these machines run no pods.
+    fn pods(&self, _wanted: &Pods) -> impl Future<Output = Result<Option<Vec<Pod>>, Self::Trouble>> {
+        async { Ok(None) }
     }
 
     /// Says why an active effect has changed nothing so far, if that is so.
@@ -149,6 +152,19 @@ struct Active {
     due: Duration,
 }
 
+/// Why a fault is left out.
+#[derive(Debug, thiserror::Error)]
+enum AimError<T> {
+    #[error("these machines run no pods")]
+    NoPods,
+    #[error("{0}")]
+    Lookup(T),
+    #[error(transparent)]
+    Step(StepError),
+    #[error("the fault's target is already down")]
+    AlreadyDown,
+}
+
 impl<M: Machines> Conductor<'_, M> {
     async fn play(&mut self, plan: &Plan) -> Result<Ending, M::Error> {
         let end = self.journal.now() + plan.duration;
@@ -173,7 +189,8 @@ impl<M: Machines> Conductor<'_, M> {
                 Err(reason) => {
                     self.journal
                         .tell(&format!("fault {number}, {step}, is left out: {reason}"));
-                    self.journal.with(|record| record.skipped.push((number, reason)));
+                    self.journal
+                        .with(|record| record.skipped.push((number, reason.to_string())));
                 }
             }
         }
@@ -185,15 +202,11 @@ impl<M: Machines> Conductor<'_, M> {
     }
 
     /// Resolves the step's targets to machines or pods. What already has such a fault doesn't get another.
-    async fn aim(&self, step: &Step, time_limit: Duration) -> Result<(Hit, Leaders), String> {
+    async fn aim(&self, step: &Step, time_limit: Duration) -> Result<(Hit, Leaders), AimError<M::Trouble>> {
         let deadline = self.journal.now() + time_limit;
         let (mut hit, leaders) = loop {
             let leaders = self.machines.leaders();
-            let pods = match step.pods() {
-                Some(wanted) => self.machines.pods(wanted).await,
-                None => Ok(Vec::new()),
-            };
-            match pods.and_then(|pods| step.resolve(self.layout, &leaders, &pods)) {
+            match self.resolve(step, &leaders).await {
                 Ok(hit) => break (hit, leaders),
                 Err(reason) if self.journal.now() >= deadline => return Err(reason),
                 Err(_) => sleep(POLL_INTERVAL).await,
@@ -203,9 +216,21 @@ impl<M: Machines> Conductor<'_, M> {
         hit.effects
             .retain(|effect| !active.iter().any(|active| effect.is_preempted_by(*active)));
         if hit.effects.is_empty() {
-            return Err("the fault's target is already down".to_owned());
+            return Err(AimError::AlreadyDown);
         }
         Ok((hit, leaders))
+    }
+
+    async fn resolve(&self, step: &Step, leaders: &Leaders) -> Result<Hit, AimError<M::Trouble>> {
+        let pods = match step.pods() {
+            Some(wanted) => match self.machines.pods(wanted).await {
+                Ok(Some(pods)) => pods,
+                Ok(None) => return Err(AimError::NoPods),
+                Err(trouble) => return Err(AimError::Lookup(trouble)),
+            },
+            None => Vec::new(),
+        };
+        step.resolve(self.layout, leaders, &pods).map_err(AimError::Step)
     }
 
     async fn begin(
@@ -334,12 +359,13 @@ impl<M: Machines> Conductor<'_, M> {
     }
 
     /// Returns whether `check` has succeeded in the time for recovery.
-    async fn await_cluster<F: Future<Output = Result<(), String>>>(&self, check: impl Fn() -> F) -> bool {
+    async fn await_cluster<F: Future<Output = Result<(), M::Trouble>>>(&self, check: impl Fn() -> F) -> bool {
         while let Err(trouble) = check().await {
             if self.journal.now() >= self.last_end + self.time_limit {
                 self.journal
                     .tell(&format!("the cluster doesn't recover: {trouble}"));
-                self.journal.with(|record| record.unrecovered = Some(trouble));
+                self.journal
+                    .with(|record| record.unrecovered = Some(trouble.to_string()));
                 return false;
             }
             sleep(POLL_INTERVAL).await;

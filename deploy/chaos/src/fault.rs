@@ -83,6 +83,23 @@ pub enum End {
     Clients,
 }
 
+/// Why a fault would have no effect on its target.
+#[derive(Debug, thiserror::Error)]
+pub enum EffectError {
+    #[error("`{0}` hits machines; put `node-of:` before the target")]
+    HitsMachines(Kind),
+    #[error("`dns` hits pods; give a target such as `pods:app=web`")]
+    HitsPods,
+    #[error("the target has no member of the store")]
+    NoMember,
+    #[error("the target has no disk of its own; see `--store-disk` and `--volume-disk` of `trireme up`")]
+    NoDisk,
+    #[error("a bridge needs two members of the store beside the target")]
+    NoBridge,
+    #[error("no machine is left on the other side")]
+    NoOtherSide,
+}
+
 impl Fault {
     pub fn kind(self) -> Kind {
         match self {
@@ -117,7 +134,7 @@ impl Fault {
     ///
     /// # Errors
     /// When this is a fault of machines.
-    pub(crate) fn effects_on(self, pods: &[Pod]) -> Result<BTreeSet<Effect>, String> {
+    pub(crate) fn effects_on(self, pods: &[Pod]) -> Result<BTreeSet<Effect>, EffectError> {
         let effect = match self {
             Self::Kill => PodEffect::Kill,
             Self::Restart => PodEffect::Delete,
@@ -127,12 +144,7 @@ impl Fault {
             Self::Delay(delay) => PodEffect::Delay(delay),
             Self::Loss(percent) => PodEffect::Loss(percent),
             Self::Dns => PodEffect::Dns,
-            _ => {
-                let kind = self.kind();
-                return Err(format!(
-                    "`{kind}` hits machines; put `node-of:` before the target"
-                ));
-            }
+            _ => return Err(EffectError::HitsMachines(self.kind())),
         };
         Ok(pods.iter().map(|pod| Effect::Pod(pod.id, effect)).collect())
     }
@@ -146,7 +158,7 @@ impl Fault {
         groups: &[Vec<usize>],
         layout: &Layout,
         turn: usize,
-    ) -> Result<BTreeSet<Effect>, String> {
+    ) -> Result<BTreeSet<Effect>, EffectError> {
         let victims = groups.concat();
         let each = |effect: fn(usize) -> Effect| victims.iter().copied().map(effect).collect();
         let on = |is_hit: fn(&Machine) -> bool, effect: &dyn Fn(usize) -> Effect| -> BTreeSet<Effect> {
@@ -173,7 +185,7 @@ impl Fault {
                 cut => &cut | &on(|machine| !machine.disk, &Effect::Kill),
             },
             Self::Clock(seconds) => on(|_| true, &|machine| Effect::Clock(machine, seconds)),
-            Self::Dns => return Err("`dns` hits pods; give a target such as `pods:app=web`".to_owned()),
+            Self::Dns => return Err(EffectError::HitsPods),
             Self::Cut => both_ways(&inside, &world).map(Effect::Drop).collect(),
             Self::Partition if groups.len() > 1 => between(groups).map(Effect::Drop).collect(),
             Self::Partition => both_ways(&inside, &outside).map(Effect::Drop).collect(),
@@ -193,14 +205,11 @@ impl Fault {
         };
         if effects.is_empty() {
             return Err(match self {
-                Self::Wipe | Self::SlowDisk(_) => "the target has no member of the store",
-                Self::FullDisk | Self::HungDisk | Self::PowerCut => {
-                    "the target has no disk of its own; see `--store-disk` and `--volume-disk` of `trireme up`"
-                }
-                Self::Bridge => "a bridge needs two members of the store beside the target",
-                _ => "no machine is left on the other side",
-            }
-            .to_owned());
+                Self::Wipe | Self::SlowDisk(_) => EffectError::NoMember,
+                Self::FullDisk | Self::HungDisk | Self::PowerCut => EffectError::NoDisk,
+                Self::Bridge => EffectError::NoBridge,
+                _ => EffectError::NoOtherSide,
+            });
         }
         Ok(effects)
     }

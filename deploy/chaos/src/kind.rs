@@ -29,6 +29,12 @@ pub enum Kind {
     Dns,
 }
 
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("unknown fault `{name}`; faults: {}", offered_names())]
+pub struct UnknownKind {
+    name: String,
+}
+
 impl Kind {
     pub const ALL: [Self; 18] = [
         Self::Kill,
@@ -82,15 +88,18 @@ impl fmt::Display for Kind {
 }
 
 impl FromStr for Kind {
-    type Err = String;
+    type Err = UnknownKind;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, UnknownKind> {
         let found = Self::ALL.into_iter().find(|kind| kind.name() == text);
-        found.ok_or_else(|| {
-            // Don't suggest `wipe`: only our own tests of the store can wipe a disk.
-            let offered = Self::ALL.into_iter().filter(|kind| *kind != Self::Wipe);
-            let names = Vec::from_iter(offered.map(Self::name)).join(", ");
-            format!("unknown fault `{text}`; faults: {names}")
+        found.ok_or_else(|| UnknownKind {
+            name: text.to_owned(),
         })
     }
+}
+
+fn offered_names() -> String {
+    // Don't suggest `wipe`: only our own tests of the store can wipe a disk.
+    let offered = Kind::ALL.into_iter().filter(|kind| *kind != Kind::Wipe);
+    Vec::from_iter(offered.map(Kind::name)).join(", ")
 }

@@ -11,7 +11,9 @@ mod report;
 mod state;
 
 pub use director::{Director, Entry, Key, Reaction, Trace};
-pub use fault::{Aim, ApiFault, ApiKind, ScenarioError, read_scenario, write_scenario};
+pub use fault::{
+    Aim, ApiFault, ApiFaultError, ApiKind, ScenarioError, UnknownApiKind, read_scenario, write_scenario,
+};
 pub use plan::Trials;
 pub use report::{Failure, OperatorReport};
 pub use state::{CONFLICT_ANNOTATION, Difference, Expectation, State};

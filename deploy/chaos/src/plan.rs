@@ -1,12 +1,13 @@
 //! The fault schedule of a run: which faults are injected, in which order and for how long.
 
+mod error;
 mod scenario;
 mod seed;
 
+pub use error::{EntryError, Obstacle, PlanError, StepError};
 pub use seed::{Draw, Overlap, Tempo};
 
 use crate::fault::{Effect, Fault};
-use crate::kind::Kind;
 use crate::layout::{Duty, Layout, Leaders};
 use crate::pods::{Choice, Pod, Pods};
 use crate::target::{Target, in_turn};
@@ -43,24 +44,6 @@ pub enum Start {
     Rest(Duration),
     /// The fault begins this long after the previous fault began, even if the previous one is still active.
     Overlap(Duration),
-}
-
-#[derive(Debug, thiserror::Error)]
-pub enum PlanError {
-    #[error(transparent)]
-    Syntax(#[from] yaml::Error),
-    #[error("fault {number}: {reason}")]
-    Step { number: usize, reason: String },
-    #[error("`{kind}` isn't possible here: {reason}")]
-    Impossible { kind: Kind, reason: String },
-    #[error("invalid value for rest: {0}")]
-    Rest(String),
-    #[error("the scenario has no faults")]
-    Empty,
-    #[error("the run would take longer than 24 hours")]
-    TooLong,
-    #[error("the run is too short for a fault; the run needs at least {}", shown(*.0))]
-    TooShort(Duration),
 }
 
 /// A step with its targets resolved.
@@ -113,7 +96,12 @@ impl Step {
     }
 
     /// `running` are all pods that [`Self::pods`] matches.
-    pub(crate) fn resolve(&self, layout: &Layout, leaders: &Leaders, running: &[Pod]) -> Result<Hit, String> {
+    pub(crate) fn resolve(
+        &self,
+        layout: &Layout,
+        leaders: &Leaders,
+        running: &[Pod],
+    ) -> Result<Hit, StepError> {
         let mut pinned = Self {
             turn: 0,
             ..self.clone()
@@ -122,7 +110,7 @@ impl Step {
         if let Some(wanted) = self.pods() {
             let indexes = Vec::from_iter(0..running.len());
             let first = in_turn(&indexes, self.turn).next();
-            let first = first.ok_or_else(|| format!("no running pod matches {wanted}"))?;
+            let first = first.ok_or_else(|| StepError::NoPod(wanted.clone()))?;
             if let Choice::One(_) = wanted.choice {
                 (pods, pinned.turn) = (&running[first..=first], first);
             }
@@ -167,10 +155,13 @@ impl Step {
 
     /// Checks that the step is possible in this cluster. The real leaders and pods aren't known yet, so arbitrary ones
     /// are used.
-    fn check(&self, layout: &Layout) -> Result<(), String> {
+    fn check(&self, layout: &Layout) -> Result<(), StepError> {
         let kind = self.fault.kind();
         if let Some(reason) = layout.impossible.get(&kind) {
-            return Err(format!("`{kind}` isn't possible here: {reason}"));
+            return Err(StepError::Unsupported {
+                kind,
+                reason: reason.clone(),
+            });
         }
         let mut leaders = Leaders::new();
         leaders.extend(layout.stores().first().map(|store| (Duty::Store, *store)));
@@ -178,7 +169,7 @@ impl Step {
             leaders.extend([(Duty::Scheduler, server), (Duty::Controllers, server)]);
         }
         if self.pods().is_some() && self.groups.concat().len() > 1 {
-            return Err("`groups` takes only machines".to_owned());
+            return Err(StepError::PodsInGroups);
         }
         let machine = layout.nodes().into_iter().chain(layout.apis()).next();
         let pod = machine.map(|machine| Pod {

@@ -45,9 +45,17 @@ pub enum PodEffect {
     Dns,
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error("`{word}:{text}` isn't of the form {word}:[NAMESPACE/]{placeholder}")]
+pub struct ParsePodsError {
+    word: String,
+    text: String,
+    placeholder: &'static str,
+}
+
 impl Pods {
     /// Parses what follows `word:` in a target. Returns `None` if the word isn't one for pods.
-    pub(crate) fn parse(word: &str, text: &str) -> Option<Result<Self, String>> {
+    pub(crate) fn parse(word: &str, text: &str) -> Option<Result<Self, ParsePodsError>> {
         // The prefix of a label's key ends with a slash too, but it is a domain.
         let named = text.split_once('/').filter(|(first, _)| is_dns1123_label(first));
         let (namespace, rest) = named.unwrap_or(("default", text));
@@ -59,9 +67,13 @@ impl Pods {
             _ => return None,
         };
         let namespace = namespace.to_owned();
-        let what = if word == "lease" { "NAME" } else { "SELECTOR" };
+        let placeholder = if word == "lease" { "NAME" } else { "SELECTOR" };
         let pods = is_valid.then_some(Self { namespace, choice });
-        Some(pods.ok_or_else(|| format!("`{word}:{text}` isn't of the form {word}:[NAMESPACE/]{what}")))
+        Some(pods.ok_or_else(|| ParsePodsError {
+            word: word.to_owned(),
+            text: text.to_owned(),
+            placeholder,
+        }))
     }
 }
 

@@ -1,7 +1,7 @@
 //! Which machines or pods a fault hits. A target is resolved when its fault begins, because leaders change.
 
 use crate::layout::{Duty, Layout, Leaders};
-use crate::pods::{Pod, Pods};
+use crate::pods::{ParsePodsError, Pod, Pods};
 use std::fmt;
 use std::str::FromStr;
 
@@ -33,6 +33,37 @@ const FORMS: &str = "leader, leader:store, leader:scheduler, leader:controllers,
                      control-plane, server, node, region, region:NAME, machine:NAME, pod:SELECTOR, \
                      pods:SELECTOR, lease:NAME, and the last three after `node-of:`";
 
+#[derive(Debug, thiserror::Error)]
+pub enum ParseTargetError {
+    #[error(transparent)]
+    Pods(#[from] ParsePodsError),
+    #[error("`node-of:` needs pods, not `{0}`")]
+    NotPods(Target),
+    #[error("unknown target `{text}`; targets: {FORMS}")]
+    Unknown { text: String },
+}
+
+/// Why a target refers to no machine.
+#[derive(Debug, thiserror::Error)]
+pub enum ResolveError {
+    #[error("no leader of the {0} is known")]
+    NoLeader(Duty),
+    #[error("the cluster has no second member of the store")]
+    NoFollower,
+    #[error("a minority needs a store of three or more members")]
+    NoMinority,
+    #[error("the cluster has no server")]
+    NoServer,
+    #[error("the cluster has no node beside its servers")]
+    NoNode,
+    #[error("the cluster has no regions")]
+    NoRegions,
+    #[error("no region `{name}`; regions: {}", .known.join(", "))]
+    UnknownRegion { name: String, known: Vec<String> },
+    #[error("no machine `{name}`; machines: {}", .known.join(", "))]
+    UnknownMachine { name: String, known: Vec<String> },
+}
+
 impl Target {
     /// The pods that must be looked up to resolve this target.
     pub fn pods(&self) -> Option<&Pods> {
@@ -52,33 +83,31 @@ impl Target {
         layout: &Layout,
         (leaders, pods): (&Leaders, &[Pod]),
         turn: usize,
-    ) -> Result<Vec<usize>, String> {
+    ) -> Result<Vec<usize>, ResolveError> {
         let leader = |duty: Duty| {
             let known = leaders.get(&duty).copied();
-            known.ok_or_else(|| format!("no leader of the {duty} is known"))
+            known.ok_or(ResolveError::NoLeader(duty))
         };
-        let one = |candidates: Vec<usize>, what: &str| match in_turn(&candidates, turn).next() {
+        let one = |candidates: Vec<usize>, missing: ResolveError| match in_turn(&candidates, turn).next() {
             Some(machine) => Ok(vec![machine]),
-            None => Err(format!("the cluster has no {what}")),
+            None => Err(missing),
         };
         let followers = || {
             let leader = leader(Duty::Store)?;
             let mut members = layout.stores();
             members.retain(|member| *member != leader);
-            Ok::<_, String>(members)
+            Ok::<_, ResolveError>(members)
         };
         let with_leader = |count: usize| {
             let mut members = vec![leader(Duty::Store)?];
             members.extend(in_turn(&followers()?, turn).take(count - 1));
-            Ok::<_, String>(members)
+            Ok::<_, ResolveError>(members)
         };
         let members = layout.stores().len();
         match self {
             Self::Leader(duty) => Ok(vec![leader(*duty)?]),
-            Self::Follower => one(followers()?, "second member of the store"),
-            Self::Minority if members < 3 => {
-                Err("a minority needs a store of three or more members".to_owned())
-            }
+            Self::Follower => one(followers()?, ResolveError::NoFollower),
+            Self::Minority if members < 3 => Err(ResolveError::NoMinority),
             Self::Minority => {
                 let mut minority = with_leader((members - 1) / 2)?;
                 let servers = layout.select(|machine| machine.api && !machine.store);
@@ -87,8 +116,8 @@ impl Target {
             }
             Self::Majority => with_leader(members / 2 + 1),
             Self::ControlPlane => Ok(layout.select(|machine| !machine.node)),
-            Self::Server => one(layout.apis(), "server"),
-            Self::Node => one(layout.nodes(), "node beside its servers"),
+            Self::Server => one(layout.apis(), ResolveError::NoServer),
+            Self::Node => one(layout.nodes(), ResolveError::NoNode),
             Self::Region(name) => region(layout, name.as_deref(), turn),
             Self::Machine(name) => machine(layout, name),
             Self::Pods(_) => Ok(Vec::new()),
@@ -103,42 +132,46 @@ pub(crate) fn in_turn<T: Copy>(candidates: &[T], turn: usize) -> impl Iterator<I
     (0..count).map(move |step| candidates[(turn % count + step) % count])
 }
 
-fn region(layout: &Layout, name: Option<&str>, turn: usize) -> Result<Vec<usize>, String> {
+fn region(layout: &Layout, name: Option<&str>, turn: usize) -> Result<Vec<usize>, ResolveError> {
     let regions = layout.regions();
-    let any = in_turn(&regions, turn)
-        .next()
-        .ok_or("the cluster has no regions")?;
+    let any = in_turn(&regions, turn).next().ok_or(ResolveError::NoRegions)?;
     let name = name.unwrap_or(any);
     if !regions.contains(&name) {
-        return Err(format!("no region `{name}`; regions: {}", regions.join(", ")));
+        return Err(ResolveError::UnknownRegion {
+            name: name.to_owned(),
+            known: regions.iter().map(ToString::to_string).collect(),
+        });
     }
     Ok(layout.select(|machine| machine.region.as_deref() == Some(name)))
 }
 
-fn machine(layout: &Layout, name: &str) -> Result<Vec<usize>, String> {
+fn machine(layout: &Layout, name: &str) -> Result<Vec<usize>, ResolveError> {
     let full = format!("{}{name}", layout.prefix);
     let names: Vec<&str> = layout.machines.iter().map(|machine| &*machine.name).collect();
     let found = names.iter().position(|known| *known == name || *known == full);
     found
         .map(|machine| vec![machine])
-        .ok_or_else(|| format!("no machine `{name}`; machines: {}", names.join(", ")))
+        .ok_or_else(|| ResolveError::UnknownMachine {
+            name: name.to_owned(),
+            known: names.iter().map(ToString::to_string).collect(),
+        })
 }
 
 impl FromStr for Target {
-    type Err = String;
+    type Err = ParseTargetError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, ParseTargetError> {
         let (word, name) = match text.split_once(':') {
             Some((word, name)) => (word, Some(name)),
             None => (text, None),
         };
         if let Some(pods) = name.and_then(|name| Pods::parse(word, name)) {
-            return pods.map(Self::Pods);
+            return Ok(Self::Pods(pods?));
         }
         Ok(match (word, name) {
             ("node-of", Some(pods)) => match pods.parse()? {
                 Self::Pods(pods) => Self::NodeOf(pods),
-                other => return Err(format!("`node-of:` needs pods, not `{other}`")),
+                other => return Err(ParseTargetError::NotPods(other)),
             },
             ("leader", None | Some("store")) => Self::Leader(Duty::Store),
             ("leader", Some("scheduler")) => Self::Leader(Duty::Scheduler),
@@ -151,7 +184,11 @@ impl FromStr for Target {
             ("node", None) => Self::Node,
             ("region", name) => Self::Region(name.map(str::to_owned)),
             ("machine", Some(name)) => Self::Machine(name.to_owned()),
-            _ => return Err(format!("unknown target `{text}`; targets: {FORMS}")),
+            _ => {
+                return Err(ParseTargetError::Unknown {
+                    text: text.to_owned(),
+                });
+            }
         })
     }
 }
@@ -181,7 +218,7 @@ mod tests {
     use crate::layout::{Duty, Layout, Leaders};
 
     /// Resolves a target to machine names, with the last store member as the leader.
-    fn names(layout: &Layout, target: &str, turn: usize) -> Result<String, String> {
+    fn names(layout: &Layout, target: &str, turn: usize) -> Result<String, Box<dyn std::error::Error>> {
         let leaders = Leaders::from([(Duty::Store, *layout.stores().last().unwrap())]);
         let machines = target.parse::<Target>()?.resolve(layout, (&leaders, &[]), turn)?;
         let names: Vec<&str> = machines
@@ -223,7 +260,7 @@ mod tests {
 
     #[test]
     fn what_does_not_exist_is_named() {
-        let error = |target| names(&Layout::stacked(1), target, 0).unwrap_err();
+        let error = |target| names(&Layout::stacked(1), target, 0).unwrap_err().to_string();
         assert_eq!(error("region:d"), "no region `d`; regions: a, b, c");
         assert_eq!(error("leader:scheduler"), "no leader of the scheduler is known");
         assert!(error("minority").contains("three or more"));

@@ -11,6 +11,7 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::api::{Api, DeleteParams, ListParams};
 use kubeclient::{ClientConfig, Credentials};
 use kuberules::status::node_readiness;
+use std::fmt::Display;
 use std::time::Duration;
 use support::Env;
 use tokio::time::Instant;
@@ -175,9 +176,10 @@ pub async fn has_endpoint(client: &kube::Client, namespace: &str, service: &str)
 /// # Errors
 /// Fails if the timeout expires, with the last reason that `attempt` gave. An outer error from `attempt` is returned at
 /// once.
-pub async fn wait_for<T, F>(time_limit: Duration, mut attempt: impl FnMut() -> F) -> anyhow::Result<T>
+pub async fn wait_for<T, R, F>(time_limit: Duration, mut attempt: impl FnMut() -> F) -> anyhow::Result<T>
 where
-    F: Future<Output = anyhow::Result<Result<T, String>>>,
+    R: Display,
+    F: Future<Output = anyhow::Result<Result<T, R>>>,
 {
     let start = Instant::now();
     loop {

@@ -62,6 +62,7 @@ impl Fake {
 
 impl Machines for Fake {
     type Error = &'static str;
+    type Trouble = &'static str;
 
     async fn change(&self, before: &BTreeSet<Effect>, after: &BTreeSet<Effect>) -> Result<(), Self::Error> {
         for effect in before.difference(after) {
@@ -86,9 +87,9 @@ impl Machines for Fake {
         [(Duty::Store, self.leader.get())].into()
     }
 
-    async fn health(&self) -> Result<(), String> {
+    async fn health(&self) -> Result<(), Self::Trouble> {
         let is_well = self.journal.now() >= self.recovers_at;
-        is_well.then_some(()).ok_or_else(|| "a member lags".to_owned())
+        is_well.then_some(()).ok_or("a member lags")
     }
 }
 

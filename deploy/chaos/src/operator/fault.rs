@@ -55,9 +55,32 @@ pub enum ScenarioError {
     #[error(transparent)]
     Syntax(#[from] yaml::Error),
     #[error("fault {number}: {reason}")]
-    Fault { number: usize, reason: String },
+    Fault { number: usize, reason: ApiFaultError },
     #[error("the scenario has no faults")]
     Empty,
+}
+
+/// A mistake in one fault of a scenario.
+#[derive(Debug, thiserror::Error)]
+pub enum ApiFaultError {
+    #[error(transparent)]
+    Kind(#[from] UnknownApiKind),
+    #[error("`step` must be between 1 and {steps}")]
+    Step { steps: usize },
+    #[error("`{0}` needs `resource`, and no `write`")]
+    NeedsResource(ApiKind),
+    #[error("`{0}` needs `write`, from 1, and no `resource`")]
+    NeedsWrite(ApiKind),
+    #[error("`{0}` takes no `for`")]
+    TakesNoTime(ApiKind),
+    #[error("`for` must be a duration of up to 30s")]
+    Duration,
+}
+
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("unknown fault `{name}`; faults: {}", ApiKind::names())]
+pub struct UnknownApiKind {
+    name: String,
 }
 
 impl ApiKind {
@@ -76,6 +99,10 @@ impl ApiKind {
         Self::NAMES.map(|(kind, _)| kind).into()
     }
 
+    fn names() -> String {
+        Self::NAMES.map(|(_, name)| name).join(", ")
+    }
+
     pub(super) fn hits_watches(self) -> bool {
         self <= Self::ExpiredWatch
     }
@@ -92,14 +119,13 @@ impl fmt::Display for ApiKind {
 }
 
 impl FromStr for ApiKind {
-    type Err = String;
+    type Err = UnknownApiKind;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, UnknownApiKind> {
         let found = Self::NAMES.iter().find(|(_, name)| *name == text);
-        let names = Self::NAMES.map(|(_, name)| name).join(", ");
-        found
-            .map(|(kind, _)| *kind)
-            .ok_or_else(|| format!("unknown fault `{text}`; faults: {names}"))
+        found.map(|(kind, _)| *kind).ok_or_else(|| UnknownApiKind {
+            name: text.to_owned(),
+        })
     }
 }
 
@@ -176,22 +202,22 @@ pub fn write_scenario(faults: &[ApiFault]) -> String {
 }
 
 impl Line {
-    fn fault(self, steps: usize) -> Result<ApiFault, String> {
+    fn fault(self, steps: usize) -> Result<ApiFault, ApiFaultError> {
         let kind: ApiKind = self.fault.parse()?;
         if !(1..=steps).contains(&self.step) {
-            return Err(format!("`step` must be between 1 and {steps}"));
+            return Err(ApiFaultError::Step { steps });
         }
         let aim = match (kind.hits_watches(), self.resource, self.write) {
             (true, Some(resource), None) => Aim::Watches(resource),
-            (true, ..) => return Err(format!("`{kind}` needs `resource`, and no `write`")),
+            (true, ..) => return Err(ApiFaultError::NeedsResource(kind)),
             (false, None, Some(number @ 1..)) => Aim::Write(number),
-            (false, ..) => return Err(format!("`{kind}` needs `write`, from 1, and no `resource`")),
+            (false, ..) => return Err(ApiFaultError::NeedsWrite(kind)),
         };
         let lasts = match self.lasts.as_deref().map(parse_duration) {
             None => DEFAULT_DURATION,
-            Some(_) if !kind.takes_time() => return Err(format!("`{kind}` takes no `for`")),
+            Some(_) if !kind.takes_time() => return Err(ApiFaultError::TakesNoTime(kind)),
             Some(Ok(lasts)) if !lasts.is_zero() && lasts <= MAX_DURATION => lasts,
-            Some(_) => return Err("`for` must be a duration of up to 30s".to_owned()),
+            Some(_) => return Err(ApiFaultError::Duration),
         };
         Ok(ApiFault {
             kind,

@@ -1,12 +1,12 @@
 //! Plans that users write in YAML, and that a failed run leaves behind.
 
-use super::{Pace, Plan, PlanError, Start, Step};
+use super::{EntryError, Pace, Plan, PlanError, Start, Step};
 use crate::fault::Fault;
 use crate::kind::Kind;
 use crate::layout::Layout;
 use crate::pods::Choice;
 use crate::target::Target;
-use crate::time::{MAX_RUN_DURATION, parse_duration, written};
+use crate::time::{DurationError, MAX_RUN_DURATION, parse_duration, written};
 use serde::Deserialize;
 use serde_json::json;
 use std::time::Duration;
@@ -73,10 +73,8 @@ impl Plan {
         let (mut round, mut pace) = (Vec::<Step>::new(), Pace::default());
         for (number, entry) in (1..).zip(&scenario.faults) {
             let step = entry.step(rest).and_then(|step| match step.start {
-                Start::Overlap(_) if number == 1 => {
-                    Err("the first fault can't have `overlap`, because no fault comes before it".to_owned())
-                }
-                _ => step.check(layout).map(|()| step),
+                Start::Overlap(_) if number == 1 => Err(EntryError::FirstOverlaps),
+                _ => step.check(layout).map(|()| step).map_err(EntryError::Step),
             });
             let step = step.map_err(|reason| PlanError::Step { number, reason })?;
             pace.add(&step);
@@ -157,18 +155,18 @@ fn in_turns(steps: impl Iterator<Item = (Step, Option<u16>)>) -> Vec<Step> {
 }
 
 impl Entry {
-    fn step(&self, usual_rest: Duration) -> Result<Step, String> {
+    fn step(&self, usual_rest: Duration) -> Result<Step, EntryError> {
         let start = match (
             optional(self.rest.as_deref())?,
             optional(self.overlap.as_deref())?,
         ) {
-            (Some(_), Some(_)) => return Err("`rest` and `overlap` exclude each other".to_owned()),
+            (Some(_), Some(_)) => return Err(EntryError::RestAndOverlap),
             (None, Some(offset)) => Start::Overlap(offset),
             (rest, None) => Start::Rest(rest.unwrap_or(usual_rest)),
         };
-        let lasts = parse_duration(&self.lasts).map_err(|error| error.to_string())?;
+        let lasts = parse_duration(&self.lasts)?;
         if lasts < MIN_FAULT_DURATION {
-            return Err("`for` must be at least 100ms".to_owned());
+            return Err(EntryError::TooShort);
         }
         let fault = self.fault()?;
         Ok(Step {
@@ -180,7 +178,7 @@ impl Entry {
         })
     }
 
-    fn fault(&self) -> Result<Fault, String> {
+    fn fault(&self) -> Result<Fault, EntryError> {
         let kind: Kind = self.fault.parse()?;
         for (key, is_given, owner) in [
             ("delay", self.delay.is_some(), Kind::Delay),
@@ -190,10 +188,9 @@ impl Entry {
             ("groups", self.groups.is_some(), Kind::Partition),
         ] {
             if is_given && kind != owner {
-                return Err(format!("`{key}` belongs to the fault `{owner}`, not to `{kind}`"));
+                return Err(EntryError::ForeignKey { key, owner, kind });
             }
         }
-        let refuse = |reason: &str| Err(reason.to_owned());
         match kind {
             Kind::Kill => Ok(Fault::Kill),
             Kind::Restart => Ok(Fault::Restart),
@@ -209,46 +206,49 @@ impl Entry {
             Kind::Dns => Ok(Fault::Dns),
             Kind::Clock => match self.shift.as_deref().map_or(Some(SHIFT_SECONDS), seconds) {
                 Some(seconds) => Ok(Fault::Clock(seconds)),
-                None => refuse("`shift` must be between 1s and 24h, with `-` for a clock that is behind"),
+                None => Err(EntryError::Shift),
             },
             Kind::Delay => match optional(self.delay.as_deref())?.unwrap_or(DELAY) {
                 delay if delay.as_millis() > 0 && delay <= LONGEST_DELAY => Ok(Fault::Delay(delay)),
-                _ => refuse("`delay` must be between 1ms and 10s"),
+                _ => Err(EntryError::Delay),
             },
             Kind::Loss => match self.percent.as_deref().map_or(Some(LOSS_PERCENT), percentage) {
                 Some(percent @ 1..=99) => Ok(Fault::Loss(percent)),
-                _ => refuse("`percent` must be a whole number between 1 and 99; `cut` drops everything"),
+                _ => Err(EntryError::Percent),
             },
             Kind::SlowDisk => match self.iops.unwrap_or(IOPS) {
                 // The minimum is 2, because Linux rejects a limit of 1 IOPS.
                 iops @ 2..=1_000_000 => Ok(Fault::SlowDisk(iops)),
-                _ => refuse("`iops` must be between 2 and 1000000"),
+                _ => Err(EntryError::Iops),
             },
-            Kind::KillAll => refuse("in a scenario, write `kill` with the target `control-plane`"),
-            Kind::Roll => refuse("in a scenario, write `restart` once for each machine"),
+            Kind::KillAll => Err(EntryError::KillAll),
+            Kind::Roll => Err(EntryError::Roll),
         }
     }
 
-    fn groups(&self, fault: Fault) -> Result<Vec<Vec<Target>>, String> {
+    fn groups(&self, fault: Fault) -> Result<Vec<Vec<Target>>, EntryError> {
         match (&self.target, &self.groups) {
             (Some(target), None) => Ok(vec![vec![target.parse()?]]),
             (None, Some(groups)) if groups.is_empty() || groups.iter().any(Vec::is_empty) => {
-                Err("each group needs a target".to_owned())
+                Err(EntryError::EmptyGroup)
             }
             (None, Some(groups)) => groups
                 .iter()
-                .map(|group| group.iter().map(|target| target.parse()).collect())
+                .map(|group| {
+                    group
+                        .iter()
+                        .map(|target| target.parse().map_err(EntryError::Target))
+                        .collect()
+                })
                 .collect(),
-            _ if fault == Fault::Partition => Err("give either `target` or `groups`".to_owned()),
-            _ => Err("`target` is missing".to_owned()),
+            _ if fault == Fault::Partition => Err(EntryError::TargetOrGroups),
+            _ => Err(EntryError::NoTarget),
         }
     }
 }
 
-fn optional(text: Option<&str>) -> Result<Option<Duration>, String> {
-    text.map(parse_duration)
-        .transpose()
-        .map_err(|error| error.to_string())
+fn optional(text: Option<&str>) -> Result<Option<Duration>, DurationError> {
+    text.map(parse_duration).transpose()
 }
 
 #[cfg(test)]

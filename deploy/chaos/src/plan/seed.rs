@@ -3,7 +3,7 @@
 //! Kinds and targets are drawn without replacement, like cards: none repeats before all have been used. So even a short
 //! run is varied.
 
-use super::{Pace, Plan, PlanError, Start, Step};
+use super::{Obstacle, Pace, Plan, PlanError, Start, Step, StepError};
 use crate::fault::Fault;
 use crate::kind::Kind;
 use crate::layout::{Duty, Layout};
@@ -67,30 +67,27 @@ impl Kind {
     /// # Errors
     /// Fails with the reason if this kind of fault isn't possible in the cluster.
     pub fn check(self, layout: &Layout, targets: &[Target]) -> Result<(), PlanError> {
-        let impossible = |reason: &str| PlanError::Impossible {
-            kind: self,
-            reason: reason.to_owned(),
-        };
         let reason = match (layout.impossible.get(&self), self) {
-            (Some(reason), _) => reason,
-            (None, Self::KillAll | Self::Roll) if !targets.is_empty() => "it has its own targets",
+            (Some(reason), _) => Obstacle::Unsupported {
+                reason: reason.clone(),
+            },
+            (None, Self::KillAll | Self::Roll) if !targets.is_empty() => Obstacle::OwnTargets,
             (None, _) if !targets.is_empty() => {
                 let checked = targets.iter().map(|target| self.check_target(layout, target));
-                return checked
-                    .fold(Err(String::new()), Result::or)
-                    .map_err(|reason| impossible(&reason));
+                match checked.reduce(Result::or) {
+                    Some(Err(error)) => Obstacle::Step(error),
+                    _ => return Ok(()),
+                }
             }
-            (None, Self::Bridge | Self::Wipe) if layout.stores().len() < 3 => {
-                "it needs a store of three or more members"
-            }
-            (None, Self::Partition | Self::OneWay) if layout.machines.len() < 2 => "it needs two machines",
-            (None, Self::Dns) => "it needs a --target with pods",
+            (None, Self::Bridge | Self::Wipe) if layout.stores().len() < 3 => Obstacle::TooFewMembers,
+            (None, Self::Partition | Self::OneWay) if layout.machines.len() < 2 => Obstacle::TooFewMachines,
+            (None, Self::Dns) => Obstacle::NoPodTarget,
             _ => return Ok(()),
         };
-        Err(impossible(reason))
+        Err(PlanError::Impossible { kind: self, reason })
     }
 
-    fn check_target(self, layout: &Layout, target: &Target) -> Result<(), String> {
+    fn check_target(self, layout: &Layout, target: &Target) -> Result<(), StepError> {
         let step = Step {
             start: Start::Rest(Duration::ZERO),
             fault: self.fault(&Random::seeded(0)),

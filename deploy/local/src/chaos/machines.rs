@@ -88,6 +88,15 @@ pub struct Machines<'a> {
     revived: RefCell<BTreeMap<String, Timestamp>>,
 }
 
+/// Why the cluster doesn't pass a check at the moment.
+#[derive(Debug, thiserror::Error)]
+pub enum Trouble {
+    #[error("it has got no task")]
+    NoTask,
+    #[error("{}", explain(.0))]
+    Failed(anyhow::Error),
+}
+
 impl<'a> Machines<'a> {
     pub fn new(cluster: &'a Cluster, layout: &'a Layout) -> anyhow::Result<Self> {
         Ok(Self {
@@ -319,6 +328,7 @@ impl<'a> Machines<'a> {
 
 impl chaos_engine::Machines for Machines<'_> {
     type Error = anyhow::Error;
+    type Trouble = Trouble;
 
     async fn change(&self, before: &BTreeSet<Effect>, after: &BTreeSet<Effect>) -> anyhow::Result<()> {
         let links = self.links(after);
@@ -354,19 +364,23 @@ impl chaos_engine::Machines for Machines<'_> {
         self.sightings.leaders()
     }
 
-    async fn health(&self) -> Result<(), String> {
-        self.examine().await.map_err(|error| explain(&error))
+    async fn health(&self) -> Result<(), Trouble> {
+        self.examine().await.map_err(Trouble::Failed)
     }
 
-    async fn work(&self, task: usize) -> Result<(), String> {
+    async fn work(&self, task: usize) -> Result<(), Trouble> {
         match self.work.get() {
-            Some(work) => work.check(task).await.map_err(|error| explain(&error)),
-            None => Err("it has got no task".to_owned()),
+            Some(work) => work.check(task).await.map_err(Trouble::Failed),
+            None => Err(Trouble::NoTask),
         }
     }
 
-    async fn pods(&self, wanted: &Pods) -> Result<Vec<Pod>, String> {
-        self.workloads.find(wanted).await.map_err(|error| explain(&error))
+    async fn pods(&self, wanted: &Pods) -> Result<Option<Vec<Pod>>, Trouble> {
+        self.workloads
+            .find(wanted)
+            .await
+            .map(Some)
+            .map_err(Trouble::Failed)
     }
 
     fn idleness(&self, effect: Effect) -> Option<String> {

@@ -326,7 +326,7 @@ fn setting(cluster: &Cluster, options: &Run, plan: String) -> Setting {
 async fn ensure_pods(plan: &Plan, machines: &Machines<'_>, time_limit: Duration) -> anyhow::Result<()> {
     for wanted in BTreeSet::from_iter(plan.steps.iter().filter_map(Step::pods)) {
         let found = api::wait_for(time_limit, || async {
-            let pods = machines.pods(wanted).await.map_err(|error| anyhow!(error))?;
+            let pods = machines.pods(wanted).await?.unwrap_or_default();
             Ok(pods
                 .first()
                 .map(drop)
