@@ -15,6 +15,7 @@ use std::fmt::Display;
 use std::time::Duration;
 use support::Env;
 use tokio::time::Instant;
+use trireme_host::output::explain;
 
 /// Timeout for probes and retried requests. A healthy cluster responds in milliseconds.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -31,6 +32,22 @@ const MAX_POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// The readiness path without the `stored-objects` check. One unreadable stored value fails that check on all servers,
 /// and must not keep the cluster from starting.
 pub const READY: &str = "/readyz?exclude=stored-objects";
+
+/// Why a node isn't ready.
+#[derive(Debug, thiserror::Error)]
+pub enum NotReady {
+    #[error("it has not joined")]
+    Absent,
+    #[error("it has not reported yet")]
+    Unreported,
+    #[error("its agent hasn't reported since it was started")]
+    Outdated,
+    #[error("{}", message_of(.0))]
+    Reported(Box<NodeCondition>),
+    /// The request for the Node has failed.
+    #[error("{}", explain(.0))]
+    Unknown(anyhow::Error),
+}
 
 /// Returns a client for this machine's API server. It uses the administrator's certificate and reloads it after
 /// renewals.
@@ -81,16 +98,21 @@ pub fn get<'a>(client: &'a kube::Client, path: &'a str) -> BoxFuture<'a, anyhow:
 }
 
 /// Checks whether the node is ready. The inner error is the reason why it isn't.
-pub async fn node_ready(client: &kube::Client, name: &str) -> anyhow::Result<Result<(), String>> {
+pub async fn node_ready(client: &kube::Client, name: &str) -> anyhow::Result<Result<(), NotReady>> {
     Ok(ready_condition(client, name).await?.and_then(is_true))
 }
 
-/// Returns `Ok` if the condition's status is `True`, and otherwise its message or reason.
-pub fn is_true(condition: NodeCondition) -> Result<(), String> {
+/// Returns `Ok` if the condition's status is `True`.
+pub fn is_true(condition: NodeCondition) -> Result<(), NotReady> {
     if condition.status == "True" {
         return Ok(());
     }
-    Err(condition.message.or(condition.reason).unwrap_or(condition.status))
+    Err(NotReady::Reported(Box::new(condition)))
+}
+
+fn message_of(condition: &NodeCondition) -> &str {
+    let message = condition.message.as_deref().or(condition.reason.as_deref());
+    message.unwrap_or(&condition.status)
 }
 
 /// Whether the condition's last heartbeat lies between `since` and `now`. The result is only meaningful for an agent on
@@ -111,14 +133,14 @@ pub fn internal_address(node: &Node) -> Option<&str> {
 pub fn ready_condition<'a>(
     client: &'a kube::Client,
     name: &'a str,
-) -> BoxFuture<'a, anyhow::Result<Result<NodeCondition, String>>> {
+) -> BoxFuture<'a, anyhow::Result<Result<NodeCondition, NotReady>>> {
     Box::pin(async move {
         let nodes: Api<Node> = Api::all(client.clone());
         let Some(node) = bounded(nodes.get_opt(name)).await? else {
-            return Ok(Err("it has not joined".to_owned()));
+            return Ok(Err(NotReady::Absent));
         };
         let ready = node_readiness(&node).cloned();
-        Ok(ready.ok_or_else(|| "it has not reported yet".to_owned()))
+        Ok(ready.ok_or(NotReady::Unreported))
     })
 }
 

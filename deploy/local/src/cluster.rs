@@ -43,7 +43,6 @@ use support::Env;
 use trireme_config::flags::{Cni, runtime_handlers};
 use trireme_config::pki::Pki;
 use trireme_config::{api, kubeconfig};
-use trireme_host::output::explain;
 use trireme_host::process::{Identity, Processes};
 use trireme_host::steps::Steps;
 use trireme_host::{command, files, leftovers, sudo};
@@ -306,18 +305,18 @@ impl Cluster {
             self.must_run(&node.name)?;
             let found = api::ready_condition(client, &node.name).await;
             // Keep waiting if the API server is briefly unavailable.
-            let found = found.unwrap_or_else(|error| Err(explain(&error)));
+            let found = found.unwrap_or_else(|error| Err(api::NotReady::Unknown(error)));
             let state = found.and_then(|ready| {
                 if outage.is_outdated(node, &ready) {
-                    Err("its agent hasn't reported since it was started".to_owned())
+                    Err(api::NotReady::Outdated)
                 } else if self.has_network(node) {
                     api::is_true(ready)
                 } else {
                     Ok(())
                 }
             });
-            if let Err(message) = &state {
-                trireme_machines::setup::tell_if_no_pod_starts(steps, message);
+            if let Err(reason) = &state {
+                trireme_machines::setup::tell_if_no_pod_starts(steps, &reason.to_string());
             }
             Ok(state)
         })

@@ -252,7 +252,7 @@ fn all_ready(listed: Vec<Node>, wanted: &Wanted, now: Timestamp) -> Result<(), L
         let reason = match ready.filter(|ready| since.is_none_or(|since| api::is_reported(ready, since, now)))
         {
             Some(ready) => api::is_true(ready).err()?,
-            None => "it has not reported yet".to_owned(),
+            None => api::NotReady::Unreported,
         };
         Some((name, reason))
     });
