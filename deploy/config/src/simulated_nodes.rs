@@ -61,8 +61,12 @@ pub fn real_nodes() -> ListParams {
     ListParams::default().labels(&format!("!{SIMULATED_LABEL}"))
 }
 
-fn prefix(text: &str) -> Result<String, String> {
+#[derive(Debug, thiserror::Error)]
+#[error("expected up to {LONGEST_PREFIX} of a-z, 0-9 and `-`, without `-` at an end")]
+struct InvalidPrefix;
+
+fn prefix(text: &str) -> Result<String, InvalidPrefix> {
     (text.len() <= LONGEST_PREFIX && is_dns1123_label(text))
         .then(|| text.to_owned())
-        .ok_or_else(|| format!("expected up to {LONGEST_PREFIX} of a-z, 0-9 and `-`, without `-` at an end"))
+        .ok_or(InvalidPrefix)
 }

@@ -424,16 +424,20 @@ pub enum Profile {
     List(Format),
 }
 
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("expected a size from 256Mi to 1024Gi")]
+pub struct InvalidDiskSize;
+
 /// Parses a size such as `512Mi` or `2Gi` into mebibytes.
 ///
 /// # Errors
 /// When the text has another form, or the size is out of bounds.
-pub fn disk_size(text: &str) -> Result<u32, String> {
+pub fn disk_size(text: &str) -> Result<u32, InvalidDiskSize> {
     let in_unit =
         |(unit, factor): (&str, u32)| text.strip_suffix(unit)?.parse::<u32>().ok()?.checked_mul(factor);
     let size = [("Mi", 1), ("Gi", 1024)].into_iter().find_map(in_unit);
     size.filter(|size| DISK_MEBIBYTES.contains(size))
-        .ok_or_else(|| "expected a size from 256Mi to 1024Gi".to_owned())
+        .ok_or(InvalidDiskSize)
 }
 
 #[cfg(test)]

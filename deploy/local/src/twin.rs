@@ -53,11 +53,7 @@ pub fn shape(options: &mut Up, file: &ClusterFile) -> anyhow::Result<()> {
     );
     if options.regions.is_none() && regions.len() > 1 {
         let names = regions::Names::parse(&Vec::from_iter(regions).join(","));
-        options.regions = Some(
-            names
-                .map_err(anyhow::Error::msg)
-                .context("the machines' regions")?,
-        );
+        options.regions = Some(names.context("the machines' regions")?);
     }
     options.dual_stack |= values(&file.servers, "pod-cidr").any(|ranges| ranges.contains(':'));
     options.addons.extend(file.addons.iter().flatten().cloned());

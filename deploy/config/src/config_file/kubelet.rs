@@ -13,6 +13,15 @@ use serde_json::Value;
 pub(super) const KIND: &str = "KubeletConfiguration";
 const API_VERSION: &str = "kubelet.config.k8s.io/v1beta1";
 
+/// Why a field can't become a flag of the command.
+#[derive(Debug, thiserror::Error)]
+enum FieldError {
+    #[error("set `{flag}` in agent.yaml afterwards")]
+    NoFlag { flag: String },
+    #[error(transparent)]
+    Value(#[from] value::ValueError),
+}
+
 pub(super) fn sets_up_a_node(command: &Command) -> bool {
     has_flag(command, "max-pods")
 }
@@ -61,7 +70,7 @@ pub(super) fn advice(key: &str) -> Option<String> {
 }
 
 /// Returns the word of the command line for a field, unless the field is unset.
-fn word(command: &Command, field: &str, flag: &str, value: &Value) -> Result<Option<String>, String> {
+fn word(command: &Command, field: &str, flag: &str, value: &Value) -> Result<Option<String>, FieldError> {
     let mut text = text(value);
     match (field, text.as_str()) {
         _ if value.is_null() => return Ok(None),
@@ -75,7 +84,9 @@ fn word(command: &Command, field: &str, flag: &str, value: &Value) -> Result<Opt
     let argument = command
         .get_arguments()
         .find(|argument| argument.get_long() == Some(flag));
-    let argument = argument.ok_or_else(|| format!("set `{flag}` in agent.yaml afterwards"))?;
+    let argument = argument.ok_or_else(|| FieldError::NoFlag {
+        flag: flag.to_owned(),
+    })?;
     let text = value::checked(argument, text)?;
     Ok(Some(if argument.get_action().takes_values() {
         format!("--{flag}={text}")

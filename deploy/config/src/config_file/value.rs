@@ -7,6 +7,17 @@ use std::any::TypeId;
 use std::error::Error as _;
 use yaml::{Content, Node, Scalar};
 
+/// Why a flag doesn't take a value.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ValueError {
+    #[error("{}", parser_message(.0))]
+    Rejected(clap::Error),
+    #[error("expected one of {}", .names.join(", "))]
+    NotOneOf { names: Vec<String> },
+    #[error("invalid value")]
+    Invalid,
+}
+
 /// Converts the entry `key: node` to command-line flags.
 pub(super) fn flags(flag: &Arg, key: &str, node: &Node) -> anyhow::Result<Vec<String>> {
     let values = match (&node.content, flag.get_action()) {
@@ -40,7 +51,7 @@ fn is_unset(flag: &Arg, node: &Node) -> bool {
 
 /// Converts a scalar to a flag value. If the flag's parser accepts the text, it is used as on the command line, so
 /// `010` is ten and not octal. Otherwise the text is interpreted as a YAML 1.1 boolean or number.
-fn argument(flag: &Arg, scalar: &Scalar) -> Result<String, String> {
+fn argument(flag: &Arg, scalar: &Scalar) -> Result<String, ValueError> {
     if let Some(value) = scalar.as_bool()
         && flag.get_value_parser().type_id() == TypeId::of::<bool>()
     {
@@ -51,7 +62,7 @@ fn argument(flag: &Arg, scalar: &Scalar) -> Result<String, String> {
 }
 
 /// Validates `text` with the flag's own parser. An error from parsing the whole command line wouldn't name the file.
-pub(super) fn checked(flag: &Arg, text: String) -> Result<String, String> {
+pub(super) fn checked(flag: &Arg, text: String) -> Result<String, ValueError> {
     let alone = Arg::new("value")
         .long("value")
         .value_parser(flag.get_value_parser().clone())
@@ -61,11 +72,20 @@ pub(super) fn checked(flag: &Arg, text: String) -> Result<String, String> {
     let Err(error) = command.try_get_matches_from([format!("--value={text}")]) else {
         return Ok(text);
     };
+    if error.source().is_some() {
+        return Err(ValueError::Rejected(error));
+    }
     let possible = flag.get_possible_values();
-    let possible: Vec<_> = possible.iter().map(|value| value.get_name()).collect();
-    Err(match error.source() {
-        Some(why) => why.to_string(),
-        None if possible.is_empty() => "invalid value".to_owned(),
-        None => format!("expected one of {}", possible.join(", ")),
+    if possible.is_empty() {
+        return Err(ValueError::Invalid);
+    }
+    let names = possible.iter().map(|value| value.get_name().to_owned());
+    Err(ValueError::NotOneOf {
+        names: names.collect(),
     })
+}
+
+/// Returns the message of the flag's parser, without the text that clap puts around it.
+fn parser_message(error: &clap::Error) -> String {
+    error.source().map(|cause| cause.to_string()).unwrap_or_default()
 }

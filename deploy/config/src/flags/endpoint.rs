@@ -6,17 +6,19 @@ use std::net::IpAddr;
 /// Default port of the API server.
 pub const API_PORT: u16 = 6443;
 
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("expected a name or an IP address; the port is always {API_PORT}")]
+pub struct InvalidEndpoint;
+
 /// Returns the name or the address in `HOST`, or in kubeadm's form `HOST:6443`.
-pub fn endpoint_host(text: &str) -> Result<String, String> {
+pub fn endpoint_host(text: &str) -> Result<String, InvalidEndpoint> {
     if text.parse::<IpAddr>().is_ok() {
         return Ok(text.to_owned());
     }
     let host = text.strip_suffix(&format!(":{API_PORT}")).unwrap_or(text);
     let host = host.trim_start_matches('[').trim_end_matches(']');
     if host.parse::<IpAddr>().is_err() && host.contains([':', '/']) {
-        return Err(format!(
-            "expected a name or an IP address; the port is always {API_PORT}"
-        ));
+        return Err(InvalidEndpoint);
     }
     Ok(host.to_owned())
 }

@@ -59,14 +59,16 @@ impl Location {
     }
 }
 
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("expected up to {LABEL_MAX} letters, digits, `-`, `_` and `.`, with a letter or digit at both ends")]
+pub struct InvalidLabelValue;
+
 /// Validates a non-empty label value. Source: `IsValidLabelValue` (1.36).
-pub fn label_value(text: &str) -> Result<String, String> {
+pub fn label_value(text: &str) -> Result<String, InvalidLabelValue> {
     if !text.is_empty() && names::label_value(text).is_empty() {
         return Ok(text.to_owned());
     }
-    Err(format!(
-        "expected up to {LABEL_MAX} letters, digits, `-`, `_` and `.`, with a letter or digit at both ends"
-    ))
+    Err(InvalidLabelValue)
 }
 
 #[cfg(test)]

@@ -288,11 +288,15 @@ fn handler(text: &str) -> Result<String, nodeagent_server::HandlerError> {
     text.parse::<RuntimeHandler>().map(|_| text.to_owned())
 }
 
-fn endpoint(text: &str) -> Result<String, &'static str> {
+#[derive(Debug, thiserror::Error)]
+#[error("expected a socket like unix:///run/containerd/containerd.sock")]
+struct InvalidSocket;
+
+fn endpoint(text: &str) -> Result<String, InvalidSocket> {
     if socket(text).starts_with('/') {
         return Ok(text.to_owned());
     }
-    Err("expected a socket like unix:///run/containerd/containerd.sock")
+    Err(InvalidSocket)
 }
 
 fn socket(endpoint: &str) -> &str {

@@ -54,18 +54,26 @@ fn is_reference(text: &str) -> bool {
     !text.is_empty() && !text.contains("://") && !text.contains(char::is_whitespace)
 }
 
-fn replacement(text: &str) -> Result<(String, String), &'static str> {
+#[derive(Debug, thiserror::Error)]
+#[error("expected a program and an image, such as traefik=example.com/traefik:v3")]
+struct InvalidReplacement;
+
+fn replacement(text: &str) -> Result<(String, String), InvalidReplacement> {
     match text.split_once('=') {
         Some((program, image)) if is_reference(image) => Ok((program.to_owned(), image.to_owned())),
-        _ => Err("expected a program and an image, such as traefik=example.com/traefik:v3"),
+        _ => Err(InvalidReplacement),
     }
 }
 
-fn registry(text: &str) -> Result<String, &'static str> {
+#[derive(Debug, thiserror::Error)]
+#[error("expected a registry without a scheme, such as mirror.example.com:5000")]
+struct InvalidRegistry;
+
+fn registry(text: &str) -> Result<String, InvalidRegistry> {
     let registry = text.trim_end_matches('/');
     if is_reference(registry) {
         Ok(registry.to_owned())
     } else {
-        Err("expected a registry without a scheme, such as mirror.example.com:5000")
+        Err(InvalidRegistry)
     }
 }

@@ -2,6 +2,7 @@
 //! the scheduler and each node's agent. Each node must then lead a Service's requests to the new pods.
 
 use super::probe::Probe;
+use crate::cli::url::Url;
 use crate::cluster::Cluster;
 use anyhow::{Context as _, anyhow, ensure};
 use k8s_openapi::api::apps::v1::DaemonSet;
@@ -44,9 +45,7 @@ impl Work {
             Ok(work.check(0).await.map_err(|error| explain(&error)))
         });
         done.await.context("the cluster doesn't work before any fault")?;
-        let url = format!("http://{NAME}.{namespace}.svc/")
-            .parse()
-            .map_err(|error| anyhow!("{error}"))?;
+        let url = format!("http://{NAME}.{namespace}.svc/").parse::<Url>()?;
         let probe = Probe::new(cluster, &url, Duration::MAX).await?;
         let everywhere = api::wait_for(SERVICE_TIMEOUT, || async { Ok(probe.attempt_all().await) }).await;
         match everywhere {

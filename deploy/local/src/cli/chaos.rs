@@ -3,7 +3,7 @@
 use crate::cli::Selected;
 use crate::cli::url::Url;
 use chaos_engine::operator::ApiKind;
-use chaos_engine::{Kind, Rules, Target, parse_duration};
+use chaos_engine::{DurationError, Kind, Rules, Target, parse_duration};
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use kuberules::names::{is_dns1123_label, is_dns1123_subdomain};
@@ -129,17 +129,25 @@ pub struct Operator {
     pub report: PathBuf,
 }
 
-fn percentage(text: &str) -> Result<f64, &'static str> {
+#[derive(Debug, thiserror::Error)]
+#[error("expected a percentage from 0 to 100")]
+struct InvalidPercentage;
+
+fn percentage(text: &str) -> Result<f64, InvalidPercentage> {
     let number = text.strip_suffix('%').unwrap_or(text).parse().ok();
     number
         .filter(|number| (0.0..=100.0).contains(number))
-        .ok_or("expected a percentage from 0 to 100")
+        .ok_or(InvalidPercentage)
 }
 
-fn account(text: &str) -> Result<(String, String), &'static str> {
+#[derive(Debug, thiserror::Error)]
+#[error("expected NAMESPACE/NAME")]
+struct InvalidAccount;
+
+fn account(text: &str) -> Result<(String, String), InvalidAccount> {
     let parts = text.split_once('/');
     let parts = parts.filter(|(namespace, name)| is_dns1123_label(namespace) && is_dns1123_subdomain(name));
-    let (namespace, name) = parts.ok_or("expected NAMESPACE/NAME")?;
+    let (namespace, name) = parts.ok_or(InvalidAccount)?;
     Ok((namespace.to_owned(), name.to_owned()))
 }
 
@@ -154,9 +162,16 @@ impl Run {
     }
 }
 
+#[derive(Debug, thiserror::Error)]
+enum LimitError {
+    #[error(transparent)]
+    Duration(#[from] DurationError),
+    #[error("must be at least 1s")]
+    TooShort,
+}
+
 /// Parses a time limit of at least one second. A shorter limit could be exceeded just by the pauses between attempts.
-fn limit(text: &str) -> Result<Duration, String> {
-    let limit =
-        Some(parse_duration(text).map_err(|error| error.to_string())?).filter(|limit| limit.as_secs() > 0);
-    limit.ok_or_else(|| "must be at least 1s".to_owned())
+fn limit(text: &str) -> Result<Duration, LimitError> {
+    let limit = Some(parse_duration(text)?).filter(|limit| limit.as_secs() > 0);
+    limit.ok_or(LimitError::TooShort)
 }

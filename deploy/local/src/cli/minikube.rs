@@ -44,10 +44,21 @@ impl Limits {
     }
 }
 
+/// Why a limit has no effect.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+enum LimitError {
+    #[error("expected a whole number from 1 on, `max` or `no-limit`")]
+    Cpus,
+    #[error("expected a size from 512mb on, such as 4096 or 4g, `max` or `no-limit`")]
+    Memory,
+    #[error("the size of nodes is chosen when their cluster is created")]
+    ClusterExists,
+}
+
 fn limit(
     flag: &str,
     text: Option<&str>,
-    parse: fn(&str) -> Result<u32, &'static str>,
+    parse: fn(&str) -> Result<u32, LimitError>,
     known: Option<Option<u32>>,
 ) -> Option<u32> {
     let asked = match text {
@@ -57,20 +68,20 @@ fn limit(
     };
     let reason = match asked {
         Ok(asked) if known.is_none_or(|known| known == asked) => return asked,
-        Ok(_) => "the size of nodes is chosen when their cluster is created",
+        Ok(_) => LimitError::ClusterExists,
         Err(reason) => reason,
     };
     eprintln!("{flag} has no effect: {reason}");
     known.flatten()
 }
 
-fn cpus(text: &str) -> Result<u32, &'static str> {
+fn cpus(text: &str) -> Result<u32, LimitError> {
     let count = text.parse().ok().filter(|count| (1..=MOST_CPUS).contains(count));
-    count.ok_or("expected a whole number from 1 on, `max` or `no-limit`")
+    count.ok_or(LimitError::Cpus)
 }
 
 /// As in minikube, all units are binary, and a number alone is in mebibytes.
-fn mebibytes(text: &str) -> Result<u32, &'static str> {
+fn mebibytes(text: &str) -> Result<u32, LimitError> {
     let parse = || {
         let text = text.to_ascii_lowercase();
         let number = text.trim_end_matches(char::is_alphabetic);
@@ -91,7 +102,7 @@ fn mebibytes(text: &str) -> Result<u32, &'static str> {
         u32::try_from(((u128::from(digits) << shift) / scale) >> 20).ok()
     };
     let size = parse().filter(|size| *size >= LEAST_MEBIBYTES);
-    size.ok_or("expected a size from 512mb on, such as 4096 or 4g, `max` or `no-limit`")
+    size.ok_or(LimitError::Memory)
 }
 
 /// An image to be built and loaded.
@@ -133,39 +144,56 @@ pub enum Network {
     Plugin(PathBuf),
 }
 
+#[derive(Debug, thiserror::Error)]
+pub enum CniError {
+    #[error(transparent)]
+    Path(std::io::Error),
+    #[error(
+        "neither `bridge`, `none` nor a file; \
+         for a plugin such as Calico, download its manifest and give the path"
+    )]
+    Unknown,
+}
+
 /// Parses `--cni`. Accepts minikube's values, except for plugin names such as `calico`.
-pub fn cni(text: &str) -> Result<Network, String> {
+pub fn cni(text: &str) -> Result<Network, CniError> {
     match text {
         "bridge" | "auto" | "true" | "" => Ok(Network::BuiltIn),
         "none" | "false" => Ok(Network::None),
         _ if Path::new(text).is_file() => std::path::absolute(text)
             .map(Network::Plugin)
-            .map_err(|error| error.to_string()),
-        _ => Err(
-            "neither `bridge`, `none` nor a file; for a plugin such as Calico, download its manifest and give the path"
-                .to_owned(),
-        ),
+            .map_err(CniError::Path),
+        _ => Err(CniError::Unknown),
     }
 }
 
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "this release implements Kubernetes {KUBERNETES} only; \
+     use kind or minikube to test with other versions"
+)]
+pub struct UnsupportedVersion;
+
 /// Parses `--kubernetes-version`. Accepts only the implemented version, in its usual spellings.
-pub fn kubernetes_version(text: &str) -> Result<String, String> {
+pub fn kubernetes_version(text: &str) -> Result<String, UnsupportedVersion> {
     let version = text.strip_prefix('v').unwrap_or(text);
     let patch = version.strip_prefix(KUBERNETES);
     let is_ours = patch.is_some_and(|patch| patch.is_empty() || patch.starts_with('.'));
     if is_ours || matches!(text, "stable" | "latest") {
         return Ok(KUBERNETES.to_owned());
     }
-    Err(format!(
-        "this release implements Kubernetes {KUBERNETES} only; use kind or minikube to test with other versions"
-    ))
+    Err(UnsupportedVersion)
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error("the nodes of a local cluster run containerd")]
+pub struct UnsupportedRuntime;
+
 /// Parses `--container-runtime`.
-pub fn container_runtime(text: &str) -> Result<String, &'static str> {
+pub fn container_runtime(text: &str) -> Result<String, UnsupportedRuntime> {
     match text {
         "containerd" | "auto" | "" => Ok("containerd".to_owned()),
-        _ => Err("the nodes of a local cluster run containerd"),
+        _ => Err(UnsupportedRuntime),
     }
 }
 
@@ -232,11 +260,11 @@ mod tests {
     fn drivers_and_networks_that_do_not_exist_here_are_refused() {
         assert_eq!(Driver::from_str("native", false), Ok(Driver::None));
         assert!(Driver::from_str("kvm2", false).is_err());
-        assert_eq!(cni("bridge"), Ok(Network::BuiltIn));
-        assert_eq!(cni("false"), Ok(Network::None));
+        assert_eq!(cni("bridge").ok(), Some(Network::BuiltIn));
+        assert_eq!(cni("false").ok(), Some(Network::None));
         assert_eq!(
-            cni("/proc/version"),
-            Ok(Network::Plugin(PathBuf::from("/proc/version")))
+            cni("/proc/version").ok(),
+            Some(Network::Plugin(PathBuf::from("/proc/version")))
         );
         assert!(cni("calico").is_err());
     }

@@ -7,21 +7,33 @@ use std::str::FromStr;
 #[derive(Debug, Clone)]
 pub struct Url(pub(crate) Uri);
 
-impl FromStr for Url {
-    type Err = String;
+#[derive(Debug, thiserror::Error)]
+pub enum UrlError {
+    #[error(transparent)]
+    Syntax(#[from] http::uri::InvalidUri),
+    #[error("expected http://HOST[:PORT]/PATH or https://HOST[:PORT]/PATH")]
+    Scheme,
+    #[error("a probe's URL can't contain a password; use --check")]
+    Password,
+    #[error("invalid host or port")]
+    Authority,
+}
 
-    fn from_str(text: &str) -> Result<Self, String> {
-        let uri: Uri = text.parse().map_err(|error| format!("{error}"))?;
+impl FromStr for Url {
+    type Err = UrlError;
+
+    fn from_str(text: &str) -> Result<Self, UrlError> {
+        let uri: Uri = text.parse()?;
         let (Some("http" | "https"), Some(authority)) = (uri.scheme_str(), uri.authority()) else {
-            return Err("expected http://HOST[:PORT]/PATH or https://HOST[:PORT]/PATH".to_owned());
+            return Err(UrlError::Scheme);
         };
         if authority.as_str().contains('@') {
-            return Err("a probe's URL can't contain a password; use --check".to_owned());
+            return Err(UrlError::Password);
         }
         if authority.host().is_empty()
             || (authority.port().is_none() && authority.as_str() != authority.host())
         {
-            return Err("invalid host or port".to_owned());
+            return Err(UrlError::Authority);
         }
         Ok(Self(uri))
     }

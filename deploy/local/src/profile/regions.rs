@@ -3,7 +3,7 @@
 use crate::profile::Machine;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
-use trireme_config::flags::location::label_value;
+use trireme_config::flags::location::{InvalidLabelValue, label_value};
 
 /// The default round-trip time, about that between the coasts of North America.
 pub const DEFAULT_RTT: Duration = Duration::from_millis(80);
@@ -19,6 +19,16 @@ pub struct Regions {
 /// The names of two or more regions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Names(Vec<String>);
+
+#[derive(Debug, thiserror::Error)]
+pub enum NamesError {
+    #[error(transparent)]
+    Invalid(#[from] InvalidLabelValue),
+    #[error("expected 2 to {MOST} regions")]
+    Count,
+    #[error("`{name}` is given twice")]
+    Repeated { name: String },
+}
 
 impl Regions {
     /// Returns a machine's region. The machines of each role are assigned to regions round-robin.
@@ -42,7 +52,7 @@ impl Names {
     ///
     /// # Errors
     /// When there are too few or too many, or a name is invalid or repeated.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, NamesError> {
         let names: Vec<String> = match text.parse::<usize>() {
             Ok(count) => (1..=count.min(MOST + 1))
                 .map(|number| format!("region-{number}"))
@@ -50,10 +60,12 @@ impl Names {
             Err(_) => text.split(',').map(label_value).collect::<Result<_, _>>()?,
         };
         if !(2..=MOST).contains(&names.len()) {
-            return Err(format!("expected 2 to {MOST} regions"));
+            return Err(NamesError::Count);
         }
         match (1..names.len()).find(|index| names[..*index].contains(&names[*index])) {
-            Some(index) => Err(format!("`{}` is given twice", names[index])),
+            Some(index) => Err(NamesError::Repeated {
+                name: names[index].clone(),
+            }),
             None => Ok(Self(names)),
         }
     }
@@ -63,13 +75,17 @@ impl Names {
     }
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error("expected a duration from 0ms to 2s, such as 80ms")]
+pub struct InvalidRoundTrip;
+
 /// # Errors
 /// When the text isn't a duration of at most two seconds.
-pub fn round_trip(text: &str) -> Result<Duration, String> {
+pub fn round_trip(text: &str) -> Result<Duration, InvalidRoundTrip> {
     let round_trip = chaos_engine::parse_duration(text).ok();
     round_trip
         .filter(|round_trip| *round_trip <= MAX_RTT)
-        .ok_or_else(|| "expected a duration from 0ms to 2s, such as 80ms".to_owned())
+        .ok_or(InvalidRoundTrip)
 }
 
 #[cfg(test)]
