@@ -184,15 +184,21 @@ fn connect(name: &str) -> anyhow::Result<kube::Client> {
     Cluster::open(name)?.client()
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error("no node accepts connections to port {port}")]
+struct PortClosed {
+    port: u16,
+}
+
 /// Returns the first node that accepts connections to the port. Not every node does: nodes learn of a new endpoint with
 /// a delay, and with `externalTrafficPolicy: Local` only nodes that run one of the Service's pods accept connections.
-async fn answering(way: &Way, nodes: &[Ipv4Addr], port: u16) -> Result<Ipv4Addr, String> {
+async fn answering(way: &Way, nodes: &[Ipv4Addr], port: u16) -> Result<Ipv4Addr, PortClosed> {
     for node in nodes {
         if let Ok(true) = timeout(CONNECT_TIMEOUT, way.connects(SocketAddrV4::new(*node, port))).await {
             return Ok(*node);
         }
     }
-    Err(format!("no node accepts connections to port {port}"))
+    Err(PortClosed { port })
 }
 
 fn has_display() -> bool {

@@ -5,7 +5,7 @@ use anyhow::bail;
 use chaos_engine::{Journal, SeriesId, Source};
 use rustix::process::{Pid, Signal, kill_process_group};
 use std::fmt;
-use std::process::Stdio;
+use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 use tokio::io::AsyncReadExt as _;
 use tokio::process::{Child, ChildStderr, Command};
@@ -24,6 +24,28 @@ pub struct Check {
     command: String,
     profile: String,
     time_limit: Duration,
+}
+
+/// Why a user's command has failed.
+#[derive(Debug, thiserror::Error)]
+pub enum CommandError {
+    #[error("failed to start sh: {0}")]
+    Spawn(std::io::Error),
+    #[error("{exit}: {last_line}")]
+    Failed { exit: Exit, last_line: String },
+    #[error(transparent)]
+    FailedSilently(Exit),
+}
+
+/// How a failed command has ended.
+#[derive(Debug, thiserror::Error)]
+pub enum Exit {
+    #[error("{0}")]
+    Status(ExitStatus),
+    #[error("killed after {0:?}")]
+    Killed(Duration),
+    #[error(transparent)]
+    Unknown(std::io::Error),
 }
 
 impl Check {
@@ -66,12 +88,13 @@ impl Check {
         };
         loop {
             let (from, next) = (journal.now(), Instant::now() + interval);
-            journal.note(series, from, self.attempt().await.err());
+            let failure = self.attempt().await.err();
+            journal.note(series, from, failure.map(|error| error.to_string()));
             sleep_until(next).await;
         }
     }
 
-    async fn attempt(&self) -> Result<(), String> {
+    async fn attempt(&self) -> Result<(), CommandError> {
         let mut shell = shell(&self.command);
         shell.env("TRIREME_PROFILE", &self.profile);
         run(shell, self.time_limit).await
@@ -102,9 +125,9 @@ pub fn shell(command: &str) -> Command {
 
 /// Runs a [`shell`], and kills it after `time_limit`. The error has its status and the last line of its
 /// standard error.
-pub async fn run(mut shell: Command, time_limit: Duration) -> Result<(), String> {
+pub async fn run(mut shell: Command, time_limit: Duration) -> Result<(), CommandError> {
     let spawned = shell.stderr(Stdio::piped()).spawn();
-    let mut group = Group(spawned.map_err(|error| format!("failed to start sh: {error}"))?);
+    let mut group = Group(spawned.map_err(CommandError::Spawn)?);
     let (errors, mut said) = (group.0.stderr.take(), Vec::new());
     // Wait for the command to exit, not for EOF on its stderr pipe: the command's background processes may keep it
     // open.
@@ -113,18 +136,21 @@ pub async fn run(mut shell: Command, time_limit: Duration) -> Result<(), String>
         never = keep_end(errors, &mut said) => never,
         ended = timeout(time_limit, group.0.wait()) => ended,
     };
-    let outcome = match ended {
+    let exit = match ended {
         Ok(Ok(status)) if status.success() => return Ok(()),
-        Ok(Ok(status)) => status.to_string(),
-        Ok(Err(error)) => error.to_string(),
-        Err(_) => format!("killed after {time_limit:?}"),
+        Ok(Ok(status)) => Exit::Status(status),
+        Ok(Err(error)) => Exit::Unknown(error),
+        Err(_) => Exit::Killed(time_limit),
     };
     let said = String::from_utf8_lossy(&said);
     let last = said.lines().rfind(|line| !line.trim().is_empty());
-    Err(last.map_or_else(
-        || outcome.clone(),
-        |line| format!("{outcome}: {}", line.replace(char::is_control, " ")),
-    ))
+    Err(match last {
+        Some(line) => CommandError::Failed {
+            exit,
+            last_line: line.replace(char::is_control, " "),
+        },
+        None => CommandError::FailedSilently(exit),
+    })
 }
 
 /// Drains the pipe and keeps its last bytes in `end`. Never returns.
@@ -178,7 +204,7 @@ mod tests {
             profile: "blue".to_owned(),
             time_limit,
         };
-        check.attempt().await
+        check.attempt().await.map_err(|error| error.to_string())
     }
 
     #[tokio::test]

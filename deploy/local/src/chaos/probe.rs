@@ -35,6 +35,14 @@ pub struct Probe {
     time_limit: Duration,
 }
 
+#[derive(Debug, thiserror::Error)]
+pub enum ProbeError {
+    #[error("{address}: {}", explain(.error))]
+    Failed { address: String, error: anyhow::Error },
+    #[error("{address}: no answer within {time_limit:?}")]
+    TimedOut { address: String, time_limit: Duration },
+}
+
 impl Probe {
     /// # Errors
     /// When the URL names a Service that the host can't reach.
@@ -63,7 +71,8 @@ impl Probe {
             tokio::select! {
                 _ = ticks.tick() => attempts.push(async {
                     let (from, (address, node)) = (journal.now(), self.next_address());
-                    journal.note_at(series, from, *node, self.attempt_at(address).await.err());
+                    let failure = self.attempt_at(address).await.err();
+                    journal.note_at(series, from, *node, failure.map(|error| error.to_string()));
                 }),
                 Some(()) = attempts.next() => {}
             }
@@ -71,12 +80,12 @@ impl Probe {
     }
 
     /// Sends one request. The error says why it failed.
-    pub async fn attempt(&self) -> Result<(), String> {
+    pub async fn attempt(&self) -> Result<(), ProbeError> {
         self.attempt_at(&self.next_address().0).await
     }
 
     /// Sends one request to each address.
-    pub async fn attempt_all(&self) -> Result<(), String> {
+    pub async fn attempt_all(&self) -> Result<(), ProbeError> {
         let attempts = self.addresses.iter().map(|(address, _)| self.attempt_at(address));
         futures::future::try_join_all(attempts).await.map(drop)
     }
@@ -85,10 +94,16 @@ impl Probe {
         &self.addresses[self.turn.fetch_add(1, Ordering::Relaxed) % self.addresses.len()]
     }
 
-    async fn attempt_at(&self, address: &str) -> Result<(), String> {
+    async fn attempt_at(&self, address: &str) -> Result<(), ProbeError> {
         match timeout(self.time_limit, self.get(address)).await {
-            Ok(answer) => answer.map_err(|error| format!("{address}: {}", explain(&error))),
-            Err(_) => Err(format!("{address}: no answer within {:?}", self.time_limit)),
+            Ok(answer) => answer.map_err(|error| ProbeError::Failed {
+                address: address.to_owned(),
+                error,
+            }),
+            Err(_) => Err(ProbeError::TimedOut {
+                address: address.to_owned(),
+                time_limit: self.time_limit,
+            }),
         }
     }
 

@@ -364,9 +364,7 @@ impl Cluster {
             }
             let server = server_of(&files::read(&self.profile.pki().join("server.yaml"))?)?;
             let uses_others = !server.external.urls.is_empty();
-            Ok(uses_others
-                .then_some(())
-                .ok_or_else(|| "the server still uses its own member".to_owned()))
+            Ok(uses_others.then_some(()).ok_or(NotMoved::Server))
         })
         .await
         .with_context(|| {
@@ -421,19 +419,29 @@ impl Cluster {
     }
 }
 
-async fn moved(members: &Members, wanted: usize) -> Result<(), String> {
-    let listed = members.list().await.map_err(|error| explain(&error))?;
+/// Why the store's move to separate machines isn't complete.
+#[derive(Debug, thiserror::Error)]
+enum NotMoved {
+    #[error("{moved} of {total} members are on separate machines")]
+    Members { moved: usize, total: usize },
+    #[error("the server still uses its own member")]
+    Server,
+    #[error("{}", explain(.0))]
+    Unknown(anyhow::Error),
+}
+
+async fn moved(members: &Members, wanted: usize) -> Result<(), NotMoved> {
+    let listed = members.list().await.map_err(NotMoved::Unknown)?;
     let here: Vec<KnownMember> = listed
         .iter()
         .map(KnownMember::from)
         .filter(KnownMember::is_dedicated)
         .collect();
     if here.len() < wanted || here.len() < listed.len() {
-        return Err(format!(
-            "{} of {} members are on separate machines",
-            here.len(),
-            listed.len()
-        ));
+        return Err(NotMoved::Members {
+            moved: here.len(),
+            total: listed.len(),
+        });
     }
     Ok(())
 }

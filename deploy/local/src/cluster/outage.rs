@@ -24,6 +24,14 @@ pub(super) struct Outage {
     seen: Timestamp,
 }
 
+#[derive(Debug, thiserror::Error)]
+enum NotRecovered {
+    #[error("the pod {namespace}/{name} hasn't started again")]
+    Pod { namespace: String, name: String },
+    #[error("{}", explain(.0))]
+    Unknown(anyhow::Error),
+}
+
 impl Outage {
     pub(super) fn of(cluster: &Cluster) -> Self {
         let profile = &cluster.profile;
@@ -57,18 +65,17 @@ impl Outage {
         }
     }
 
-    async fn check(&self, pods: &Api<Pod>) -> Result<(), String> {
+    async fn check(&self, pods: &Api<Pod>) -> Result<(), NotRecovered> {
         for node in &self.nodes {
             let of_node = ListParams::default().fields(&format!("spec.nodeName={node}"));
             let listed = api::bounded(pods.list(&of_node))
                 .await
-                .map_err(|error| explain(&error))?;
+                .map_err(NotRecovered::Unknown)?;
             if let Some(pod) = listed.items.iter().find(|pod| is_interrupted(pod, self.seen)) {
-                return Err(format!(
-                    "the pod {}/{} hasn't started again",
-                    pod.namespace().unwrap_or_default(),
-                    pod.name_any()
-                ));
+                return Err(NotRecovered::Pod {
+                    namespace: pod.namespace().unwrap_or_default(),
+                    name: pod.name_any(),
+                });
             }
         }
         Ok(())

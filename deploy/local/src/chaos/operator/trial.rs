@@ -229,7 +229,7 @@ impl<'a> Bench<'a> {
     }
 
     /// Runs a step's command. The inner error is that of the command.
-    async fn step(&self, command: &str, namespace: &str) -> anyhow::Result<Result<(), String>> {
+    async fn step(&self, command: &str, namespace: &str) -> anyhow::Result<Result<(), check::CommandError>> {
         let (namespaces, one) = (
             Api::<Namespace>::all(self.client.clone()),
             ListParams::default().limit(1),
