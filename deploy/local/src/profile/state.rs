@@ -1,6 +1,7 @@
 //! The files in a profile's directory.
 
-use super::{Profile, directory};
+use super::Profile;
+use super::directories::directory;
 use crate::shelf::Shelf;
 use anyhow::ensure;
 use disk::Checkpoint;

@@ -1,0 +1,82 @@
+//! Where a local cluster and its machines keep their files.
+
+use super::{Machine, Profile};
+use anyhow::{Context as _, ensure};
+use std::path::{Path, PathBuf};
+
+pub(super) const STATE_ROOT: &str = "/var/lib/trireme";
+pub(super) const RUN_ROOT: &str = "/run/trireme";
+
+impl Profile {
+    /// The directory for persistent state.
+    pub fn directory(&self) -> PathBuf {
+        directory(&self.name)
+    }
+
+    /// The directory for state that a reboot may remove: sockets and process records.
+    pub fn run_directory(&self) -> PathBuf {
+        Path::new(RUN_ROOT).join(&self.name)
+    }
+
+    /// The directory with the administrator's keys and the CA certificate.
+    pub fn pki(&self) -> PathBuf {
+        let beside_switch = self.directory().join("pki");
+        let mut of_servers = self
+            .servers
+            .iter()
+            .map(|server| self.directory_of(server).join("root/etc/trireme"));
+        of_servers
+            .find(|directory| directory.join("admin.key").exists())
+            .unwrap_or(beside_switch)
+    }
+
+    pub fn logs(&self) -> PathBuf {
+        self.directory().join("logs")
+    }
+
+    pub fn store(&self) -> PathBuf {
+        self.directory().join("store")
+    }
+
+    /// The directory for a machine's persistent state: images, pods and certificates.
+    pub fn directory_of(&self, node: &Machine) -> PathBuf {
+        self.directory().join("nodes").join(&node.name)
+    }
+
+    /// The directory for a machine's sockets and runtime state.
+    pub fn run_directory_of(&self, node: &Machine) -> PathBuf {
+        self.run_directory().join("nodes").join(&node.name)
+    }
+
+    /// Where a machine's agent keeps its data.
+    pub fn agent_data(&self, machine: &Machine) -> PathBuf {
+        let directory = self.directory_of(machine);
+        match self.topology {
+            None => directory,
+            Some(_) => directory.join("root/var/lib/trireme-agent"),
+        }
+    }
+}
+
+/// Returns the directory for the clusters that are the user's own: `$XDG_STATE_HOME/trireme`.
+pub fn user_state() -> anyhow::Result<PathBuf> {
+    let absolute = |name| Some(PathBuf::from(std::env::var_os(name)?)).filter(|path| path.is_absolute());
+    let home = absolute("XDG_STATE_HOME").or_else(|| Some(absolute("HOME")?.join(".local/state")));
+    let home = home.context("neither XDG_STATE_HOME nor HOME is an absolute path")?;
+    let state = home.join("trireme");
+    // With `sudo --preserve-env`, root has the user's variables, but means its own clusters.
+    let is_foreign =
+        rustix::fs::stat(&state).is_ok_and(|found| found.st_uid != rustix::process::geteuid().as_raw());
+    ensure!(!is_foreign, "{} belongs to another user", state.display());
+    Ok(state)
+}
+
+/// Whether the current user lacks permission to read the profile's files.
+pub fn is_hidden(name: &str) -> bool {
+    let found = directory(name).join("profile.json").try_exists();
+    found.is_err_and(|error| error.kind() == std::io::ErrorKind::PermissionDenied)
+}
+
+pub(super) fn directory(name: &str) -> PathBuf {
+    Path::new(STATE_ROOT).join(name)
+}
