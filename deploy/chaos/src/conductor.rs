@@ -83,7 +83,8 @@ pub enum Ending {
 /// When a fault can't be injected or ended, or the machines can't be healed. A failure to heal takes precedence.
 pub async fn conduct<M: Machines>(
     plan: &Plan,
-    (layout, machines): (&Layout, &M),
+    layout: &Layout,
+    machines: &M,
     journal: &Journal,
     time_limit: Duration,
     interrupt: impl Future<Output = ()>,
@@ -182,10 +183,7 @@ impl<M: Machines> Conductor<'_, M> {
             self.sleep_until(begin).await;
             self.last_begin = self.journal.now();
             match self.aim(step, time_limit).await {
-                Ok((hit, leaders)) => {
-                    self.begin((number, plan.steps.len()), step, hit, &leaders)
-                        .await?
-                }
+                Ok((hit, leaders)) => self.begin(number, plan.steps.len(), step, hit, &leaders).await?,
                 Err(reason) => {
                     self.journal
                         .tell(&format!("fault {number}, {step}, is left out: {reason}"));
@@ -235,7 +233,8 @@ impl<M: Machines> Conductor<'_, M> {
 
     async fn begin(
         &mut self,
-        (number, count): (usize, usize),
+        number: usize,
+        count: usize,
         step: &Step,
         hit: Hit,
         leaders: &Leaders,

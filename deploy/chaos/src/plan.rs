@@ -128,7 +128,7 @@ impl Step {
             let mut group = Vec::new();
             for target in targets {
                 // If several groups name the same machine, only the first group gets it.
-                let machines = target.resolve(layout, (leaders, pods), turn)?;
+                let machines = target.resolve(layout, leaders, pods, turn)?;
                 if let Some(machine) = machines.first().map(|first| &layout.machines[*first]) {
                     match target {
                         Target::Node | Target::Server => {

@@ -81,7 +81,8 @@ impl Target {
     pub(crate) fn resolve(
         &self,
         layout: &Layout,
-        (leaders, pods): (&Leaders, &[Pod]),
+        leaders: &Leaders,
+        pods: &[Pod],
         turn: usize,
     ) -> Result<Vec<usize>, ResolveError> {
         let leader = |duty: Duty| {
@@ -220,7 +221,7 @@ mod tests {
     /// Resolves a target to machine names, with the last store member as the leader.
     fn names(layout: &Layout, target: &str, turn: usize) -> Result<String, Box<dyn std::error::Error>> {
         let leaders = Leaders::from([(Duty::Store, *layout.stores().last().unwrap())]);
-        let machines = target.parse::<Target>()?.resolve(layout, (&leaders, &[]), turn)?;
+        let machines = target.parse::<Target>()?.resolve(layout, &leaders, &[], turn)?;
         let names: Vec<&str> = machines
             .iter()
             .map(|machine| &layout.name(*machine)[5..])

@@ -47,7 +47,8 @@ impl Fake {
         let interrupt = sleep(Duration::from_secs(interrupt_after));
         conduct(
             &plan,
-            (&layout, self),
+            &layout,
+            self,
             &self.journal,
             Duration::from_secs(60),
             interrupt,

@@ -184,7 +184,9 @@ impl OperatorReport {
 
     pub fn junit(&self) -> String {
         junit::suite(
-            [&self.cluster, &self.plan, &self.started],
+            &self.cluster,
+            &self.plan,
+            &self.started,
             self.duration,
             &self.promises(),
         )

@@ -237,7 +237,7 @@ impl Entry {
                 .map(|group| {
                     group
                         .iter()
-                        .map(|target| target.parse().map_err(EntryError::Target))
+                        .map(|target| target.parse::<Target>().map_err(EntryError::Target))
                         .collect()
                 })
                 .collect(),

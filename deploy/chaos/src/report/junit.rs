@@ -10,14 +10,22 @@ impl Report {
     pub fn junit(&self) -> String {
         let setting = &self.setting;
         suite(
-            [&setting.cluster, &setting.plan, &setting.started],
+            &setting.cluster,
+            &setting.plan,
+            &setting.started,
             self.duration,
             &self.promises,
         )
     }
 }
 
-pub(crate) fn suite([cluster, plan, started]: [&str; 3], duration: Duration, promises: &[Promise]) -> String {
+pub(crate) fn suite(
+    cluster: &str,
+    plan: &str,
+    started: &str,
+    duration: Duration,
+    promises: &[Promise],
+) -> String {
     let count = |outcome| {
         promises
             .iter()

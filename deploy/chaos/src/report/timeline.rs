@@ -57,22 +57,18 @@ impl Canvas {
         let height = self.top - 16.0;
         for second in (0..=self.seconds as u64).step_by(step.unwrap_or(7200)) {
             let x = self.x(Duration::from_secs(second));
-            self.rectangle("grid", (x, 16.0), (1.0, height), "");
-            self.text(
-                "time",
-                (x, 11.0),
-                &format!("{:02}:{:02}", second / 60, second % 60),
-            );
+            self.rectangle("grid", x, 16.0, 1.0, height, "");
+            self.text("time", x, 11.0, &format!("{:02}:{:02}", second / 60, second % 60));
         }
         for fault in &report.faults {
             let (x, width) = self.extent(fault.period);
-            self.rectangle("band", (x, 16.0), (width, height), "");
+            self.rectangle("band", x, 16.0, width, height, "");
         }
     }
 
     /// Draws the faults. Overlapping faults are drawn in separate rows.
     fn faults(&mut self, report: &Report) {
-        self.text("", (0.0, self.top + 14.0), "faults");
+        self.text("", 0.0, self.top + 14.0, "faults");
         let mut lanes: Vec<Duration> = Vec::new();
         for (fault, incident) in report.faults.iter().zip(&report.record.incidents) {
             let free = lanes.iter().position(|end| *end <= fault.period.from);
@@ -88,13 +84,13 @@ impl Canvas {
             ];
             let class = if fault.blamed { "blamed" } else { "fault" };
             let y = self.top + LANE * lane as f64;
-            self.bar(class, (fault.period, y), &labels, &incident.to_string());
+            self.bar(class, fault.period, y, &labels, &incident.to_string());
         }
         self.top += LANE * lanes.len().max(1) as f64 + 6.0;
     }
 
     fn leaders(&mut self, report: &Report, duty: Duty) {
-        self.text("", (0.0, self.top + 14.0), &format!("leader: {duty}"));
+        self.text("", 0.0, self.top + 14.0, &format!("leader: {duty}"));
         for term in report.leaders.iter().filter(|term| term.duty == duty) {
             let machine = report
                 .machines
@@ -105,14 +101,14 @@ impl Canvas {
             let labels = [short.unwrap_or(&term.machine).to_owned()];
             let (from, to) = (clock(term.period.from), clock(term.period.to));
             let title = format!("{} leads from {from} to {to}", term.machine);
-            self.bar(&class, (term.period, self.top), &labels, &title);
+            self.bar(&class, term.period, self.top, &labels, &title);
         }
         self.top += LANE;
     }
 
     fn chart(&mut self, series: &Series, observer: &Observer) {
         let name: String = series.name.chars().take(160).collect();
-        self.text("", (0.0, self.top + 22.0), &name);
+        self.text("", 0.0, self.top + 22.0, &name);
         let top = self.top + 30.0;
         let bottom = top + CHART;
         for (label, milliseconds) in [
@@ -123,8 +119,8 @@ impl Canvas {
             ("10 s", 10_000),
         ] {
             let y = bottom - height(Duration::from_millis(milliseconds));
-            self.rectangle("grid", (LEFT, y), (PLOT, 1.0), "");
-            self.text("scale", (LEFT - 6.0, y + 4.0), label);
+            self.rectangle("grid", LEFT, y, PLOT, 1.0, "");
+            self.text("scale", LEFT - 6.0, y + 4.0, label);
         }
         let mut columns = vec![(None::<Duration>, false); COLUMNS];
         for sample in &series.samples {
@@ -139,10 +135,10 @@ impl Canvas {
         for (column, (slowest, failed)) in columns.into_iter().enumerate() {
             let x = LEFT + width * column as f64;
             if let Some(height) = slowest.map(|slowest| height(slowest).max(1.0)) {
-                self.rectangle("latency", (x, bottom - height), (width, height), "");
+                self.rectangle("latency", x, bottom - height, width, height, "");
             }
             if failed {
-                self.rectangle("failure", (x, bottom + 2.0), (width, 5.0), "");
+                self.rectangle("failure", x, bottom + 2.0, width, 5.0, "");
             }
         }
         for outage in &observer.outages {
@@ -150,25 +146,25 @@ impl Canvas {
             // Draw no bar for a short outage, because the tick marks for failed attempts already show it.
             if width >= 2.0 && outage.length() >= Duration::from_secs(1) {
                 let title = format!("outage of {} from {}", shown(outage.length()), clock(outage.from));
-                self.rectangle("outage", (x, top), (width, CHART), &title);
+                self.rectangle("outage", x, top, width, CHART, &title);
             }
         }
         self.top = bottom + 10.0;
     }
 
     /// Draws a bar with the first label that fits into it.
-    fn bar(&mut self, class: &str, (period, y): (Period, f64), labels: &[String], title: &str) {
+    fn bar(&mut self, class: &str, period: Period, y: f64, labels: &[String], title: &str) {
         let (x, width) = self.extent(period);
-        self.rectangle(class, (x, y), (width, LANE - 3.0), title);
+        self.rectangle(class, x, y, width, LANE - 3.0, title);
         if let Some(label) = labels
             .iter()
             .find(|label| label.len() as f64 * CHARACTER + 2.0 <= width)
         {
-            self.text("", (x + 2.0, y + 14.0), label);
+            self.text("", x + 2.0, y + 14.0, label);
         }
     }
 
-    fn rectangle(&mut self, class: &str, (x, y): (f64, f64), (width, height): (f64, f64), title: &str) {
+    fn rectangle(&mut self, class: &str, x: f64, y: f64, width: f64, height: f64, title: &str) {
         let end = match title {
             "" => "/>".to_owned(),
             title => format!("><title>{}</title></rect>", escaped(title)),
@@ -178,7 +174,7 @@ impl Canvas {
         ));
     }
 
-    fn text(&mut self, class: &str, (x, y): (f64, f64), text: &str) {
+    fn text(&mut self, class: &str, x: f64, y: f64, text: &str) {
         let text = escaped(text);
         self.shapes.push(format!(
             r#"<text class="{class}" x="{x:.1}" y="{y:.1}">{text}</text>"#

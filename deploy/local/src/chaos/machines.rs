@@ -131,13 +131,14 @@ impl<'a> Machines<'a> {
                 let endpoint = format!("{address}:{CLIENT_PORT}");
                 of_store.push(watch_member(
                     Arc::clone(&members),
-                    (index, endpoint),
+                    index,
+                    endpoint,
                     sightings.clone(),
                 ));
             }
             if machine.api {
                 let client = self.access.client_of(&format!("{address}:{API_PORT}"))?;
-                of_leases.push(watch_leases(client, (index, names.clone()), sightings));
+                of_leases.push(watch_leases(client, index, names.clone(), sightings));
             }
         }
         Ok(async move {
@@ -438,11 +439,7 @@ impl LeaderObservations {
     }
 }
 
-async fn watch_member(
-    members: Arc<Members>,
-    (index, endpoint): (usize, String),
-    sightings: LeaderObservations,
-) {
+async fn watch_member(members: Arc<Members>, index: usize, endpoint: String, sightings: LeaderObservations) {
     loop {
         let status = timeout(REQUEST_TIMEOUT, members.status(&endpoint))
             .await
@@ -461,11 +458,7 @@ async fn watch_member(
     }
 }
 
-async fn watch_leases(
-    client: kube::Client,
-    (index, names): (usize, Vec<String>),
-    sightings: LeaderObservations,
-) {
+async fn watch_leases(client: kube::Client, index: usize, names: Vec<String>, sightings: LeaderObservations) {
     let leases: Api<Lease> = Api::namespaced(client, "kube-system");
     loop {
         for (duty, name) in LEASES {

@@ -70,7 +70,7 @@ pub async fn test(options: &Operator) -> anyhow::Result<Verdict> {
     );
     let (mut interrupts, bench) = (
         Interrupts::catch()?,
-        Bench::new(options, &access.client, (&accounts, &session, &process)),
+        Bench::new(options, &access.client, &accounts, &session, &process),
     );
 
     let testing = async {

@@ -64,7 +64,8 @@ impl Oracles {
         cluster: &Cluster,
         namespace: &str,
         journal: &Journal,
-        (duration, shifts_clocks): (Duration, bool),
+        duration: Duration,
+        shifts_clocks: bool,
     ) -> anyhow::Result<Self> {
         let (profile, access) = (&cluster.profile, cluster.access()?);
         let history = History::new(namespace, shifts_clocks);

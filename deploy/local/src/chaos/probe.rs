@@ -50,7 +50,7 @@ impl Probe {
         let is_secure = url.0.scheme_str() == Some("https");
         let port = url.0.port_u16().unwrap_or(if is_secure { 443 } else { 80 });
         let addresses = match url.service() {
-            Some((name, namespace)) => on_nodes(cluster, (namespace, name), port).await?,
+            Some((name, namespace)) => on_nodes(cluster, namespace, name, port).await?,
             None => vec![(format!("{}:{port}", url.0.host().unwrap_or_default()), None)],
         };
         let tls = is_secure.then(|| ClientTls::without_verification(None, &[b"http/1.1"]));
@@ -135,7 +135,8 @@ impl fmt::Display for Probe {
 /// Returns the `address:nodePort` of a Service's port for every node.
 async fn on_nodes(
     cluster: &Cluster,
-    (namespace, name): (&str, &str),
+    namespace: &str,
+    name: &str,
     port: u16,
 ) -> anyhow::Result<Vec<(String, Option<usize>)>> {
     let service = api::service(&cluster.client()?, namespace, name).await?;

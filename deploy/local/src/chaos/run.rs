@@ -61,7 +61,7 @@ pub async fn test(options: &Run) -> anyhow::Result<Option<Verdict>> {
     }
     reports::remove(&options.report, &REPORTS)?;
     let mut interrupts = Interrupts::catch()?;
-    let report = execute(options, &cluster, (&plan, source), &mut interrupts, START_TIMEOUT).await?;
+    let report = execute(options, &cluster, &plan, source, &mut interrupts, START_TIMEOUT).await?;
     for (file, text) in REPORTS
         .into_iter()
         .zip([report.html(), report.json(), report.junit()])
@@ -121,7 +121,8 @@ async fn reduce(options: &Run, failed: &Report, interrupts: &mut Interrupts) -> 
         let report = execute(
             options,
             &cluster,
-            (&fewer, "shrinking".to_owned()),
+            &fewer,
+            "shrinking".to_owned(),
             interrupts,
             options.max_recovery,
         )
@@ -150,7 +151,8 @@ async fn reduce(options: &Run, failed: &Report, interrupts: &mut Interrupts) -> 
 async fn execute(
     options: &Run,
     cluster: &Cluster,
-    (plan, source): (&Plan, String),
+    plan: &Plan,
+    source: String,
     interrupts: &mut Interrupts,
     time_limit: Duration,
 ) -> anyhow::Result<Report> {
@@ -179,7 +181,7 @@ async fn execute(
         .steps
         .iter()
         .any(|step| matches!(step.fault, Fault::Clock(_)));
-    let oracles = Oracles::start(cluster, &namespace, &journal, (plan.duration, shifts_clocks)).await?;
+    let oracles = Oracles::start(cluster, &namespace, &journal, plan.duration, shifts_clocks).await?;
     let mut observers = JoinSet::new();
     writes.start(&journal, &mut observers);
     application.start(&journal, &mut observers);
@@ -198,7 +200,8 @@ async fn execute(
     };
     let ending = conduct(
         plan,
-        (&layout, &machines),
+        &layout,
+        &machines,
         &journal,
         options.max_recovery,
         interrupt,

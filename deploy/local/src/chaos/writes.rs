@@ -84,7 +84,7 @@ impl Writes {
                 let maps = connection
                     .take()
                     .map_or_else(|| self.maps(&self.addresses[writer]), Ok)?;
-                api::bounded(put(&maps, &key)).await?;
+                api::bounded(put(&maps, &key.0, &key.1)).await?;
                 // Reuse the connection only after a success. After a failure, reconnect, as a new `kubectl` process
                 // would.
                 connection = Some(maps);
@@ -157,16 +157,16 @@ impl Writes {
     }
 }
 
-async fn put(maps: &Api<ConfigMap>, (name, key): &Key) -> kube::Result<ConfigMap> {
+async fn put(maps: &Api<ConfigMap>, name: &str, key: &str) -> kube::Result<ConfigMap> {
     let patch = Patch::Merge(json!({"data": {key: key}}));
     match maps.patch(name, &PatchParams::default(), &patch).await {
         Err(kube::Error::Api(status)) if status.code == 404 => {
             let map = ConfigMap {
                 metadata: ObjectMeta {
-                    name: Some(name.clone()),
+                    name: Some(name.to_owned()),
                     ..ObjectMeta::default()
                 },
-                data: Some([(key.clone(), key.clone())].into()),
+                data: Some([(key.to_owned(), key.to_owned())].into()),
                 ..ConfigMap::default()
             };
             maps.create(&PostParams::default(), &map).await

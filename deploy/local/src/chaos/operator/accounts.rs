@@ -35,7 +35,7 @@ pub struct Accounts {
     tokens: RefCell<BTreeMap<&'static str, String>>,
 }
 
-fn user((namespace, name): (&str, &str)) -> String {
+fn user(namespace: &str, name: &str) -> String {
     format!("system:serviceaccount:{namespace}:{name}")
 }
 
@@ -52,8 +52,8 @@ impl Accounts {
             operator: options
                 .user
                 .clone()
-                .unwrap_or_else(|| user((&account.0, &account.1))),
-            steps: user((&namespace, STEPS)),
+                .unwrap_or_else(|| user(&account.0, &account.1)),
+            steps: user(&namespace, STEPS),
             started: options.command.as_ref().map(|_| account),
             tokens: RefCell::default(),
             namespace,

@@ -110,8 +110,8 @@ impl Process {
             Self::Pods {
                 cluster,
                 client,
-                account,
-            } => kill_pods(cluster, client, account).await,
+                account: (namespace, name),
+            } => kill_pods(cluster, client, namespace, name).await,
             Self::Elsewhere(_) => Ok(()),
         }
     }
@@ -179,7 +179,8 @@ impl Command {
 async fn kill_pods(
     cluster: &Cluster,
     client: &kube::Client,
-    (namespace, name): &(String, String),
+    namespace: &str,
+    name: &str,
 ) -> anyhow::Result<()> {
     let of_account = ListParams::default().fields(&format!("spec.serviceAccountName={name}"));
     let listed = api::bounded(Api::<Pod>::namespaced(client.clone(), namespace).list(&of_account)).await?;

@@ -125,11 +125,11 @@ impl Session {
                     self.queued.notified().await;
                     continue;
                 }
-                Some(Reaction::Order(key, action)) => self.order(key, action).await?,
-                Some(Reaction::Touch(key, request)) => {
+                Some(Reaction::Order((server, id), action)) => self.order(server, id, action).await?,
+                Some(Reaction::Touch((server, id), request)) => {
                     // A webhook may refuse the change. The write then gets no 409, and the fault doesn't count.
-                    let _refused = objects::touch(&self.servers[key.0], &request).await;
-                    self.order(key, Action::Proceed).await?;
+                    let _refused = objects::touch(&self.servers[server], &request).await;
+                    self.order(server, id, Action::Proceed).await?;
                 }
                 Some(Reaction::Kill) => {
                     process.kill().await?;
@@ -140,7 +140,7 @@ impl Session {
         }
     }
 
-    async fn order(&self, (server, request): (usize, u64), action: Action) -> anyhow::Result<()> {
+    async fn order(&self, server: usize, request: u64, action: Action) -> anyhow::Result<()> {
         let request = objects::request(Method::POST, ORDERS, &json!([Order { request, action }]))?;
         let sent = self.servers[server].request_text(request).await;
         sent.map(drop)

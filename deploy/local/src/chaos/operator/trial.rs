@@ -41,7 +41,9 @@ impl<'a> Bench<'a> {
     pub fn new(
         options: &'a Operator,
         client: &'a kube::Client,
-        (accounts, session, process): (&'a Accounts, &'a Session, &'a Process),
+        accounts: &'a Accounts,
+        session: &'a Session,
+        process: &'a Process,
     ) -> Self {
         Self {
             options,
@@ -107,12 +109,8 @@ impl<'a> Bench<'a> {
             let differences = match error {
                 Some(_) => expectation.differences(&self.state(&namespace).await?),
                 None => {
-                    self.await_state(
-                        expectation,
-                        &namespace,
-                        (watches, index + 1 == expectations.len()),
-                    )
-                    .await?
+                    self.await_state(expectation, &namespace, watches, index + 1 == expectations.len())
+                        .await?
                 }
             };
             self.session
@@ -135,7 +133,8 @@ impl<'a> Bench<'a> {
         &self,
         expectation: &Expectation,
         namespace: &str,
-        (watches, is_last): (usize, bool),
+        watches: usize,
+        is_last: bool,
     ) -> anyhow::Result<Vec<Difference>> {
         let (mut disturbed, mut unsettled) = (Instant::now(), Instant::now());
         let mut hits = 0;

@@ -63,11 +63,11 @@ impl History {
 
     /// Adds an object that was there before the run.
     pub fn load(&mut self, stored: &KeyValue) {
-        self.change(stored, false, (self.first, Duration::ZERO));
+        self.change(stored, false, self.first, Duration::ZERO);
     }
 
     /// Takes the events of a revision from a member. Returns what has happened to the application.
-    pub fn add(&mut self, member: &str, (revision, at): (i64, Duration), events: &[Event]) -> Vec<String> {
+    pub fn add(&mut self, member: &str, revision: i64, at: Duration, events: &[Event]) -> Vec<String> {
         let mut hasher = DefaultHasher::new();
         for event in events {
             (
@@ -88,7 +88,7 @@ impl History {
                     .iter()
                     .filter_map(|event| Some((event.kv.as_ref()?, event.r#type() == EventType::Delete)));
                 return changes
-                    .filter_map(|(stored, is_deleted)| self.change(stored, is_deleted, (revision, at)))
+                    .filter_map(|(stored, is_deleted)| self.change(stored, is_deleted, revision, at))
                     .collect();
             }
             Some(_) => format!("{member} has other events at revision {revision}"),
@@ -100,12 +100,7 @@ impl History {
         Vec::new()
     }
 
-    fn change(
-        &mut self,
-        stored: &KeyValue,
-        is_deleted: bool,
-        (revision, at): (i64, Duration),
-    ) -> Option<String> {
+    fn change(&mut self, stored: &KeyValue, is_deleted: bool, revision: i64, at: Duration) -> Option<String> {
         let key = String::from_utf8_lossy(&stored.key).into_owned();
         let is_lease = key
             .strip_prefix(LEASES)
@@ -179,7 +174,7 @@ mod tests {
     use super::{Duration, Event, History, KeyValue, Value, json};
     use chaos_oracles::{binding, capacity};
 
-    fn put(history: &mut History, member: &str, revision: i64, (key, value): (&str, Value)) {
+    fn put(history: &mut History, member: &str, revision: i64, key: &str, value: Value) {
         let stored = KeyValue {
             key: format!("/registry/{key}").into(),
             value: value.to_string().into(),
@@ -187,7 +182,8 @@ mod tests {
         };
         history.add(
             member,
-            (revision, Duration::ZERO),
+            revision,
+            Duration::ZERO,
             &[Event {
                 kv: Some(stored),
                 ..Event::default()
@@ -203,8 +199,8 @@ mod tests {
             (3, 1, "b has sent revision 3 after 1"),
         ] {
             let mut history = History::new("test", false);
-            put(&mut history, "a", 1, ("secrets/x", json!(1)));
-            put(&mut history, "b", revision, ("secrets/x", json!(value)));
+            put(&mut history, "a", 1, "secrets/x", json!(1));
+            put(&mut history, "b", revision, "secrets/x", json!(value));
             assert_eq!(
                 history.disagreement.map(|breach| breach.what).unwrap_or_default(),
                 breach
@@ -224,8 +220,8 @@ mod tests {
             ("pods/x/b", pod(Some("n"))),
             ("pods/x/b", pod(Some("m"))),
         ];
-        for (revision, version) in (1..).zip(versions) {
-            put(&mut history, "a", revision, version);
+        for (revision, (key, value)) in (1..).zip(versions) {
+            put(&mut history, "a", revision, key, value);
         }
         let holds = |count: usize| {
             let changes = &history.changes[..count];

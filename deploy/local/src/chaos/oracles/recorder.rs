@@ -71,7 +71,7 @@ impl Recorder {
                 let mut next = revision + 1;
                 loop {
                     let _member_is_away =
-                        follow(&members, (&name, &endpoint), &mut next, &history, &journal).await;
+                        follow(&members, &name, &endpoint, &mut next, &history, &journal).await;
                     sleep(RETRY_DELAY).await;
                 }
             });
@@ -148,7 +148,8 @@ impl Recorder {
 /// Watches one member from the revision `next` on, until that fails.
 async fn follow(
     members: &Members,
-    (name, endpoint): (&str, &str),
+    name: &str,
+    endpoint: &str,
     next: &mut i64,
     history: &Mutex<History>,
     journal: &Journal,
@@ -180,7 +181,7 @@ async fn follow(
             .chunk_by(|this, that| revision(this) == revision(that))
         {
             *next = revision(&events[0]) + 1;
-            let observed = history.add(name, (*next - 1, journal.now()), events);
+            let observed = history.add(name, *next - 1, journal.now(), events);
             observed.into_iter().for_each(|what| journal.observe(what));
         }
     }
