@@ -114,7 +114,7 @@ impl<'a> Faults<'a> {
     /// When a system command fails.
     pub async fn cause(&self, plan: &Plan, layout: &Layout) -> anyhow::Result<()> {
         let never = std::future::pending();
-        conduct(plan, (layout, self), &self.journal, STOPS, never)
+        conduct(plan, layout, self, &self.journal, STOPS, never)
             .await
             .map(drop)
     }
@@ -184,6 +184,7 @@ impl<'a> Faults<'a> {
 
 impl Machines for Faults<'_> {
     type Error = anyhow::Error;
+    type Trouble = std::convert::Infallible;
 
     async fn change(&self, before: &BTreeSet<Effect>, after: &BTreeSet<Effect>) -> anyhow::Result<()> {
         self.effects.replace(after.clone());
@@ -217,7 +218,7 @@ impl Machines for Faults<'_> {
     }
 
     /// Always succeeds: faults don't wait for the cluster here. The oracles check its recovery.
-    async fn health(&self) -> Result<(), String> {
+    async fn health(&self) -> Result<(), Self::Trouble> {
         Ok(())
     }
 }

@@ -290,7 +290,7 @@ async fn nodes(client: &kube::Client) -> anyhow::Result<Vec<Node>> {
 fn node(node: Node) -> Part {
     let takes_pods = controllers::node_takes_pods(&node);
     let said = match node_readiness(&node).cloned() {
-        Some(ready) => api::is_true(ready),
+        Some(ready) => api::is_true(ready).map_err(|reason| reason.to_string()),
         None => Err("has not reported yet".to_owned()),
     };
     Part {

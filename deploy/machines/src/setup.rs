@@ -248,10 +248,10 @@ pub async fn node_reports(
             "the cluster has revoked this node's certificate; run `trireme leave --keep-volumes`, and join with a new token"
         );
         Ok(condition
-            .unwrap_or_else(|error| Err(explain(&error)))
+            .unwrap_or_else(|error| Err(api::NotReady::Unknown(error)))
             .and_then(|condition| {
                 if !api::is_reported(&condition, since, env.clock.now()) {
-                    return Err("its agent hasn't reported since it was started".to_owned());
+                    return Err(api::NotReady::Outdated);
                 }
                 if let Some((steps, message)) = steps.zip(condition.message.as_ref()) {
                     tell_if_no_pod_starts(steps, message);

@@ -65,6 +65,7 @@ pub async fn own_node(agent: &Agent) -> Finding {
         };
         api::node_ready(&client, &agent.name)
             .await
+            .map(|ready| ready.map_err(|reason| reason.to_string()))
             .context("failed to get this machine's Node object")
     };
     match asking.await {
