@@ -4,6 +4,7 @@ mod claims;
 mod configuration;
 mod oidc;
 mod public_key;
+mod token_cache;
 mod token_keys;
 mod token_webhook;
 

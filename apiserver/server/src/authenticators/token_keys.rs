@@ -1,6 +1,7 @@
 //! The keys that sign and verify service account tokens, and their published form.
 
 use super::public_key::PublicKey;
+use super::token_cache::{Lookup, TokenCache, TokenDigest};
 use crate::config::{ServiceAccountConfig, TokenSettings};
 use crate::private_key::{KeyError, private_key};
 use base64::Engine as _;
@@ -12,7 +13,7 @@ use rcgen::PublicKeyData as _;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The claims of a bound token (upstream: pkg/serviceaccount/claims.go).
@@ -54,11 +55,6 @@ pub(crate) struct ObjectRef {
     pub uid: String,
 }
 
-/// How many verified tokens are remembered. That takes about 10 MiB at most.
-const REMEMBERED_TOKENS: usize = 200_000;
-/// For how many of them the claims are kept too, in 3 MiB at most.
-const DECODED_TOKENS: usize = 1024;
-
 const SECRET_ISSUER: &str = "kubernetes/serviceaccount";
 
 /// The claims of a legacy token in a Secret, which has no expiry and no audience (upstream:
@@ -97,10 +93,9 @@ pub(crate) struct TokenKeys {
     issuers: Vec<String>,
     audiences: Vec<String>,
     jwks_uri: Option<String>,
-    /// The digests of tokens with a valid signature. Keys are never removed, so that result can't change. The lifetime
-    /// and the bound objects are checked for every request.
-    verified: Mutex<BTreeSet<[u8; 32]>>,
-    decoded: Mutex<BTreeMap<[u8; 32], Arc<Claims>>>,
+    /// A key is removed only by a restart, so a valid signature stays valid while this cache exists. The
+    /// lifetime and the bound objects are checked for every request.
+    cache: Mutex<TokenCache<Claims>>,
 }
 
 impl TokenKeys {
@@ -122,8 +117,7 @@ impl TokenKeys {
             issuers: vec![config.issuer.clone()],
             audiences: vec![config.issuer.clone()],
             jwks_uri: None,
-            verified: Mutex::default(),
-            decoded: Mutex::default(),
+            cache: Mutex::new(TokenCache::new()),
         })
     }
 
@@ -211,18 +205,17 @@ impl TokenKeys {
 
     /// Like [`Self::decode`], but a token that is used again isn't parsed again.
     fn claims(&self, token: &str) -> Result<Arc<Claims>, TokenError> {
-        let digest: [u8; 32] = Sha256::digest(token).into();
-        if let Some(claims) = self.decoded.lock().get(&digest) {
-            return Ok(Arc::clone(claims));
+        let digest: TokenDigest = Sha256::digest(token).into();
+        let found = self.cache.lock().get(&digest);
+        match found {
+            Lookup::Decoded(claims) => return Ok(claims),
+            Lookup::Verified => {}
+            Lookup::Unknown => self.check_signature(token, digest)?,
         }
-        let claims = Arc::new(self.decode::<Claims>(token)?);
+        let claims = Arc::new(payload::<Claims>(token).ok_or(TokenError::Foreign)?);
         // Only the audiences, which the requester chooses, can make a token long.
         if token.len() <= 2048 && claims.aud.len() <= 8 {
-            let mut decoded = self.decoded.lock();
-            if decoded.len() >= DECODED_TOKENS {
-                decoded.clear();
-            }
-            decoded.insert(digest, Arc::clone(&claims));
+            self.cache.lock().insert(digest, Some(Arc::clone(&claims)));
         }
         Ok(claims)
     }
@@ -237,12 +230,19 @@ impl TokenKeys {
         }
     }
 
-    /// Decodes a token and verifies only its signature. All keys are tried, because earlier releases wrote other key ids.
+    /// Decodes a token and verifies only its signature.
     pub(crate) fn decode<T: DeserializeOwned>(&self, token: &str) -> Result<T, TokenError> {
-        let digest = Sha256::digest(token).into();
-        if self.verified.lock().contains(&digest) {
-            return payload(token).ok_or(TokenError::Foreign);
+        let digest: TokenDigest = Sha256::digest(token).into();
+        let found = self.cache.lock().get(&digest);
+        if matches!(found, Lookup::Unknown) {
+            self.check_signature(token, digest)?;
         }
+        payload(token).ok_or(TokenError::Foreign)
+    }
+
+    /// Caches the token if its signature is valid. All keys are tried, because earlier releases wrote other
+    /// key ids.
+    fn check_signature(&self, token: &str, digest: TokenDigest) -> Result<(), TokenError> {
         if !self
             .keys
             .iter()
@@ -250,12 +250,8 @@ impl TokenKeys {
         {
             return Err(TokenError::Foreign);
         }
-        let mut verified = self.verified.lock();
-        if verified.len() >= REMEMBERED_TOKENS {
-            verified.pop_first();
-        }
-        verified.insert(digest);
-        payload(token).ok_or(TokenError::Foreign)
+        self.cache.lock().insert(digest, None);
+        Ok(())
     }
 
     /// Returns the document for `/openid/v1/jwks`.

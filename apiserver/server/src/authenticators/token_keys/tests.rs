@@ -5,6 +5,7 @@ use crate::config::{ServiceAccountConfig, TokenSettings};
 use crate::private_key::{KeyError, private_key};
 use jsontree::json;
 use jsonwebtoken::decode_header;
+use std::sync::Arc;
 
 const RSA: &str = include_str!("rsa.pem");
 const P256: &str = include_str!("p256.pem");
@@ -139,4 +140,31 @@ fn a_verified_token_vouches_for_no_other() {
             assert!(ours.verify(&forged, 1500).is_err(), "{forged}");
         }
     }
+}
+
+#[test]
+fn only_small_claims_are_cached() {
+    for (audiences, is_cached) in [
+        (vec!["a".to_owned(); 8], true),
+        (vec!["a".to_owned(); 9], false),
+        (vec!["a".repeat(2048)], false),
+    ] {
+        let mut ours = keys(P256, "a");
+        ours.audiences = audiences;
+        let token = token(&ours);
+        let first = ours.verify(&token, 1500).expect("valid");
+        // Without keys, only the cache can accept the token.
+        ours.keys.clear();
+        let second = ours.verify(&token, 1500).expect("cached");
+        assert_eq!(Arc::ptr_eq(&first, &second), is_cached);
+    }
+}
+
+#[test]
+fn a_cached_token_is_invalid_after_a_restart_without_its_key() {
+    let token = token(&keys(P384, "a"));
+    let mut before = keys(P256, "a");
+    before.trust(P384).expect("a key");
+    before.verify(&token, 1500).expect("valid");
+    assert!(keys(P256, "a").verify(&token, 1500).is_err());
 }
