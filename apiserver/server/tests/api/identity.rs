@@ -1,6 +1,6 @@
 //! Authentication and authorization: certificates, tokens, bootstrap tokens, roles, impersonation.
 
-use crate::cluster::{Cluster, DEADLINE, eventually, until};
+use crate::cluster::{ACCOUNTS, Cluster, DEADLINE, eventually, until};
 use anyhow::ensure;
 use apiserver_server::{AuditLog, OidcConfig};
 use bytes::Bytes;
@@ -123,6 +123,20 @@ async fn a_service_account_token_does_what_its_roles_say_until_the_account_is_go
     assert_eq!(code, 200);
     // As upstream, tokens are checked against a cache, which sees the deletion after its response.
     until("the token is refused", async || robot.get(pods).await.0 == 401).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_token_review_lists_audiences_in_the_order_of_the_request() {
+    let cluster = Cluster::start().await;
+    let admin = cluster.client();
+    admin.create_named(ACCOUNTS, "robot").await;
+    let request = json!({"spec": {"audiences": ["a", "b", "c"]}});
+    let issued = admin.create(&format!("{ACCOUNTS}/robot/token"), request).await;
+    let review = json!({"spec": {"token": issued["status"]["token"], "audiences": ["c", "other", "a"]}});
+    let review = admin
+        .create("/apis/authentication.k8s.io/v1/tokenreviews", review)
+        .await;
+    assert_eq!(review["status"]["audiences"], json!(["c", "a"]), "{review}");
 }
 
 /// Many CI systems and dashboards wait for such a token.
