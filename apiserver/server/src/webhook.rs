@@ -2,6 +2,7 @@
 
 mod client;
 mod connection;
+mod error;
 mod kubeconfig;
 mod metrics;
 mod response_cache;
@@ -9,7 +10,8 @@ mod target;
 
 pub(crate) use client::{Client, Message, post};
 pub(crate) use connection::{Connection, open};
-pub(crate) use kubeconfig::ReviewServer;
+pub(crate) use error::TransportError;
+pub(crate) use kubeconfig::{ReviewError, ReviewServer};
 pub(crate) use metrics::{Called, Metrics, Phase};
 pub(crate) use response_cache::ResponseCache;
-pub(crate) use target::{Route, Target, read as read_target};
+pub(crate) use target::{Route, Target, TargetError, read as read_target};

@@ -300,7 +300,7 @@ async fn call_webhook(
             .await
             .map_err(|error| {
                 if let backend::WebhookError::NoResponse(why) = &error {
-                    summary.clone_from(why);
+                    summary = why.to_string();
                 }
                 Failure::Call(format!("failed to call webhook: {error}"))
             })

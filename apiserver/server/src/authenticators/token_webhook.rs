@@ -3,7 +3,7 @@
 //! Follows `apiserver/plugin/pkg/authenticator/token/webhook` (Kubernetes 1.36).
 
 use crate::user::{UserInfo, owned};
-use crate::webhook::{ResponseCache, ReviewServer};
+use crate::webhook::{ResponseCache, ReviewError, ReviewServer};
 use anyhow::ensure;
 use jsontree::{Value, json};
 use kubeview::View;
@@ -23,6 +23,19 @@ pub struct TokenWebhookConfig {
     pub version: String,
     /// How long responses are cached.
     pub cache_ttl: Duration,
+}
+
+/// Why the webhook neither accepted nor rejected a token.
+#[derive(Debug, thiserror::Error)]
+enum TokenReviewError {
+    #[error(transparent)]
+    Call(#[from] ReviewError),
+    #[error("the webhook's response has no status")]
+    NoStatus,
+    #[error("the webhook's response has no username")]
+    NoUsername,
+    #[error("{message}")]
+    Reported { message: String },
 }
 
 pub(crate) struct TokenWebhook {
@@ -59,7 +72,7 @@ impl TokenWebhook {
             "spec": {"token": token, "audiences": audiences}});
         let call = async {
             let response = self.server.post(&review, RESPONSE_TIMEOUT).await?;
-            Ok::<_, String>((owner(&response, audiences, own)?, self.cache_ttl))
+            Ok::<_, TokenReviewError>((owner(&response, audiences, own)?, self.cache_ttl))
         };
         match self.cache.get_or_call(&review, call).await {
             Ok(found) => found,
@@ -77,13 +90,15 @@ fn owner(
     response: &Value,
     audiences: &[String],
     own: &[String],
-) -> Result<Option<(UserInfo, Vec<String>)>, String> {
+) -> Result<Option<(UserInfo, Vec<String>)>, TokenReviewError> {
     let status = TokenReview::new(response).status().present();
-    let status = status.ok_or("the webhook's response has no status")?;
+    let status = status.ok_or(TokenReviewError::NoStatus)?;
     if !status.authenticated() {
         return match status.error() {
             "" => Ok(None),
-            error => Err(error.to_owned()),
+            error => Err(TokenReviewError::Reported {
+                message: error.to_owned(),
+            }),
         };
     }
     let named = status.audiences();
@@ -103,7 +118,7 @@ fn owner(
     }
     let user = status.user();
     if user.username().is_empty() {
-        return Err("the webhook's response has no username".to_owned());
+        return Err(TokenReviewError::NoUsername);
     }
     let extra = user.extra().iter();
     let user = UserInfo {
@@ -124,7 +139,8 @@ mod tests {
 
     fn good_for(status: &Value, audiences: &[&str]) -> Result<Option<Vec<String>>, String> {
         let audiences: Vec<String> = audiences.iter().map(|&audience| audience.to_owned()).collect();
-        let found = owner(&json!({"status": status}), &audiences, &["api".to_owned()])?;
+        let found = owner(&json!({"status": status}), &audiences, &["api".to_owned()])
+            .map_err(|error| error.to_string())?;
         Ok(found.map(|(_, good_for)| good_for))
     }
 

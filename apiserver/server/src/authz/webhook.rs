@@ -4,11 +4,11 @@
 
 use super::{AccessRequest, WebhookDecision};
 use crate::user::UserInfo;
-use crate::webhook::{ResponseCache, ReviewServer};
+use crate::webhook::{ResponseCache, ReviewError, ReviewServer};
 use anyhow::ensure;
 use apiserver_core::authorization::Decision;
 use jsontree::{Value, json};
-use kubecel::{Env as Expressions, Program, Run, Type, Value as CelValue};
+use kubecel::{Env as Expressions, EvalError, Program, Run, Type, Value as CelValue};
 use kubeview::View;
 use kubeview::authorization_v1::{SubjectAccessReview, SubjectAccessReviewSpec};
 use std::path::PathBuf;
@@ -33,6 +33,19 @@ pub struct AuthorizationWebhookConfig {
     pub denies_on_failure: bool,
     /// CEL expressions over `request`, the `spec` of the review. The webhook is called only if all are true.
     pub match_conditions: Vec<String>,
+}
+
+/// Why the webhook made no decision.
+#[derive(Debug, thiserror::Error)]
+enum AccessReviewError {
+    #[error("matchConditions: {0}")]
+    Condition(EvalError),
+    #[error(transparent)]
+    Call(#[from] ReviewError),
+    #[error("the webhook's response has no status")]
+    NoStatus,
+    #[error("webhook subject access review returned both allow and deny response")]
+    AllowedAndDenied,
 }
 
 pub(crate) struct WebhookAuthorizer {
@@ -90,7 +103,7 @@ impl WebhookAuthorizer {
             } else {
                 self.config.unauthorized_ttl
             };
-            Ok::<_, String>((decision, ttl))
+            Ok::<_, AccessReviewError>((decision, ttl))
         };
         match self.cache.get_or_call(&review, call).await {
             Ok(decision) => WebhookDecision {
@@ -102,7 +115,7 @@ impl WebhookAuthorizer {
     }
 
     /// Whether all match conditions are true. A false condition takes precedence over an error in another one.
-    fn matches_conditions(&self, spec: &Value) -> Result<bool, String> {
+    fn matches_conditions(&self, spec: &Value) -> Result<bool, AccessReviewError> {
         let mut run = Run::new();
         run.set("request", CelValue::json(spec));
         let mut failed = None;
@@ -110,13 +123,13 @@ impl WebhookAuthorizer {
             match run.test(condition) {
                 Ok(true) => {}
                 Ok(false) => return Ok(false),
-                Err(error) => failed = failed.or_else(|| Some(format!("matchConditions: {error}"))),
+                Err(error) => failed = failed.or(Some(AccessReviewError::Condition(error))),
             }
         }
         failed.map_or(Ok(true), Err)
     }
 
-    fn failed(&self, error: String) -> WebhookDecision {
+    fn failed(&self, error: AccessReviewError) -> WebhookDecision {
         log_limit::warn!(authorizer = %self.config.name, %error, "failed to evaluate an authorization webhook; applying its failure policy");
         let decision = if self.config.denies_on_failure {
             Decision::Deny
@@ -169,12 +182,12 @@ fn spec(user: &UserInfo, access: &AccessRequest) -> Value {
     spec
 }
 
-fn decision(response: &Value) -> Result<Decision, String> {
+fn decision(response: &Value) -> Result<Decision, AccessReviewError> {
     let status = SubjectAccessReview::new(response).status().present();
-    let status = status.ok_or("the webhook's response has no status")?;
+    let status = status.ok_or(AccessReviewError::NoStatus)?;
     let reason = status.reason().to_owned();
     match (status.allowed(), status.denied()) {
-        (true, true) => Err("webhook subject access review returned both allow and deny response".to_owned()),
+        (true, true) => Err(AccessReviewError::AllowedAndDenied),
         (true, false) => Ok(Decision::Allow(reason)),
         (false, true) => Ok(Decision::Deny(reason)),
         (false, false) => Ok(Decision::NoOpinion(reason)),
@@ -214,7 +227,7 @@ mod tests {
 
     #[test]
     fn an_answer_allows_denies_or_has_no_opinion() {
-        let told = |status| decision(&json!({"status": status}));
+        let told = |status| decision(&json!({"status": status})).map_err(|error| error.to_string());
         assert_eq!(
             told(json!({"allowed": true, "reason": "r"})),
             Ok(Decision::Allow("r".to_owned()))

@@ -1,7 +1,9 @@
 //! Calls a webhook that is configured by a `clientConfig`.
 
 use crate::state::State;
-use crate::webhook::{Connection, Message, Route, Target, open, post, read_target};
+use crate::webhook::{
+    Connection, Message, Route, Target, TargetError, TransportError, open, post, read_target,
+};
 use bytes::Bytes;
 use http::StatusCode;
 use jsontree::Value;
@@ -10,16 +12,23 @@ use support::traces::Span;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum WebhookError {
-    #[error("{0}")]
-    ClientConfig(String),
+    #[error(transparent)]
+    ClientConfig(TargetError),
     #[error("Post {0}")]
-    NoResponse(String),
+    NoResponse(FailedRequest),
     #[error("the server could not find the requested resource")]
     NotFound,
     #[error("an error on the server ({1:?}) has prevented the request from succeeding: status {0}")]
     Status(StatusCode, String),
     #[error("failed to decode the response: {0}")]
     Decode(#[from] jsontree::Error),
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("\"{url}\": {cause}")]
+pub(crate) struct FailedRequest {
+    url: String,
+    cause: TransportError,
 }
 
 /// Posts `review` to the webhook that `config` (a `clientConfig`) names, and parses the response.
@@ -31,7 +40,10 @@ pub(crate) async fn call_webhook(
 ) -> Result<Value, WebhookError> {
     let (target, path) = read_target(config).map_err(WebhookError::ClientConfig)?;
     let path = format!("{path}?timeout={}s", timeout.as_secs());
-    let failed = |why: &str| WebhookError::NoResponse(format!("\"https://{}{path}\": {why}", target.host));
+    let failed = |cause| {
+        let url = format!("https://{}{path}", target.host);
+        WebhookError::NoResponse(FailedRequest { url, cause })
+    };
     let body = Bytes::from(review.to_string());
     let span = Span::for_call("webhook");
     span.set("server.address", target.host.clone());
@@ -48,8 +60,8 @@ pub(crate) async fn call_webhook(
             let text = String::from_utf8_lossy(&response);
             Err(WebhookError::Status(status, text.chars().take(1024).collect()))
         }
-        Ok(Err(why)) => Err(failed(&why)),
-        Err(_) => Err(failed("context deadline exceeded")),
+        Ok(Err(why)) => Err(failed(why)),
+        Err(_) => Err(failed(TransportError::Deadline)),
     }
 }
 
@@ -58,7 +70,7 @@ async fn exchange(
     target: &Target,
     path: &str,
     body: &Bytes,
-) -> Result<(StatusCode, Bytes), String> {
+) -> Result<(StatusCode, Bytes), TransportError> {
     let pool = &state.webhooks.pool;
     let message = Message {
         host: &target.host,
@@ -71,12 +83,15 @@ async fn exchange(
     Ok(response)
 }
 
-async fn connect(state: &State, target: &Target) -> Result<Connection, String> {
+async fn connect(state: &State, target: &Target) -> Result<Connection, TransportError> {
     let tls = state.webhooks.pool.tls(target)?;
     let stream = match &target.route {
         Route::Direct => {
             let connected = http_client::dial_https(&*state.env.net, &target.host).await;
-            connected.map_err(|error| format!("dial tcp {}: {error}", target.host))?
+            connected.map_err(|error| TransportError::Dial {
+                host: target.host.clone(),
+                error,
+            })?
         }
         Route::Service {
             namespace,
@@ -84,7 +99,7 @@ async fn connect(state: &State, target: &Target) -> Result<Connection, String> {
             port,
         } => {
             let connected = super::connect_to_service(state, namespace, name, *port).await;
-            connected.map_err(|error| error.message)?
+            connected.map_err(TransportError::Service)?
         }
     };
     open(stream, Some(&tls), &target.host).await

@@ -17,6 +17,36 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum number of objects in one `ConversionReview`.
 const BATCH: usize = 500;
 
+/// Why a webhook didn't convert a batch of objects.
+#[derive(Debug, thiserror::Error)]
+enum ConversionError {
+    #[error(transparent)]
+    Call(#[from] WebhookError),
+    #[error("expected the uid of the request in the response")]
+    WrongUid,
+    #[error("{message}")]
+    Refused { message: String },
+    #[error("the webhook gave no reason")]
+    NoReason,
+    #[error("webhook returned {found} objects, expected {expected}")]
+    Count { found: usize, expected: usize },
+    #[error("webhook returned invalid converted object at index {index}: {cause}")]
+    Object { index: usize, cause: InvalidObject },
+}
+
+/// What is wrong with a converted object.
+#[derive(Debug, thiserror::Error)]
+enum InvalidObject {
+    #[error("invalid {field} (expected {expected}, received {found})")]
+    Type {
+        field: &'static str,
+        expected: String,
+        found: String,
+    },
+    #[error("{}", field_error::aggregate(.0))]
+    Metadata(field_error::ErrorList),
+}
+
 /// Converts objects to the version `wanted`. Objects are unchanged if they already have that version or the CRD has no
 /// webhook.
 ///
@@ -53,14 +83,13 @@ async fn convert_batch(
     webhook: &Value,
     originals: Vec<Value>,
     api_version: &str,
-) -> Result<Vec<Value>, String> {
+) -> Result<Vec<Value>, ConversionError> {
     let uid = state.env.random.uuid();
     let mut review = json!({"apiVersion": "apiextensions.k8s.io/v1", "kind": "ConversionReview",
         "request": {"uid": uid, "desiredAPIVersion": api_version}});
     review["request"]["objects"] = originals.as_slice().into();
     let client = WebhookConversion::new(webhook).get_as(WebhookConversion::CLIENT_CONFIG);
-    let reply = call(state, client, &review).await;
-    let mut reply = reply.map_err(|error| error.to_string())?;
+    let mut reply = call(state, client, &review).await?;
     read(&mut reply, &uid, &originals, api_version)
 }
 
@@ -75,41 +104,50 @@ fn call<'a>(
 
 /// Validates a `ConversionReview` response and returns its objects. Metadata other than labels and annotations is
 /// restored from the originals.
-fn read(reply: &mut Value, uid: &str, originals: &[Value], api_version: &str) -> Result<Vec<Value>, String> {
+fn read(
+    reply: &mut Value,
+    uid: &str,
+    originals: &[Value],
+    api_version: &str,
+) -> Result<Vec<Value>, ConversionError> {
     let response = ConversionReview::new(reply).response();
     if response.uid() != uid {
-        return Err("expected the uid of the request in the response".to_owned());
+        return Err(ConversionError::WrongUid);
     }
     if response.result().status() != "Success" {
         return Err(match response.result().message() {
-            "" => "the webhook gave no reason".to_owned(),
-            message => message.to_owned(),
+            "" => ConversionError::NoReason,
+            message => ConversionError::Refused {
+                message: message.to_owned(),
+            },
         });
     }
     let converted = response.converted_objects();
     if converted.len() != originals.len() {
-        return Err(format!(
-            "webhook returned {} objects, expected {}",
-            converted.len(),
-            originals.len()
-        ));
+        return Err(ConversionError::Count {
+            found: converted.len(),
+            expected: originals.len(),
+        });
     }
     let each = converted.iter().zip(originals).enumerate();
     each.map(|(index, (converted, original))| {
-        restored(converted, original, api_version)
-            .map_err(|why| format!("webhook returned invalid converted object at index {index}: {why}"))
+        restored(converted, original, api_version).map_err(|cause| ConversionError::Object { index, cause })
     })
     .collect()
 }
 
-fn restored(converted: &Value, original: &Value, api_version: &str) -> Result<Value, String> {
+fn restored(converted: &Value, original: &Value, api_version: &str) -> Result<Value, InvalidObject> {
     for (field, expected) in [
         (TypeMeta::API_VERSION, api_version),
         (TypeMeta::KIND, TypeMeta::new(original).kind()),
     ] {
         let found: &str = TypeMeta::new(converted).get_as(field);
         if found != expected {
-            return Err(format!("invalid {field} (expected {expected}, received {found})"));
+            return Err(InvalidObject::Type {
+                field: field.name(),
+                expected: expected.to_owned(),
+                found: found.to_owned(),
+            });
         }
     }
     let mut object = converted.clone();
@@ -125,7 +163,7 @@ fn restored(converted: &Value, original: &Value, api_version: &str) -> Result<Va
     ] {
         let name: &str = field.as_ref();
         if !errors.is_empty() && converted["metadata"][name] != original["metadata"][name] {
-            return Err(field_error::aggregate(&errors));
+            return Err(InvalidObject::Metadata(errors));
         }
         edit.metadata().copy_from(metadata, field);
     }
@@ -147,7 +185,10 @@ mod tests {
             json!({"apiVersion": "a/v1", "kind": "Toy", "metadata": {"name": "t", "labels": {"a": "1"}}});
         let converted = json!({"apiVersion": "a/v2", "kind": "Toy", "metadata": {"name": "other", "labels": {"b": "2"}},
             "spec": {}});
-        let read = |objects: Value| read(&mut reply(objects), "u", std::slice::from_ref(&original), "a/v2");
+        let read = |objects: Value| {
+            read(&mut reply(objects), "u", std::slice::from_ref(&original), "a/v2")
+                .map_err(|error| error.to_string())
+        };
         assert_eq!(
             read(json!([converted])),
             Ok(vec![

@@ -2,6 +2,7 @@
 
 use super::Metrics;
 use super::connection::{Connection, Pool};
+use super::error::TransportError;
 use bytes::Bytes;
 use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST, USER_AGENT};
 use http::{HeaderValue, Request, StatusCode};
@@ -18,12 +19,6 @@ pub(crate) struct Client {
     pub metrics: Metrics,
 }
 
-enum SendError {
-    /// The connection closed before any response arrived.
-    Unsent,
-    Failed(String),
-}
-
 /// An HTTP request to a webhook.
 pub(crate) struct Message<'a> {
     pub host: &'a str,
@@ -37,24 +32,24 @@ pub(crate) struct Message<'a> {
 pub(crate) async fn post(
     message: &Message<'_>,
     idle: Option<Connection>,
-    connect: impl Future<Output = Result<Connection, String>>,
-) -> Result<((StatusCode, Bytes), Connection), String> {
+    connect: impl Future<Output = Result<Connection, TransportError>>,
+) -> Result<((StatusCode, Bytes), Connection), TransportError> {
     if let Some(mut connection) = idle {
         match send(&mut connection, message).await {
             Ok(response) => return Ok((response, connection)),
-            Err(SendError::Unsent) => {}
-            Err(SendError::Failed(why)) => return Err(why),
+            Err(TransportError::Closed) => {}
+            Err(error) => return Err(error),
         }
     }
     let mut connection = connect.await?;
-    match send(&mut connection, message).await {
-        Ok(response) => Ok((response, connection)),
-        Err(SendError::Unsent) => Err("EOF".to_owned()),
-        Err(SendError::Failed(why)) => Err(why),
-    }
+    let response = send(&mut connection, message).await?;
+    Ok((response, connection))
 }
 
-async fn send(connection: &mut Connection, message: &Message<'_>) -> Result<(StatusCode, Bytes), SendError> {
+async fn send(
+    connection: &mut Connection,
+    message: &Message<'_>,
+) -> Result<(StatusCode, Bytes), TransportError> {
     let mut request = Request::post(message.path)
         .header(HOST, message.host)
         .header(CONTENT_TYPE, "application/json")
@@ -63,21 +58,19 @@ async fn send(connection: &mut Connection, message: &Message<'_>) -> Result<(Sta
     if let Some(authorization) = &message.authorization {
         request = request.header(AUTHORIZATION, authorization);
     }
-    let mut request = request
-        .body(Full::new(message.body.clone()))
-        .map_err(|error| SendError::Failed(error.to_string()))?;
+    let mut request = request.body(Full::new(message.body.clone()))?;
     traces::propagate(request.headers_mut());
     // A connection that has just been used may not be ready for the next request yet.
-    connection.ready().await.map_err(|_| SendError::Unsent)?;
+    connection.ready().await.map_err(|_| TransportError::Closed)?;
     let response = connection.send_request(request).await.map_err(|error| {
         if error.is_canceled() || error.is_closed() || error.is_incomplete_message() {
-            SendError::Unsent
+            TransportError::Closed
         } else {
-            SendError::Failed(error.to_string())
+            TransportError::Http(error)
         }
     })?;
     let (parts, body) = response.into_parts();
     let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await;
-    let body = body.map_err(|error| SendError::Failed(format!("failed to read the response: {error}")))?;
+    let body = body.map_err(TransportError::Body)?;
     Ok((parts.status, body.to_bytes()))
 }

@@ -1,5 +1,6 @@
 //! Connections to webhooks, kept open between calls.
 
+use super::error::TransportError;
 use super::target::Target;
 use bytes::Bytes;
 use http_body_util::Full;
@@ -49,22 +50,19 @@ impl Pool {
     }
 
     /// Returns the target's TLS configuration. It is cached, so that the CA bundle is parsed only once.
-    pub(crate) fn tls(&self, target: &Target) -> Result<ClientTls, String> {
+    pub(crate) fn tls(&self, target: &Target) -> Result<ClientTls, TransportError> {
         let mut targets = self.targets.lock();
         if let Some(known) = targets.get(target) {
             return Ok(known.tls.clone());
         }
         let system;
         let ca_pem = if target.ca_pem.is_empty() {
-            system = Trust::System
-                .read()
-                .map_err(|error| error.to_string())?
-                .unwrap_or_default();
+            system = Trust::System.read()?.unwrap_or_default();
             &system
         } else {
             &target.ca_pem
         };
-        let tls = ClientTls::with_alpn(ca_pem, None, &[b"http/1.1"]).map_err(|error| error.to_string())?;
+        let tls = ClientTls::with_alpn(ca_pem, None, &[b"http/1.1"])?;
         if targets.len() >= TARGETS {
             targets.clear();
         }
@@ -83,13 +81,13 @@ pub(crate) async fn open(
     stream: BoxedIo,
     tls: Option<&ClientTls>,
     certified: &str,
-) -> Result<Connection, String> {
+) -> Result<Connection, TransportError> {
     let stream = match tls {
         Some(tls) => tls
             .connect(certified, stream)
             .await
-            .map_err(|error| format!("tls: {error}"))?,
+            .map_err(TransportError::Handshake)?,
         None => stream,
     };
-    http_client::open(stream).await.map_err(|error| error.to_string())
+    http_client::open(stream).await.map_err(TransportError::Http)
 }

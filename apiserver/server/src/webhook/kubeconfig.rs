@@ -4,6 +4,7 @@
 
 use super::client::{Message, post};
 use super::connection::{Connection, open};
+use super::error::TransportError;
 use anyhow::{Context as _, bail, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -106,6 +107,27 @@ fn secret(text: &str) -> anyhow::Result<HeaderValue> {
     Ok(value)
 }
 
+/// A failed call to a [`ReviewServer`].
+#[derive(Debug, thiserror::Error)]
+#[error("webhook {host}: {cause}")]
+pub(crate) struct ReviewError {
+    host: String,
+    cause: ReviewFailure,
+}
+
+/// Why a review got no usable response.
+#[derive(Debug, thiserror::Error)]
+enum ReviewFailure {
+    #[error(transparent)]
+    Transport(#[from] TransportError),
+    #[error("failed to decode the response: {0}")]
+    Decode(jsontree::Error),
+    #[error("status {status}: {text}")]
+    Status { status: StatusCode, text: String },
+    #[error("no response within {0:?}")]
+    Timeout(Duration),
+}
+
 /// A webhook that handles `TokenReview`s or `SubjectAccessReview`s.
 pub(crate) struct ReviewServer {
     env: Env,
@@ -195,7 +217,7 @@ impl ReviewServer {
     ///
     /// # Errors
     /// When no successful response arrives within `timeout`.
-    pub(crate) async fn post(&self, review: &Value, timeout: Duration) -> Result<Value, String> {
+    pub(crate) async fn post(&self, review: &Value, timeout: Duration) -> Result<Value, ReviewError> {
         let body = Bytes::from(review.to_string());
         let attempts = async {
             let mut pauses = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF, self.env.random.fork());
@@ -204,33 +226,34 @@ impl ReviewServer {
                 left -= 1;
                 let (status, response) = self.exchange(&body).await?;
                 if status.is_success() {
-                    return jsontree::parse(&response)
-                        .map_err(|error| format!("failed to decode the response: {error}"));
+                    return jsontree::parse(&response).map_err(ReviewFailure::Decode);
                 }
                 // These statuses are retried, as in upstream's `DefaultShouldRetry`.
                 let later = matches!(status.as_u16(), 429 | 500 | 504);
                 if !later || left == 0 {
                     let text: String = String::from_utf8_lossy(&response).chars().take(1024).collect();
-                    return Err(format!("status {status}: {text}"));
+                    return Err(ReviewFailure::Status { status, text });
                 }
                 tokio::time::sleep(pauses.delay()).await;
             }
         };
-        match tokio::time::timeout(timeout, attempts).await {
-            Ok(response) => response.map_err(|why| format!("webhook {}: {why}", self.host)),
-            Err(_) => Err(format!("webhook {}: no response within {timeout:?}", self.host)),
-        }
+        let cause = match tokio::time::timeout(timeout, attempts).await {
+            Ok(Ok(response)) => return Ok(response),
+            Ok(Err(cause)) => cause,
+            Err(_) => ReviewFailure::Timeout(timeout),
+        };
+        Err(ReviewError {
+            host: self.host.clone(),
+            cause,
+        })
     }
 
-    async fn exchange(&self, body: &Bytes) -> Result<(StatusCode, Bytes), String> {
+    async fn exchange(&self, body: &Bytes) -> Result<(StatusCode, Bytes), TransportError> {
         let message = Message {
             host: &self.host,
             path: &self.path,
             body,
-            authorization: self
-                .authorization
-                .header()
-                .map_err(|error| format!("{error:#}"))?,
+            authorization: self.authorization.header().map_err(TransportError::Credentials)?,
         };
         let idle = {
             let mut idle = self.idle.lock();
@@ -245,14 +268,17 @@ impl ReviewServer {
         Ok(response)
     }
 
-    async fn connect(&self) -> Result<Connection, String> {
+    async fn connect(&self) -> Result<Connection, TransportError> {
         let stream = match self.security {
             Some(_) => http_client::dial_https(&*self.env.net, &self.host).await,
             None => self.env.net.connect(&self.host).await,
         };
-        let stream = stream.map_err(|error| format!("dial tcp {}: {error}", self.host))?;
+        let stream = stream.map_err(|error| TransportError::Dial {
+            host: self.host.clone(),
+            error,
+        })?;
         let tls = self.security.as_ref().map(Security::tls).transpose();
-        let tls = tls.map_err(|error| format!("{error:#}"))?;
+        let tls = tls.map_err(TransportError::Credentials)?;
         open(stream, tls.as_ref(), &self.certified).await
     }
 }

@@ -30,12 +30,27 @@ pub(crate) enum Route {
     },
 }
 
+/// Why a `clientConfig` is invalid.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum TargetError {
+    #[error("caBundle: {0}")]
+    BundleEncoding(base64::DecodeError),
+    #[error("caBundle: not PEM")]
+    BundleNotPem,
+    #[error("webhook configuration must have either service or URL")]
+    NoAddress,
+    #[error("Unparsable URL: {0}")]
+    Url(http::uri::InvalidUri),
+    #[error("Unparsable URL: {url:?} isn't an https URL")]
+    NotHttps { url: String },
+}
+
 /// Returns the target and the URL path of a `clientConfig`.
-pub(crate) fn read(config: &Value) -> Result<(Target, String), String> {
+pub(crate) fn read(config: &Value) -> Result<(Target, String), TargetError> {
     let config = WebhookClientConfig::new(config);
     let bundle = base64::engine::general_purpose::STANDARD.decode(config.ca_bundle());
-    let bundle = bundle.map_err(|error| format!("caBundle: {error}"))?;
-    let ca_pem = String::from_utf8(bundle).map_err(|_| "caBundle: not PEM".to_owned())?;
+    let bundle = bundle.map_err(TargetError::BundleEncoding)?;
+    let ca_pem = String::from_utf8(bundle).map_err(|_| TargetError::BundleNotPem)?;
     if let Some(service) = config.service().present() {
         let (namespace, name) = (service.namespace().to_owned(), service.name().to_owned());
         let port = service.port().filter(|port| *port > 0).unwrap_or(HTTPS);
@@ -53,11 +68,11 @@ pub(crate) fn read(config: &Value) -> Result<(Target, String), String> {
     }
     let url = config.url().unwrap_or("");
     if url.is_empty() {
-        return Err("webhook configuration must have either service or URL".to_owned());
+        return Err(TargetError::NoAddress);
     }
-    let parsed: Uri = url.parse().map_err(|error| format!("Unparsable URL: {error}"))?;
+    let parsed: Uri = url.parse().map_err(TargetError::Url)?;
     let (Some("https"), Some(authority)) = (parsed.scheme_str(), parsed.authority()) else {
-        return Err(format!("Unparsable URL: {url:?} isn't an https URL"));
+        return Err(TargetError::NotHttps { url: url.to_owned() });
     };
     let host = match authority.port() {
         Some(_) => authority.to_string(),
