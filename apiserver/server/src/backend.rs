@@ -42,6 +42,25 @@ pub(crate) enum Protocol {
     Tls,
 }
 
+/// A failure to connect to a [`Backend`].
+#[derive(Debug, thiserror::Error)]
+#[error("{address}: {cause}")]
+pub(crate) struct DialError {
+    address: String,
+    cause: DialFailure,
+}
+
+/// Why a connection or its TLS handshake failed.
+#[derive(Debug, thiserror::Error)]
+enum DialFailure {
+    #[error("timed out waiting for a response")]
+    Timeout,
+    #[error("{0}; {advice}", advice = UNTRUSTED_NODE)]
+    Untrusted(std::io::Error),
+    #[error(transparent)]
+    Io(std::io::Error),
+}
+
 /// An address to connect to.
 #[derive(Debug)]
 pub(crate) struct Backend {
@@ -124,7 +143,7 @@ impl Backend {
     }
 
     /// Connects, and notes whether a node was reached. The error is the evidence for users.
-    pub(crate) async fn dial(&self, state: &State, timeout: Duration) -> Result<BoxedIo, String> {
+    pub(crate) async fn dial(&self, state: &State, timeout: Duration) -> Result<BoxedIo, DialError> {
         let config = &state.config;
         let connecting = async {
             let stream = state.env.net.connect(&self.address).await?;
@@ -139,18 +158,21 @@ impl Backend {
         };
         let dialed = match tokio::time::timeout(timeout, connecting).await {
             Ok(Ok(stream)) => Ok(stream),
-            Ok(Err(error)) if is_from_another_ca(&error) => Err(format!("{error}; {UNTRUSTED_NODE}")),
-            Ok(Err(error)) => Err(error.to_string()),
-            Err(_) => Err("timed out waiting for a response".to_owned()),
+            Ok(Err(error)) if is_from_another_ca(&error) => Err(DialFailure::Untrusted(error)),
+            Ok(Err(error)) => Err(DialFailure::Io(error)),
+            Err(_) => Err(DialFailure::Timeout),
         };
-        let dialed = dialed.map_err(|why| format!("{}: {why}", self.address));
+        let dialed = dialed.map_err(|cause| DialError {
+            address: self.address.clone(),
+            cause,
+        });
         if let Some(node) = &self.node
             && self.protocol == Protocol::Agent
             && config.kubelet.is_some()
         {
             match &dialed {
                 Ok(_) => state.reachability.forget(node),
-                Err(evidence) => state.reachability.failed(node, evidence.clone()),
+                Err(evidence) => state.reachability.failed(node, evidence.to_string()),
             }
         }
         dialed

@@ -14,7 +14,7 @@ pub(crate) async fn handle(state: &State, resource: &Resource, call: &Call) -> R
     let mut items = Vec::new();
     for component in leaders::COMPONENTS {
         let works = leaders::check(state, component).await;
-        items.push(status(component, works.map_err(|why| why.to_string())));
+        items.push(status(component, works));
     }
     let store = crate::health::check_store(state).await;
     items.push(status("etcd-0", store));
@@ -27,10 +27,10 @@ pub(crate) async fn handle(state: &State, resource: &Resource, call: &Call) -> R
     list_response(call, resource, &items)
 }
 
-fn status(name: &str, health: Result<(), String>) -> Value {
+fn status(name: &str, health: Result<(), impl std::error::Error>) -> Value {
     let condition = match health {
         Ok(()) => json!({"type": "Healthy", "status": "True", "message": "ok"}),
-        Err(why) => json!({"type": "Healthy", "status": "False", "message": why}),
+        Err(why) => json!({"type": "Healthy", "status": "False", "message": why.to_string()}),
     };
     json!({"kind": "ComponentStatus", "apiVersion": "v1", "metadata": {"name": name}, "conditions": [condition]})
 }

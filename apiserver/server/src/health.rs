@@ -8,9 +8,11 @@ mod indicators;
 mod pages;
 
 use crate::audit::{AuditLog, Hung};
+use crate::cache::CacheError;
 use crate::http::{Response, text_response};
 use crate::leaders;
 use crate::state::State;
+use crate::store::StoreError;
 use apiserver_core::request_info::query_pairs;
 use http::StatusCode;
 use indicators::Indicators;
@@ -21,6 +23,31 @@ use std::time::Duration;
 
 /// Upstream's --etcd-healthcheck-timeout and --etcd-readycheck-timeout. It is scaled up for a slow store.
 const STORE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Why a health check fails.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum CheckError {
+    #[error("the caches for authorization aren't filled yet")]
+    CachesNotFilled,
+    #[error("the list of revoked certificates is damaged")]
+    DamagedRevocations,
+    #[error("a stored value is unreadable; the log names its key")]
+    UnreadableValue,
+    #[error("shutting down")]
+    Stopping,
+    #[error("not finished")]
+    Starting,
+    #[error("the store didn't respond in time")]
+    StoreTimeout,
+    #[error(transparent)]
+    Store(StoreError),
+    #[error(transparent)]
+    Cache(CacheError),
+    #[error(transparent)]
+    Audit(Hung),
+    #[error(transparent)]
+    Leader(leaders::NotWorking),
+}
 
 pub(crate) struct Health {
     state: Arc<State>,
@@ -142,38 +169,34 @@ impl Health {
         })
     }
 
-    async fn check(&self, name: &str) -> Result<(), String> {
+    async fn check(&self, name: &str) -> Result<(), CheckError> {
         match name {
             "etcd" => check_store(&self.state).await,
-            "informer-sync" if !self.state.authorizer.is_ready() => {
-                Err("the caches for authorization aren't filled yet".to_owned())
+            "informer-sync" if !self.state.authorizer.is_ready() => Err(CheckError::CachesNotFilled),
+            "informer-sync" if self.state.revocations.is_damaged() => Err(CheckError::DamagedRevocations),
+            "stored-objects" if self.state.caches.unreadable_count() > 0 => Err(CheckError::UnreadableValue),
+            "audit-log" if self.audit.as_ref().is_some_and(|audit| audit.hangs()) => {
+                Err(CheckError::Audit(Hung))
             }
-            "informer-sync" if self.state.revocations.is_damaged() => {
-                Err("the list of revoked certificates is damaged".to_owned())
-            }
-            "stored-objects" if self.state.caches.unreadable_count() > 0 => {
-                Err("a stored value is unreadable; the log names its key".to_owned())
-            }
-            "audit-log" if self.audit.as_ref().is_some_and(|audit| audit.hangs()) => Err(Hung.to_string()),
-            "shutdown" if self.stopping.load(Ordering::Relaxed) => Err("shutting down".to_owned()),
+            "shutdown" if self.stopping.load(Ordering::Relaxed) => Err(CheckError::Stopping),
             "poststarthook/start-up-objects" if !self.started.load(Ordering::Relaxed) => {
-                Err("not finished".to_owned())
+                Err(CheckError::Starting)
             }
             _ if leaders::COMPONENTS.contains(&name) => leaders::check(&self.state, name)
                 .await
-                .map_err(|why| why.to_string()),
+                .map_err(CheckError::Leader),
             _ => Ok(()),
         }
     }
 }
 
 /// Checks that the store's quorum responds and that no cache of a built-in resource is stale.
-pub(crate) async fn check_store(state: &State) -> Result<(), String> {
+pub(crate) async fn check_store(state: &State) -> Result<(), CheckError> {
     let check = async {
         let revision = state.store.current_revision().await;
-        revision.map_err(|error| error.to_string())?;
-        state.caches.recovered().await.map_err(|error| error.to_string())
+        revision.map_err(CheckError::Store)?;
+        state.caches.recovered().await.map_err(CheckError::Cache)
     };
     let checked = tokio::time::timeout(state.store.connectivity().scaled_timeout(STORE_TIMEOUT), check).await;
-    checked.unwrap_or_else(|_| Err("the store didn't respond in time".to_owned()))
+    checked.unwrap_or(Err(CheckError::StoreTimeout))
 }

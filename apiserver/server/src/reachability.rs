@@ -87,6 +87,7 @@ pub(crate) async fn call_back(state: &State, node: &str, remote: IpAddr) -> Resu
         )));
     }
     let error = agent.dial(state, JOIN_DIAL_TIMEOUT).await.err();
+    let error = error.map(|error| error.to_string());
     let result = json!({"error": error, "seenFrom": remote.to_canonical()});
     Ok(bytes_response(
         StatusCode::OK,

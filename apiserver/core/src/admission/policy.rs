@@ -62,7 +62,22 @@ pub trait Params {
         kind: &GroupVersionKind,
         reference: &ParamRef,
         namespace: &str,
-    ) -> Result<Vec<Arc<Value>>, String>;
+    ) -> Result<Vec<Arc<Value>>, ParamsError>;
+}
+
+/// Why the parameters of a binding can't be looked up.
+#[derive(Debug, thiserror::Error)]
+pub enum ParamsError {
+    #[error("paramRef.namespace must not be provided for a cluster-scoped `paramKind`")]
+    ClusterScopedKind,
+    #[error("cannot use namespaced paramRef in policy binding that matches cluster-scoped resources")]
+    ClusterScopedRequest,
+    #[error("paramKind kind `{api_version}, Kind={kind}` not known")]
+    UnknownKind { api_version: String, kind: String },
+    #[error("paramKind kind `{kind}` not yet synced to use for admission")]
+    NotSynced { kind: String },
+    #[error(transparent)]
+    Conversion(ApiError),
 }
 
 /// The dependencies that admission policies need besides the request.
@@ -71,7 +86,7 @@ pub struct PolicyContext<'a> {
     pub params: &'a dyn Params,
     pub authorizer: &'a dyn Authorizer,
     /// Converts an object of the request to another API version.
-    pub convert: &'a dyn Fn(&Value, &GroupVersionKind) -> Result<Value, String>,
+    pub convert: &'a dyn Fn(&Value, &GroupVersionKind) -> Result<Value, ApiError>,
 }
 
 /// An error in evaluating a policy. The policy's `failurePolicy` decides the outcome. The messages are upstream's.
@@ -81,13 +96,12 @@ enum PolicyError {
     Expression(#[from] ExpressionError),
     #[error(transparent)]
     Api(#[from] ApiError),
-    /// The server failed to find parameters or to convert a mutated object.
-    #[error("{0}")]
-    Server(String),
+    #[error(transparent)]
+    Params(ParamsError),
     #[error("no params found for policy binding with `Deny` parameterNotFoundAction")]
     NoParams,
     #[error("failed to convert object version: {0}")]
-    Conversion(String),
+    Conversion(ApiError),
     #[error(transparent)]
     NotJson(EvalError),
     #[error("error applying patch: {0}")]
@@ -168,7 +182,7 @@ impl Policy {
         let found = context
             .params
             .find(kind, reference, review.namespace)
-            .map_err(PolicyError::Server)?;
+            .map_err(PolicyError::Params)?;
         if found.is_empty() && reference.required {
             return Err(PolicyError::NoParams);
         }

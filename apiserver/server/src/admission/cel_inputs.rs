@@ -8,7 +8,7 @@ use crate::authz::{
 use crate::cache::Filter;
 use crate::state::State;
 use crate::user::UserInfo;
-use apiserver_core::admission::policy::{ParamRef, Params};
+use apiserver_core::admission::policy::{ParamRef, Params, ParamsError};
 use apiserver_core::{GroupVersionKind, Resource};
 use jsontree::Value;
 use kubecel::{Authorizer, Check, Decision};
@@ -156,12 +156,12 @@ impl<'a> Parameters<'a> {
     }
 
     /// Converts a cached object to the API version that the policy names.
-    fn in_version(&self, resource: &Resource, object: Arc<Value>) -> Result<Arc<Value>, String> {
+    fn in_version(&self, resource: &Resource, object: Arc<Value>) -> Result<Arc<Value>, ParamsError> {
         if !resource.needs_conversion() {
             return Ok(object);
         }
         let converted = self.conversions.find(resource, &object, &resource.gvk());
-        converted.map(Arc::new).map_err(|error| error.message)
+        converted.map(Arc::new).map_err(ParamsError::Conversion)
     }
 }
 
@@ -171,24 +171,19 @@ impl Params for Parameters<'_> {
         kind: &GroupVersionKind,
         reference: &ParamRef,
         namespace: &str,
-    ) -> Result<Vec<Arc<Value>>, String> {
+    ) -> Result<Vec<Arc<Value>>, ParamsError> {
         let registry = self.state.registry();
-        let resource = registry.by_kind(kind).ok_or_else(|| {
-            let (version, kind) = (kind.api_version(), &kind.kind);
-            format!("paramKind kind `{version}, Kind={kind}` not known")
+        let resource = registry.by_kind(kind).ok_or_else(|| ParamsError::UnknownKind {
+            api_version: kind.api_version(),
+            kind: kind.kind.clone(),
         })?;
         let namespace = match (resource.namespaced, reference.namespace.as_str()) {
             (false, "") => "",
             (false, _) => {
-                return Err(
-                    "paramRef.namespace must not be provided for a cluster-scoped `paramKind`".to_owned(),
-                );
+                return Err(ParamsError::ClusterScopedKind);
             }
             (true, "") if namespace.is_empty() => {
-                return Err(
-                    "cannot use namespaced paramRef in policy binding that matches cluster-scoped resources"
-                        .to_owned(),
-                );
+                return Err(ParamsError::ClusterScopedRequest);
             }
             (true, "") => namespace,
             (true, given) => given,
@@ -196,10 +191,9 @@ impl Params for Parameters<'_> {
         let cache = self.state.cache_of(resource);
         // Until the watch cache has completed its initial list, it can't tell which parameter objects exist.
         if cache.revision() == 0 {
-            return Err(format!(
-                "paramKind kind `{}` not yet synced to use for admission",
-                kind.kind
-            ));
+            return Err(ParamsError::NotSynced {
+                kind: kind.kind.clone(),
+            });
         }
         if !reference.name.is_empty() {
             let key = resource.key(namespace, &reference.name);

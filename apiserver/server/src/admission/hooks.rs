@@ -32,7 +32,7 @@ impl ReinvocationOrder {
     }
 }
 
-type Convert<'a> = dyn Fn(&Value, &GroupVersionKind) -> Result<Value, String> + 'a;
+type Convert<'a> = dyn Fn(&Value, &GroupVersionKind) -> Result<Value, ApiError> + 'a;
 
 fn evaluation_context<'a>(
     equivalents: &'a dyn Fn() -> Vec<Arc<Resource>>,

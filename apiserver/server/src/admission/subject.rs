@@ -107,9 +107,8 @@ impl<'a> Subject<'a> {
     }
 
     /// Like [`Subject::in_version`], but doesn't wait for a conversion webhook. See [`Conversions`].
-    pub(super) fn converted(&self, object: &Value, kind: &GroupVersionKind) -> Result<Value, String> {
-        let converted = self.conversions.find(self.resource, object, kind);
-        converted.map_err(|error| error.message)
+    pub(super) fn converted(&self, object: &Value, kind: &GroupVersionKind) -> Result<Value, ApiError> {
+        self.conversions.find(self.resource, object, kind)
     }
 
     /// Applies the defaults again after a mutation.

@@ -8,11 +8,37 @@ use crate::user::UserInfo;
 use anyhow::{Context as _, bail, ensure};
 use apiserver_core::tree;
 use jsontree::{Value, json};
-use kubecel::{Env, Program, Run, Type, Value as CelValue};
+use kubecel::{Env, EvalError, Program, Run, Type, Value as CelValue};
 use std::collections::BTreeMap;
 
 /// The clock skew in seconds that is tolerated for the `nbf` claim.
 const LEEWAY: i64 = 60;
+
+/// Why the claims of a token are rejected.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum ClaimsError {
+    #[error("the token has no exp claim")]
+    NoExpiry,
+    #[error("the token has expired")]
+    Expired,
+    #[error("the token isn't valid yet")]
+    NotYetValid,
+    #[error("the token's username claim is missing or empty")]
+    NoUsername,
+    #[error("email not verified")]
+    UnverifiedEmail,
+    #[error("the token is for other audiences: {0:?}")]
+    Audiences(Vec<String>),
+    #[error("claim {claim:?} isn't {value:?}")]
+    Required { claim: String, value: String },
+    #[error("expression {text:?}: {error}")]
+    Evaluation { text: String, error: EvalError },
+    #[error("expression {text:?} isn't true")]
+    NotTrue { text: String },
+    /// A rule that has its own message isn't true.
+    #[error("{message}")]
+    Rule { message: String },
+}
 
 /// A compiled CEL expression, with its source for error messages.
 struct Expression {
@@ -32,11 +58,14 @@ impl Expression {
     }
 
     /// Evaluates the expression over one variable.
-    fn value(&self, variable: &str, input: &Value) -> Result<Value, String> {
+    fn value(&self, variable: &str, input: &Value) -> Result<Value, ClaimsError> {
         let mut run = Run::new();
         run.set(variable, CelValue::json(input));
         let made = run.evaluate(&self.program).and_then(|value| value.to_json());
-        made.map_err(|error| format!("expression {:?}: {error}", self.text))
+        made.map_err(|error| ClaimsError::Evaluation {
+            text: self.text.clone(),
+            error,
+        })
     }
 }
 
@@ -68,7 +97,7 @@ impl Source {
     }
 
     /// Evaluates the mapping. Returns `None` if the token lacks the claim.
-    fn value(&self, claims: &Value) -> Result<Option<Value>, String> {
+    fn value(&self, claims: &Value) -> Result<Option<Value>, ClaimsError> {
         match self {
             Self::Claim { name, .. } => Ok(claims.get(name).cloned()),
             Self::Expression(expression) => expression.value("claims", claims).map(Some),
@@ -82,7 +111,7 @@ impl Source {
         }
     }
 
-    fn texts(&self, claims: &Value) -> Result<Vec<String>, String> {
+    fn texts(&self, claims: &Value) -> Result<Vec<String>, ClaimsError> {
         let value = self.value(claims)?.unwrap_or_default();
         Ok(listed(&value)
             .iter()
@@ -100,13 +129,17 @@ struct Rule {
 }
 
 impl Rule {
-    fn check(&self, variable: &str, input: &Value) -> Result<(), String> {
+    fn check(&self, variable: &str, input: &Value) -> Result<(), ClaimsError> {
         if self.expression.value(variable, input)? == Value::Bool(true) {
             return Ok(());
         }
         Err(match self.message.as_str() {
-            "" => format!("expression {:?} isn't true", self.expression.text),
-            message => message.to_owned(),
+            "" => ClaimsError::NotTrue {
+                text: self.expression.text.clone(),
+            },
+            message => ClaimsError::Rule {
+                message: message.to_owned(),
+            },
         })
     }
 }
@@ -238,21 +271,24 @@ impl Claims {
     }
 
     /// Validates the claims and returns their user, or the reason for rejecting them. `now` is in Unix seconds.
-    pub(crate) fn user(&self, claims: &Value, now: i64) -> Result<UserInfo, String> {
-        let expires = tree::int(claims, &["exp"]).ok_or("the token has no exp claim")?;
+    pub(crate) fn user(&self, claims: &Value, now: i64) -> Result<UserInfo, ClaimsError> {
+        let expires = tree::int(claims, &["exp"]).ok_or(ClaimsError::NoExpiry)?;
         if now >= expires {
-            return Err("the token has expired".to_owned());
+            return Err(ClaimsError::Expired);
         }
         if tree::int(claims, &["nbf"]).is_some_and(|begins| begins > now + LEEWAY) {
-            return Err("the token isn't valid yet".to_owned());
+            return Err(ClaimsError::NotYetValid);
         }
         let audiences = listed(&claims["aud"]);
         if !audiences.iter().any(|audience| self.audiences.contains(audience)) {
-            return Err(format!("the token is for other audiences: {audiences:?}"));
+            return Err(ClaimsError::Audiences(audiences));
         }
         for (claim, value) in &self.required {
             if tree::text(claims, &[claim]) != value {
-                return Err(format!("claim {claim:?} isn't {value:?}"));
+                return Err(ClaimsError::Required {
+                    claim: claim.clone(),
+                    value: value.clone(),
+                });
             }
         }
         for rule in &self.rules {
@@ -278,11 +314,11 @@ impl Claims {
         Ok(user)
     }
 
-    fn name(&self, claims: &Value) -> Result<String, String> {
+    fn name(&self, claims: &Value) -> Result<String, ClaimsError> {
         let found = self.username.value(claims)?;
         let name = found.as_ref().and_then(Value::as_str).unwrap_or_default();
         if name.is_empty() {
-            return Err("the token's username claim is missing or empty".to_owned());
+            return Err(ClaimsError::NoUsername);
         }
         if let Source::Claim { name: claim, .. } = &self.username
             && claim == "email"
@@ -290,12 +326,12 @@ impl Claims {
                 .get("email_verified")
                 .is_some_and(|verified| verified != &Value::Bool(true))
         {
-            return Err("email not verified".to_owned());
+            return Err(ClaimsError::UnverifiedEmail);
         }
         Ok(self.username.prefixed(name))
     }
 
-    fn extra(&self, claims: &Value) -> Result<BTreeMap<String, Vec<String>>, String> {
+    fn extra(&self, claims: &Value) -> Result<BTreeMap<String, Vec<String>>, ClaimsError> {
         let mut extra = BTreeMap::new();
         for (key, expression) in &self.extra {
             let mut values = listed(&expression.value("claims", claims)?);
@@ -331,7 +367,7 @@ fn listed(value: &Value) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Claims, OidcConfig, reads};
+    use super::{Claims, ClaimsError, OidcConfig, reads};
     use jsontree::{Value, json};
 
     fn config() -> OidcConfig {
@@ -359,8 +395,8 @@ mod tests {
             username_claim: "email".to_owned(),
             ..config()
         });
-        assert_eq!(by_mail.user(&claims, 99), Err("email not verified".to_owned()));
-        assert_eq!(rules.user(&claims, 100), Err("the token has expired".to_owned()));
+        assert_eq!(by_mail.user(&claims, 99), Err(ClaimsError::UnverifiedEmail));
+        assert_eq!(rules.user(&claims, 100), Err(ClaimsError::Expired));
         for (claim, value) in [
             ("aud", json!("x")),
             ("hd", json!("other")),
@@ -403,7 +439,7 @@ mod tests {
             let mut claims = claims.clone();
             claims[claim] = json!(value);
             let error = rules.user(&claims, 99).expect_err("refused");
-            assert!(error.contains(why), "{error}");
+            assert!(error.to_string().contains(why), "{error}");
         }
     }
 

@@ -80,8 +80,10 @@ pub(crate) enum TokenError {
     Sign(#[source] jsonwebtoken::errors::Error),
     #[error("the token wasn't issued by this cluster")]
     Foreign,
-    #[error("{0}")]
-    Invalid(String),
+    #[error("service account token has expired")]
+    Expired,
+    #[error("service account token is not valid yet")]
+    NotYetValid,
 }
 
 pub(crate) struct TokenKeys {
@@ -190,15 +192,11 @@ impl TokenKeys {
             return Err(TokenError::Foreign);
         }
         if now >= claims.exp {
-            return Err(TokenError::Invalid(
-                "service account token has expired".to_owned(),
-            ));
+            return Err(TokenError::Expired);
         }
         // One minute of clock skew is tolerated, as upstream.
         if claims.nbf > now + 60 {
-            return Err(TokenError::Invalid(
-                "service account token is not valid yet".to_owned(),
-            ));
+            return Err(TokenError::NotYetValid);
         }
         Ok(claims)
     }

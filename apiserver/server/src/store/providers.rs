@@ -43,6 +43,19 @@ struct Pattern {
     group: Option<String>,
 }
 
+/// Why an entry of `resources` is invalid.
+#[derive(Debug, thiserror::Error)]
+enum PatternError {
+    #[error("use '*.' for all resources of the core group, or '*.*' for all resources")]
+    BareWildcard,
+    #[error("expected a resource in lower case, such as `secrets` or `widgets.example.com`")]
+    InvalidResource,
+    #[error("a resource can't be combined with all groups")]
+    AllGroups,
+    #[error("the Events of this group are stored as `events`; name that resource instead")]
+    EventsGroup,
+}
+
 impl EncryptionProviders {
     /// Parses an `EncryptionConfiguration` in YAML or JSON.
     ///
@@ -101,8 +114,8 @@ impl Rule {
         };
         for (index, text) in entry.resources.iter().enumerate() {
             let pattern = Pattern::parse(text);
-            let pattern =
-                pattern.map_err(|problem| invalid(&format!("{field}.resources[{index}]"), problem))?;
+            let pattern = pattern
+                .map_err(|problem| invalid(&format!("{field}.resources[{index}]"), &problem.to_string()))?;
             rule.resources.push(pattern);
         }
         for (index, provider) in entry.providers.iter().enumerate() {
@@ -117,19 +130,19 @@ impl Rule {
 }
 
 impl Pattern {
-    fn parse(text: &str) -> Result<Self, &'static str> {
+    fn parse(text: &str) -> Result<Self, PatternError> {
         let (resource, group) = text.split_once('.').unwrap_or((text, ""));
         if text == "*" {
-            return Err("use '*.' for all resources of the core group, or '*.*' for all resources");
+            return Err(PatternError::BareWildcard);
         }
         if resource.is_empty() || text.contains(char::is_uppercase) {
-            return Err("expected a resource in lower case, such as `secrets` or `widgets.example.com`");
+            return Err(PatternError::InvalidResource);
         }
         if group == "*" && resource != "*" {
-            return Err("a resource can't be combined with all groups");
+            return Err(PatternError::AllGroups);
         }
         if group == "events.k8s.io" {
-            return Err("the Events of this group are stored as `events`; name that resource instead");
+            return Err(PatternError::EventsGroup);
         }
         let named = |part: &str| (part != "*").then(|| part.to_owned());
         Ok(Self {

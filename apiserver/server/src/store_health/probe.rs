@@ -36,7 +36,21 @@ pub struct Observation {
 pub(super) struct Endpoint {
     /// The endpoint's `host:port`.
     pub address: String,
-    pub report: Result<MemberReport, String>,
+    pub report: Result<MemberReport, ProbeError>,
+}
+
+/// Why an endpoint gave no report.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ProbeError {
+    #[error("doesn't answer")]
+    Timeout,
+    #[error("unreachable: {}", root_cause(.0))]
+    Unreachable(Status),
+    #[error("{}", .0.message())]
+    Refused(Status),
+    /// The member named its own fault in its status.
+    #[error("{message}")]
+    Reported { message: String },
 }
 
 #[derive(Debug, Default)]
@@ -154,21 +168,19 @@ async fn query_member((address, channel): &(String, Channel)) -> Endpoint {
     let queried = timeout(STEP_TIMEOUT, query).await;
     let report = match queried {
         Ok(report) => report.map_err(|status| match status.code() {
-            Code::Internal if std::error::Error::source(&status).is_some() => {
-                format!("unreachable: {}", root_cause(&status))
-            }
+            Code::Internal if std::error::Error::source(&status).is_some() => ProbeError::Unreachable(status),
             Code::Unavailable | Code::Unknown | Code::Cancelled
                 if !status.message().starts_with("etcdserver") =>
             {
-                format!("unreachable: {}", root_cause(&status))
+                ProbeError::Unreachable(status)
             }
-            _ => status.message().to_owned(),
+            _ => ProbeError::Refused(status),
         }),
-        Err(_) => Err("doesn't answer".to_owned()),
+        Err(_) => Err(ProbeError::Timeout),
     };
     Endpoint {
         address: address.clone(),
-        report: report.map_err(|error| complaint.unwrap_or(error)),
+        report: report.map_err(|error| complaint.map_or(error, |message| ProbeError::Reported { message })),
     }
 }
 

@@ -1,4 +1,4 @@
-use super::probe::{Endpoint, MemberReport, Observation};
+use super::probe::{Endpoint, MemberReport, Observation, ProbeError};
 use super::{Machine, Quorum, evaluate, observe};
 use hyper_util::rt::TokioIo;
 use proto::etcdserverpb::{Member, ResponseHeader, StatusResponse};
@@ -50,7 +50,7 @@ fn reports(observation: &mut Observation) -> impl Iterator<Item = &mut MemberRep
 
 fn silence(observation: &mut Observation, count: usize) {
     for endpoint in &mut observation.endpoints[..count] {
-        endpoint.report = Err("doesn't answer".to_owned());
+        endpoint.report = Err(ProbeError::Timeout);
     }
 }
 
@@ -211,5 +211,5 @@ async fn a_member_whose_connection_has_died_is_judged_by_a_new_one() {
     });
     let observation = observe(vec![("member".to_owned(), channel)], |_| None).await;
     let error = observation.endpoints[0].report.as_ref().expect_err("no report");
-    assert!(error.contains("refused anew"), "{error}");
+    assert!(error.to_string().contains("refused anew"), "{error}");
 }

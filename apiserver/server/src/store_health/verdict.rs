@@ -123,7 +123,7 @@ fn from_endpoint(endpoint: &Endpoint, listed: &[Member], observation: &Observati
     let found = endpoint
         .report
         .as_ref()
-        .map_err(String::clone)
+        .map_err(ToString::to_string)
         .and_then(|report| {
             let member = listed
                 .iter()

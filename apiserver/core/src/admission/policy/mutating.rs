@@ -208,7 +208,7 @@ fn invoke(
         Some(new) if matched.kind != *review.kind && Some(&new) != view.object.as_deref() => {
             (context.convert)(&new, review.kind)
                 .map(Some)
-                .map_err(PolicyError::Server)
+                .map_err(PolicyError::Api)
         }
         Some(new) if matched.kind == *review.kind => Ok(Some(new)),
         _ => Ok(Some(object.clone())),

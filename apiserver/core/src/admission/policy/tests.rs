@@ -16,7 +16,7 @@ impl Params for World {
         kind: &GroupVersionKind,
         reference: &ParamRef,
         _: &str,
-    ) -> Result<Vec<Arc<Value>>, String> {
+    ) -> Result<Vec<Arc<Value>>, ParamsError> {
         let known = kind.kind == "ConfigMap" && reference.name == "limits";
         let object = json!({"metadata": {"name": "limits", "uid": "p"}, "data": {"max": "3"}});
         Ok(known.then(|| Arc::new(object)).into_iter().collect())
