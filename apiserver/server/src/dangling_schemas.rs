@@ -3,8 +3,9 @@
 //! `apiserver/pkg/util/flowcontrol/apf_controller.go` (1.36).
 
 use crate::cache::{Filter, Start};
+use crate::ownership::Ownership;
 use crate::state::State;
-use crate::verbs::{Ownership, change_existing_as};
+use crate::verbs::change_existing_as;
 use crate::writer::Writer;
 use apiserver_core::custom::conditions::set_condition;
 use apiserver_core::{ApiError, tree};

@@ -21,7 +21,6 @@ mod watch;
 mod write;
 mod written;
 
-pub(crate) use crate::ownership::{Next, Ownership};
 pub(crate) use create::{create, create_object};
 pub(crate) use delete::{delete, delete_object};
 pub(crate) use delete_collection::delete_collection;

@@ -3,8 +3,9 @@
 //! Each replica keeps a store key with a lease of 15 s, and counts as live while that key exists. Follows
 //! pkg/controlplane/reconcilers/lease.go (Kubernetes 1.36), with the port as part of the key.
 
+use crate::ownership::{Next, Ownership};
 use crate::state::State;
-use crate::verbs::{Next, Ownership, change_object};
+use crate::verbs::change_object;
 use crate::writer::Writer;
 use apiserver_core::ApiError;
 use jsontree::{Value, json};

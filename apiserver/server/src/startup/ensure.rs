@@ -1,8 +1,9 @@
 //! Creates objects that must exist, and leaves existing ones unchanged.
 
 use crate::cache::{Entry, Filter};
+use crate::ownership::Ownership;
 use crate::state::State;
-use crate::verbs::{Ownership, create_object};
+use crate::verbs::create_object;
 use crate::writer::Writer;
 use apiserver_core::{ApiError, Reason, Resource, tree};
 use futures::TryStreamExt as _;

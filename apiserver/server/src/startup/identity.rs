@@ -1,7 +1,8 @@
 //! Renews the identity Lease that shows that this replica is alive (upstream: pkg/controlplane/instance.go, KEP-1965).
 
+use crate::ownership::{Next, Ownership};
 use crate::state::State;
-use crate::verbs::{Next, Ownership, change_object};
+use crate::verbs::change_object;
 use crate::writer::Writer;
 use apiserver_core::ApiError;
 use jsontree::{Value, json};

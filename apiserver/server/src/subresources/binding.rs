@@ -5,8 +5,9 @@
 use crate::admission;
 use crate::call::{Call, value_response};
 use crate::http::Response;
+use crate::ownership::Ownership;
 use crate::state::State;
-use crate::verbs::{Ownership, change_existing_as};
+use crate::verbs::change_existing_as;
 use crate::writer::Writer;
 use apiserver_core::options::{WriteKind, WriteOptions};
 use apiserver_core::{

@@ -5,10 +5,11 @@
 use crate::call::{Call, object_response};
 use crate::http::Response;
 use crate::objects::fetch;
+use crate::ownership::Ownership;
 use crate::patching::Patcher;
 use crate::scale::{scale_of, scaled};
 use crate::state::State;
-use crate::verbs::{Ownership, change_existing_as};
+use crate::verbs::change_existing_as;
 use crate::writer::Writer;
 use apiserver_core::options::{WriteKind, WriteOptions};
 use apiserver_core::patch::PatchType;

@@ -1,11 +1,11 @@
 //! Creates an object (POST).
 
-use super::Ownership;
 use super::write::{check, mutate};
 use super::written::{Pending, Written};
 use crate::call::Call;
 use crate::http::Response;
 use crate::objects::{parse, to_served_version, to_storage};
+use crate::ownership::Ownership;
 use crate::services;
 use crate::state::State;
 use crate::store::{Put, StoreError, Stored};

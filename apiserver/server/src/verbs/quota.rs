@@ -6,8 +6,9 @@
 //! Follows apiserver/pkg/admission/plugin/resourcequota/controller.go (Kubernetes 1.36).
 
 use crate::cache::Filter;
+use crate::ownership::{Next, Ownership};
 use crate::state::{State, Waiting};
-use crate::verbs::{Next, Ownership, change_object};
+use crate::verbs::change_object;
 use crate::writer::Writer;
 use apiserver_core::admission::QuotaCharge;
 use apiserver_core::{ApiError, Resource, tree};

@@ -1,9 +1,9 @@
 //! Replaces an object or one of its subresources (PUT).
 
 use super::write::change_object;
-use super::{Next, Ownership};
 use crate::call::Call;
 use crate::http::Response;
+use crate::ownership::{Next, Ownership};
 use crate::state::State;
 use crate::writer::Writer;
 use apiserver_core::options::{WriteKind, WriteOptions};
