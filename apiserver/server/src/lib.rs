@@ -74,6 +74,7 @@ mod usage;
 mod user;
 mod verbs;
 mod webhook;
+mod whole_floats;
 mod writer;
 
 pub mod store_health;

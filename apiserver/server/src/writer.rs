@@ -4,6 +4,7 @@ use crate::audit::Annotations;
 use crate::call::Call;
 use crate::store::{Fence, Guard};
 use crate::user::UserInfo;
+use crate::whole_floats::WholeFloats;
 use apiserver_core::deletion;
 use apiserver_core::options::{FieldValidation, WriteOptions};
 use jiff::Timestamp;
@@ -35,6 +36,8 @@ pub(crate) struct Writer {
     pub annotations: Annotations,
     /// The leader's term on which the write depends.
     pub term: Option<Term>,
+    /// The numbers of a custom resource that admission policies see as floats.
+    pub whole_floats: WholeFloats,
 }
 
 impl Writer {
@@ -50,6 +53,7 @@ impl Writer {
             warnings: Vec::new(),
             annotations: Annotations::from_parts(&call.parts),
             term: call.parts.extensions.get().cloned(),
+            whole_floats: WholeFloats::default(),
         }
     }
 
@@ -78,6 +82,7 @@ impl Writer {
             warnings: Vec::new(),
             annotations: Annotations::default(),
             term: None,
+            whole_floats: WholeFloats::default(),
         }
     }
 

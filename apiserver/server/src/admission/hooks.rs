@@ -5,6 +5,7 @@ use super::subject::Subject;
 use crate::backend;
 use crate::state::State;
 use crate::webhook::{Called, Phase};
+use crate::whole_floats::WholeFloats;
 use crate::writer::Writer;
 use apiserver_core::admission::policy::{PolicyContext, mutating, validating};
 use apiserver_core::admission::webhook::{Failure, Verdict, Webhook};
@@ -69,17 +70,18 @@ pub(super) async fn mutate(
             let review = subject.review(None);
             mutating::mutate(&policies, &review, &context, subject.schema(), object, order)
         };
-        let done = loop {
-            let (mut new, mut then) = (object.clone(), order.policies.clone());
+        let mutated = loop {
+            let mut new = writer.whole_floats.restored(object);
+            let mut then = order.policies.clone();
             let done = apply(&mut new, &mut then);
             let resolved = authorizer.complete().await;
             if !subject.conversions.complete(state).await && !resolved {
-                *object = new;
                 order.policies = then;
-                break done;
+                break done?.then_some(new);
             }
         };
-        if done? {
+        if let Some(new) = mutated {
+            *object = new;
             subject.default(object);
             changed = true;
         }
@@ -112,6 +114,8 @@ pub(super) async fn mutate(
         let mut mutated = false;
         if let (Some(change), Some(object)) = (verdict.patch, object.as_deref_mut()) {
             let new = patched(state, subject, webhook, object, &prepared.matched, &change).await?;
+            // Upstream applies the patch to the encoded object, which has no whole floats.
+            writer.whole_floats = WholeFloats::default();
             mutated = new != *object;
             let is_dropped = state.env.injected_bug.is(support::Bug::WebhookPatchDropped) && !writer.dry_run;
             if mutated && !is_dropped {
@@ -185,11 +189,12 @@ pub(super) async fn validate(
         let kinds = policies.iter().filter_map(|policy| policy.policy.params.as_ref());
         let parameters = Parameters::load(state, &subject.conversions, kinds.collect()).await;
         let authorizer = DeferredAuthorizer::new(state, &subject.user);
+        let object = object.map(|object| writer.whole_floats.restored(object));
         let evaluate = || {
             let equivalents = || subject.equivalents(state);
             let convert = |object: &Value, kind: &GroupVersionKind| subject.converted(object, kind);
             let context = evaluation_context(&equivalents, &parameters, &authorizer, &convert);
-            validating::evaluate(&policies, &subject.review(object), &context)
+            validating::evaluate(&policies, &subject.review(object.as_ref()), &context)
         };
         let evaluation = loop {
             let evaluation = evaluate();

@@ -14,6 +14,7 @@ use crate::ownership::{Next, Ownership};
 use crate::services::{self, Reserved};
 use crate::state::State;
 use crate::store::Put;
+use crate::whole_floats::WholeFloats;
 use crate::writer::Writer;
 use apiserver_core::{
     ApiError, Resource, apply, deletion, limits, metadata, owner_references, resource_lists,
@@ -240,6 +241,9 @@ pub(super) async fn mutate(
     old: Option<&Value>,
     ownership: &Ownership,
 ) -> Result<(), ApiError> {
+    if resource.custom {
+        writer.whole_floats = WholeFloats::of(new);
+    }
     // As upstream, a binding only adds the node to the stored pod.
     if writer.subresource != "binding" {
         resource_lists::round(new, old, resource);

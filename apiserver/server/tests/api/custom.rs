@@ -7,7 +7,7 @@ use http::Method;
 use serde_json::{Value, json};
 
 const CRDS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
-const TOYS: &str = "/apis/example.com/v1/namespaces/default/toys";
+pub const TOYS: &str = "/apis/example.com/v1/namespaces/default/toys";
 
 /// Toys in two versions, with a status and a scale.
 pub fn crd(plural: &str, kind: &str) -> Value {
@@ -34,6 +34,14 @@ pub fn crd(plural: &str, kind: &str) -> Value {
     })
 }
 
+/// Toys that may have any field.
+pub fn schemaless_toys() -> Value {
+    let mut crd = crd("toys", "Toy");
+    crd["spec"]["versions"] = json!([{"name": "v1", "served": true, "storage": true,
+        "schema": {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": true}}}]);
+    crd
+}
+
 /// Creates a CRD and waits until it is established.
 pub async fn define(client: &Client, crd: Value) {
     let created = client.create(CRDS, crd).await;
@@ -51,7 +59,7 @@ pub async fn define(client: &Client, crd: Value) {
     .await;
 }
 
-fn toy(name: &str, spec: Value) -> Value {
+pub fn toy(name: &str, spec: Value) -> Value {
     json!({"apiVersion": "example.com/v1", "kind": "Toy", "metadata": {"name": name}, "spec": spec})
 }
 

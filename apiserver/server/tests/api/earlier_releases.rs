@@ -1,6 +1,7 @@
 //! Objects that only earlier releases could store accept every kind of write.
 
 use crate::cluster::{ACCOUNTS, Cluster, PODS};
+use crate::custom::{TOYS, define, schemaless_toys, toy};
 use http::Method;
 use serde_json::{Value, json};
 
@@ -111,4 +112,40 @@ async fn a_job_with_an_unknown_field_in_its_template_can_be_replaced() {
     let (code, job) = client.json(Method::PUT, &path, &job).await;
     assert_eq!(code, 200, "{job}");
     assert_eq!(job.pointer(options), Some(&json!({"level": "s0"})));
+}
+
+/// Upstream would have stored `1`, so none of these writes changes the spec.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_custom_resource_with_a_stored_whole_float_keeps_its_generation_and_owners() {
+    let cluster = Cluster::start().await;
+    let client = cluster.client();
+    define(&client, schemaless_toys()).await;
+    let mut old = client.create(TOYS, toy("new", json!({"size": 1}))).await;
+    let metadata = old["metadata"].as_object_mut().expect("metadata");
+    metadata.remove("resourceVersion");
+    old["spec"]["size"] = json!(1.0);
+    let creator = old["metadata"]["managedFields"][0].clone();
+
+    let label = json!({"f:metadata": {"f:labels": {".": {}, "f:a": {}}}});
+    for (name, expected) in [("same", None), ("label", Some(&label))] {
+        old["metadata"]["name"] = json!(name);
+        let key = format!("/registry/example.com/toys/default/{name}");
+        cluster.etcd.etcdctl(&["put", &key, &old.to_string()]);
+        let path = format!("{TOYS}/{name}");
+        let served = client.get(&path).await.1;
+        assert_eq!(served["spec"], json!({"size": 1}), "{served}");
+
+        let path = format!("{path}?fieldManager=updater");
+        let labelled = json!({"metadata": {"labels": {"a": "b"}}});
+        let (code, updated) = match name {
+            "same" => client.json(Method::PUT, &path, &served).await,
+            _ => client.merge(&path, &labelled).await,
+        };
+        assert_eq!(code, 200, "{updated}");
+        assert_eq!(updated["metadata"]["generation"], 1, "{updated}");
+        let owners = updated["metadata"]["managedFields"].as_array().expect("owners");
+        assert!(owners.contains(&creator), "{updated}");
+        let updater = owners.iter().find(|owner| owner["manager"] == "updater");
+        assert_eq!(updater.map(|owner| &owner["fieldsV1"]), expected, "{updated}");
+    }
 }

@@ -1,7 +1,7 @@
 //! Admission policies in CEL.
 
 use crate::cluster::{ADMISSION, Client, Cluster, eventually, until as until_true};
-use crate::custom::{converted_toys, define, toys_in_two_versions};
+use crate::custom::{self, TOYS, converted_toys, define, schemaless_toys, toys_in_two_versions};
 use crate::webhook_server::WebhookServer;
 use anyhow::ensure;
 use bytes::Bytes;
@@ -216,4 +216,42 @@ async fn warnings_come_with_rejections_and_with_deprecated_apis() {
         let warning = headers["warning"].to_str().expect("a text");
         assert!(warning.contains("v1 Endpoints is deprecated"), "{warning}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn policies_see_a_whole_float_of_a_request_as_a_double() {
+    let cluster = Cluster::start().await;
+    let client = cluster.client();
+    define(&client, schemaless_toys()).await;
+    let constraints = json!({"resourceRules": [{"operations": ["CREATE"], "apiGroups": ["example.com"],
+        "apiVersions": ["v1"], "resources": ["toys"]}]});
+    let is_double = "type(object.spec.size) == double";
+    let named = |spec: Value| json!({"metadata": {"name": "p"}, "spec": spec});
+    let integer = |name: &str| custom::toy(name, json!({"size": 1}));
+    let float = |name: &str| custom::toy(&format!("float-{name}"), json!({"size": 1.0}));
+
+    let policy = json!({"matchConstraints": constraints, "validations": [{"expression": is_double}]});
+    let binding = json!({"policyName": "p", "validationActions": ["Deny"]});
+    for (plural, spec) in [("policies", policy), ("policybindings", binding)] {
+        let path = format!("{ADMISSION}/validatingadmission{plural}");
+        client.create(&path, named(spec)).await;
+    }
+    client.post_until(TOYS, integer, |code, _| code == 422).await;
+    let created = client.create(TOYS, float("valid")).await;
+    assert_eq!(created["spec"], json!({"size": 1}));
+
+    let label = "Object{metadata: Object.metadata{labels: {'type': 'double'}}}";
+    let policy = json!({"matchConstraints": constraints, "reinvocationPolicy": "Never",
+        "matchConditions": [{"name": "double", "expression": is_double}],
+        "mutations": [{"patchType": "ApplyConfiguration", "applyConfiguration": {"expression": label}}]});
+    for (plural, spec) in [
+        ("policies", policy),
+        ("policybindings", json!({"policyName": "p"})),
+    ] {
+        let path = format!("{ADMISSION}/mutatingadmission{plural}");
+        client.create(&path, named(spec)).await;
+    }
+    let is_labelled = |_: u16, toy: &Value| toy["metadata"]["labels"]["type"] == "double";
+    let created = client.post_until(TOYS, float, is_labelled).await.1;
+    assert_eq!(created["spec"], json!({"size": 1}));
 }
