@@ -3,7 +3,7 @@
 
 use super::{Context, Operation, Outcome, Request};
 use crate::authorization::Attributes;
-use apiserver_objects_core::tree;
+use apiserver_objects_core::zero_values::same_field;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use jsontree::Value;
@@ -87,10 +87,7 @@ pub(super) fn validate_signing(
     // Only changes to the certificate or the conditions need the permission to sign.
     let [new, old] = [new, old].map(|csr| CertificateSigningRequest::new(csr).status());
     let signed = [Status::CERTIFICATE, Status::CONDITIONS];
-    if signed
-        .into_iter()
-        .all(|field| tree::same(new.get(field), old.get(field)))
-    {
+    if signed.into_iter().all(|field| same_field(new, old, field)) {
         return Ok(());
     }
     permitted(request, object, context, "sign")

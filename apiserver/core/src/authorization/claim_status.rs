@@ -5,6 +5,7 @@
 
 use apiserver_objects_core::field_error::{FieldError, FieldPath};
 use apiserver_objects_core::tree;
+use apiserver_objects_core::zero_values::{same_as, same_field};
 use jsontree::Value;
 use kubeview::View;
 use kubeview::resource_v1::{AllocatedDeviceStatus, ResourceClaim, ResourceClaimStatus as Status};
@@ -38,14 +39,13 @@ impl<'a> ClaimStatusChange<'a> {
             ResourceClaim::new(self.new).status(),
             ResourceClaim::new(self.old).status(),
         );
-        let changes = |field| !tree::same(new.get(field), old.get(field));
-        let allocated = |status: Status<'_>| status.allocation().is_set();
+        let changes = |field| !same_field(new, old, field);
         let mut permissions = Vec::new();
-        if allocated(new) != allocated(old) || changes(Status::ALLOCATION) || changes(Status::RESERVED_FOR) {
+        if changes(Status::ALLOCATION) || changes(Status::RESERVED_FOR) {
             permissions.push(self.binding());
         }
         // When the claim is deallocated, the drivers' device statuses can be removed without their permissions.
-        if allocated(new) {
+        if new.allocation().is_set() {
             permissions.extend(
                 changed_drivers(new, old)
                     .into_iter()
@@ -102,7 +102,7 @@ fn changed_drivers<'a>(new: Status<'a>, old: Status<'a>) -> BTreeSet<&'a str> {
     };
     let mut before: BTreeMap<_, _> = old.devices().iter().map(|entry| (key(entry), entry)).collect();
     let mut changed = new.devices().to_vec();
-    changed.retain(|&entry| !tree::same(before.remove(&key(entry)).and_then(View::raw), entry.raw()));
+    changed.retain(|&entry| !same_as(entry, before.remove(&key(entry)).and_then(View::raw)));
     changed.extend(before.into_values());
     changed.into_iter().map(AllocatedDeviceStatus::driver).collect()
 }
@@ -119,4 +119,27 @@ fn allocated_node(claim: &Value) -> Option<&str> {
     let is_by_name = field.key() == "metadata.name" && field.operator() == "In";
     let is_one_node = is_by_name && field.values().len() == 1 && term.match_expressions().is_empty();
     field.values().first().filter(|_| is_one_node)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::ClaimStatusChange;
+    use jsontree::json;
+
+    #[test]
+    fn adding_an_empty_struct_needs_a_permission() {
+        let old = json!({"status": {"allocation": {}, "devices": [{"driver": "d"}]}});
+        let mut new = old.clone();
+        new["status"]["allocation"] = json!({"nodeSelector": {}});
+        new["status"]["devices"] = json!([{"driver": "d", "networkData": {}}]);
+        let change = ClaimStatusChange {
+            new: &new,
+            old: &old,
+            verb: "update",
+            node: None,
+        };
+        let permissions = change.required_permissions();
+        let needed: Vec<_> = permissions.iter().map(|needed| needed.subresource).collect();
+        assert_eq!(needed, ["binding", "driver"]);
+    }
 }

@@ -3,8 +3,9 @@
 use super::Write;
 use crate::admission::Operation;
 use apiserver_objects_core::status::ApiError;
-use apiserver_objects_core::tree;
-use kubeview::core_v1::Node;
+use apiserver_objects_core::zero_values::same_field;
+use kubeview::core_v1::{Node, NodeSpec};
+use kubeview::meta_v1::ObjectMeta;
 use kubeview::{Map, View};
 
 /// Only administrators may set labels under this domain.
@@ -38,15 +39,14 @@ pub(super) fn check(write: &Write<'_>) -> Result<(), ApiError> {
     };
     let (new, old) = (Node::new(write.new), Node::new(write.old));
     let source = new.spec().config_source();
-    if source.is_set() && !tree::same(source.raw(), old.spec().config_source().raw()) {
+    if source.is_set() && !same_field(new.spec(), old.spec(), NodeSpec::CONFIG_SOURCE) {
         return write.deny("is not allowed to set a new non-nil configSource");
     }
     if write.request.operation == Operation::Update {
-        if !tree::same(new.spec().taints().raw(), old.spec().taints().raw()) {
+        if !same_field(new.spec(), old.spec(), NodeSpec::TAINTS) {
             return write.deny("is not allowed to modify taints");
         }
-        let [new_owners, old_owners] = [new, old].map(|node| node.metadata().owner_references().raw());
-        if !tree::same(new_owners, old_owners) {
+        if !same_field(new.metadata(), old.metadata(), ObjectMeta::OWNER_REFERENCES) {
             return write.deny("is not allowed to modify ownerReferences");
         }
     }

@@ -6,9 +6,10 @@ use crate::admission::Operation;
 use apiserver_objects_core::pod::{self, Kind, Location, MIRROR, Reference};
 use apiserver_objects_core::status::ApiError;
 use apiserver_objects_core::tree;
+use apiserver_objects_core::zero_values::same_field;
 use kubeview::View;
-use kubeview::core_v1::{Pod, Volume};
-use kubeview::meta_v1::OwnerReference;
+use kubeview::core_v1::{Pod, PodStatus, Volume};
+use kubeview::meta_v1::{ObjectMeta, OwnerReference};
 
 const EPHEMERAL_VOLUME: &str = Volume::EPHEMERAL.name();
 
@@ -37,17 +38,20 @@ pub(super) fn check(write: &Write<'_>) -> Result<(), ApiError> {
 /// Rejects a pod status update that changes labels or ResourceClaim statuses. New labels could add the pod to Services
 /// and policies, and new claim statuses would let the node read the claims that they name.
 fn status(write: &Write<'_>) -> Result<(), ApiError> {
-    let pods @ [_, old] = [write.new, write.old].map(Pod::new);
+    let new = Pod::new(write.new);
+    let old = Pod::new(write.old);
     own(write, old, "update pod status for")?;
-    let labels = pods.map(|pod| pod.metadata().labels().raw());
-    let claims = pods.map(|pod| pod.status().resource_claim_statuses().raw());
-    let extended_claim = pods.map(|pod| pod.status().extended_resource_claim_status().raw());
-    for ([new, old], what) in [
-        (labels, "labels through pod status"),
-        (claims, "resource claim statuses"),
-        (extended_claim, "extended resource claim status"),
+    if !same_field(new.metadata(), old.metadata(), ObjectMeta::LABELS) {
+        return write.deny("cannot update labels through pod status");
+    }
+    for (field, what) in [
+        (PodStatus::RESOURCE_CLAIM_STATUSES, "resource claim statuses"),
+        (
+            PodStatus::EXTENDED_RESOURCE_CLAIM_STATUS,
+            "extended resource claim status",
+        ),
     ] {
-        if !tree::same(new, old) {
+        if !same_field(new.status(), old.status(), field) {
             return write.deny(format!("cannot update {what}"));
         }
     }
