@@ -76,7 +76,8 @@ pub(crate) async fn check_permission(
     user: &UserInfo,
     verb: &str,
     resource: &Resource,
-    (namespace, name): (&str, &str),
+    namespace: &str,
+    name: &str,
 ) -> Result<(), ApiError> {
     let request = RequestInfo {
         is_resource_request: true,

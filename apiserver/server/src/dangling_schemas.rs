@@ -55,9 +55,9 @@ async fn sync_until_change(state: &State) -> Result<(), ApiError> {
                     "status": {"conditions": [condition.and_then(|condition| condition.raw())]}});
                 crate::ownership::force(&config, current, &resource, &applier)
             };
-            let name = ("", tree::name(&schema));
+            let name = tree::name(&schema);
             let written =
-                change_existing_as(state, &resource, &mut writer, name, Ownership::Done, change).await;
+                change_existing_as(state, &resource, &mut writer, "", name, Ownership::Done, change).await;
             result = result.and(written.map(drop));
         }
     }

@@ -208,7 +208,8 @@ async fn subject(state: &State, user: &UserInfo, query: &str) -> Result<Subject,
         user,
         verb,
         &resource,
-        (if is_namespace { &name } else { &namespace }, &name),
+        if is_namespace { &name } else { &namespace },
+        &name,
     )
     .await?;
     if !name.is_empty() {

@@ -139,7 +139,7 @@ impl History {
         let written = journal.append(batch, retention, self.now())?;
         self.shares
             .lock()
-            .settle((recorded, written), retention, self.now());
+            .settle(recorded, written, retention, self.now());
         let mut figures = self.figures.lock();
         figures.bytes = journal.bytes();
         figures.reach_ms = journal.end().time - journal.oldest().time;

@@ -70,7 +70,7 @@ where
                 }
             }
         }
-        from = listen(user, &objects, (api, prefix), from, sessions).await;
+        from = listen(user, &objects, api, prefix, from, sessions).await;
         sleep(RETRY_DELAY).await;
     }
 }
@@ -79,7 +79,8 @@ where
 async fn listen<K>(
     user: &impl Actor,
     objects: &Api<K>,
-    (api, prefix): (&str, &str),
+    api: &str,
+    prefix: &str,
     from: i64,
     sessions: &Sessions,
 ) -> i64

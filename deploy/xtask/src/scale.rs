@@ -27,15 +27,15 @@ use std::time::{Duration, Instant};
 
 const UNRELATED_CHANGES: u32 = 1000;
 /// How long the cluster gets to finish its work before it counts as idle.
-const SETTLING: Duration = Duration::from_secs(30);
+const SETTLING_TIME: Duration = Duration::from_secs(30);
 /// It covers a period of the watches' bookmarks.
-const IDLE: Duration = Duration::from_secs(60);
+const IDLE_PERIOD: Duration = Duration::from_secs(60);
 /// How long a server stays dead. It is longer than the time after which a silent node loses its pods.
-const OUTAGE: Duration = Duration::from_secs(120);
-const SHORTEST_POLL: Duration = Duration::from_secs(3);
+const OUTAGE_DURATION: Duration = Duration::from_secs(120);
+const MIN_POLL_INTERVAL: Duration = Duration::from_secs(3);
 /// The pause between two polls of the pods grows with the cluster, as their cost does.
-const POLL_FOR_EACH_POD: Duration = Duration::from_micros(200);
-const PROGRESS: Duration = Duration::from_secs(30);
+const POLL_INTERVAL_PER_POD: Duration = Duration::from_micros(200);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Creates a cluster, reports each figure as soon as it is measured, and deletes the cluster.
 ///
@@ -114,9 +114,9 @@ impl Stage<'_> {
         let node = format!("{}1", self.cluster.zone(1));
         let unrelated =
             workload::create_unrelated(self.api, &format!("unrelated-{}", self.size.nodes), &node)?;
-        sleep(SETTLING);
+        sleep(SETTLING_TIME);
         self.wait_for_pods()?;
-        let traffic = self.received_during(|| meter.idle(IDLE, report))?;
+        let traffic = self.received_during(|| meter.idle(IDLE_PERIOD, report))?;
         let idle_rate = traffic.bytes / traffic.seconds;
         note("bytes to an idle agent in a second", format!("{idle_rate:.0}"));
         report.record("agent_idle_bytes_per_second", idle_rate)?;
@@ -132,7 +132,7 @@ impl Stage<'_> {
                 let labels = serde_json::json!({"metadata": {"labels": {"change": number.to_string()}}});
                 self.api.send("PATCH", pod, &labels)?;
             }
-            sleep(SHORTEST_POLL);
+            sleep(MIN_POLL_INTERVAL);
             Ok(())
         })?;
         let each = traffic.beyond(idle_rate) / f64::from(UNRELATED_CHANGES);
@@ -169,7 +169,7 @@ impl Stage<'_> {
     fn lose_server(&self, report: &mut Report) -> anyhow::Result<()> {
         let before = workload::running_pods(self.api)?;
         self.cluster.run(&["fault", "kill", "server-1"])?;
-        sleep(OUTAGE);
+        sleep(OUTAGE_DURATION);
         let evicted = before.difference(&workload::running_pods(self.api)?).count();
         note("pods evicted after a server is killed", evicted);
         report.count("server_loss_evicted_pods", evicted)?;
@@ -181,7 +181,7 @@ impl Stage<'_> {
         self.cluster.run(&["fault", "kill", "sim-1"])?;
         let (start, zone) = (Instant::now(), self.cluster.zone(1));
         let patience = self.options.patience;
-        Self::wait("the zone's nodes to be lost", SHORTEST_POLL, patience, || {
+        Self::wait("the zone's nodes to be lost", MIN_POLL_INTERVAL, patience, || {
             let ready = workload::ready_nodes(self.api, &zone)?;
             Ok((ready > 0).then(|| format!("{ready} nodes are ready")))
         })?;
@@ -236,7 +236,7 @@ impl Stage<'_> {
     }
 
     fn pod_poll(&self) -> Duration {
-        (POLL_FOR_EACH_POD * self.size.pods).clamp(SHORTEST_POLL, PROGRESS)
+        (POLL_INTERVAL_PER_POD * self.size.pods).clamp(MIN_POLL_INTERVAL, PROGRESS_INTERVAL)
     }
 
     /// Polls `obstacle` until it returns `None`, and prints it as the progress.
@@ -250,7 +250,7 @@ impl Stage<'_> {
         loop {
             match obstacle() {
                 Ok(None) => return Ok(()),
-                Ok(Some(progress)) if printed.elapsed() >= PROGRESS => {
+                Ok(Some(progress)) if printed.elapsed() >= PROGRESS_INTERVAL => {
                     println!("waiting for {what}, {} s: {progress}", start.elapsed().as_secs());
                     printed = Instant::now();
                 }

@@ -177,7 +177,7 @@ async fn watch_store(
                 // again.
                 let exact_progress = store.supports_progress().await;
                 let progress = exact_progress.then_some(&mut was_silent);
-                run(cache, store, watch, (decoding, source), progress).await
+                run(cache, store, watch, decoding, source, progress).await
             }
             Err(error) => error,
         };
@@ -202,7 +202,8 @@ async fn run(
     cache: &WatchCache,
     store: &StoreClient,
     mut watch: StoreWatch,
-    (decoding, source): (&Decoding, &Source),
+    decoding: &Decoding,
+    source: &Source,
     was_silent: Option<&mut bool>,
 ) -> StoreError {
     let (exact_progress, mut never) = (was_silent.is_some(), false);

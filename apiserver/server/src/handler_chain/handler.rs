@@ -174,7 +174,7 @@ impl HandlerChain {
             delays,
         );
         if span.is_recording() {
-            describe(&span, &request_state, (&method, &path), response.status());
+            describe(&span, &request_state, &method, &path, response.status());
         }
         drop(span);
         tracing::debug!(%remote, %method, %path, status = response.status().as_u16(), "handled a request");
@@ -470,7 +470,7 @@ fn unrecorded(method: &Method, hung: Hung) -> ApiError {
 }
 
 /// Names the span of a request and adds the attributes of OpenTelemetry's conventions for HTTP.
-fn describe(span: &Span, request_state: &RequestState, (method, path): (&Method, &str), status: StatusCode) {
+fn describe(span: &Span, request_state: &RequestState, method: &Method, path: &str, status: StatusCode) {
     if let Some(name) = request_state
         .label
         .span_name()

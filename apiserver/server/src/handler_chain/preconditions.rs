@@ -47,6 +47,6 @@ pub(super) async fn term_of(state: &State, user: &UserInfo, parts: &Parts) -> Re
         ));
     }
     let leases = state.built_in("coordination.k8s.io", "leases")?;
-    crate::access::check_permission(state, user, "get", &leases, (&fence.namespace, &fence.name)).await?;
+    crate::access::check_permission(state, user, "get", &leases, &fence.namespace, &fence.name).await?;
     Ok(Some(Arc::new((leases.key(&fence.namespace, &fence.name), fence))))
 }

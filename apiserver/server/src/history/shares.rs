@@ -41,7 +41,7 @@ impl Shares {
     }
 
     /// Records that a batch of `recorded` bytes has taken `written` bytes on disk.
-    pub(super) fn settle(&mut self, (recorded, written): (u64, u64), retention: Retention, now_ms: i64) {
+    pub(super) fn settle(&mut self, recorded: u64, written: u64, retention: Retention, now_ms: i64) {
         let size = retention.bytes.max(MIN_BYTES);
         let elapsed_ms = now_ms - std::mem::replace(&mut self.settled_at_ms, now_ms);
         let regained = (4.0 * size as f64 * elapsed_ms as f64 / retention.age.as_millis() as f64) as u64;
@@ -68,13 +68,13 @@ mod tests {
         let (mut shares, value) = (Shares::default(), vec![0; 2 << 20]);
         let kept = (0..200).filter(|_| {
             let bytes = shares.charge("noisy", &value).len() as u64;
-            shares.settle((bytes, bytes / 2), retention, 0);
+            shares.settle(bytes, bytes / 2, retention, 0);
             bytes > 1
         });
         assert_eq!(kept.count(), 51);
         assert_eq!(shares.charge("noisy", b"{}"), OMITTED);
         assert_eq!(shares.charge("quiet", b"{}"), b"{}");
-        shares.settle((0, 0), retention, 2000);
+        shares.settle(0, 0, retention, 2000);
         assert_eq!(shares.charge("noisy", b"{}"), b"{}");
     }
 }

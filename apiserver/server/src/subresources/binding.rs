@@ -86,7 +86,8 @@ async fn bind(state: &State, pods: &Resource, call: &mut Call, name: &str) -> Re
         state,
         pods,
         &mut writer,
-        (&namespace, &name),
+        &namespace,
+        &name,
         Ownership::Done,
         change,
     )

@@ -200,7 +200,8 @@ async fn mark_disrupted(
         state,
         pods,
         &mut writer,
-        (tree::namespace(pod), name),
+        tree::namespace(pod),
+        name,
         Ownership::Done,
         change,
     )

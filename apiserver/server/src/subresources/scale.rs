@@ -63,15 +63,8 @@ pub(super) async fn change(
         };
         scaled(current, &scale, &name, resource)
     };
-    let changed = change_existing_as(
-        state,
-        resource,
-        &mut writer,
-        (&namespace, &name),
-        ownership,
-        change,
-    )
-    .await?;
+    let changed =
+        change_existing_as(state, resource, &mut writer, &namespace, &name, ownership, change).await?;
     for warning in warnings.into_iter().chain(writer.warnings) {
         call.warn(warning);
     }

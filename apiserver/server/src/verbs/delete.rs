@@ -129,7 +129,7 @@ pub(crate) async fn delete_object(
     name: &str,
     options: &DeleteOptions,
 ) -> Result<Deleted, ApiError> {
-    let mut attempts = Attempts::new(state, resource, (namespace, name), !writer.dry_run).await?;
+    let mut attempts = Attempts::new(state, resource, namespace, name, !writer.dry_run).await?;
     loop {
         let existing = match attempts.step().await? {
             Step::Done(outcome) => return outcome,

@@ -76,7 +76,8 @@ impl<'a, T> Attempts<'a, T> {
     pub(super) async fn new(
         state: &'a State,
         resource: &'a Resource,
-        (namespace, name): (&'a str, &'a str),
+        namespace: &'a str,
+        name: &'a str,
         may_be_cached: bool,
     ) -> Result<Self, ApiError> {
         let next = if may_be_cached {

@@ -69,7 +69,8 @@ pub(super) async fn delete(
         &call.user,
         "unsafe-delete-ignore-read-errors",
         resource,
-        (namespace, name),
+        namespace,
+        name,
     )
     .await?;
     Annotations::from_parts(&call.parts)

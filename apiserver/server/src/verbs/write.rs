@@ -62,7 +62,7 @@ pub(crate) async fn change_object(
     change: &mut Change<'_>,
 ) -> Result<Changed, ApiError> {
     let warnings = writer.warnings.len();
-    let mut attempts = Attempts::new(state, resource, (namespace, name), !writer.dry_run).await?;
+    let mut attempts = Attempts::new(state, resource, namespace, name, !writer.dry_run).await?;
     loop {
         writer.warnings.truncate(warnings);
         let mut existing = match attempts.step().await? {
@@ -70,7 +70,7 @@ pub(crate) async fn change_object(
             Step::Start(Some(existing)) => existing,
             Step::Start(None) => {
                 let next = change(None)?;
-                check_permission(state, &writer.user, "create", resource, (namespace, name)).await?;
+                check_permission(state, &writer.user, "create", resource, namespace, name).await?;
                 match super::create_object(state, resource, writer, namespace, next.object, next.ownership)
                     .await
                 {
@@ -101,7 +101,8 @@ pub(crate) async fn change_existing(
         state,
         resource,
         writer,
-        (namespace, name),
+        namespace,
+        name,
         Ownership::Update,
         change,
     )
@@ -113,7 +114,8 @@ pub(crate) async fn change_existing_as(
     state: &State,
     resource: &Resource,
     writer: &mut Writer,
-    (namespace, name): (&str, &str),
+    namespace: &str,
+    name: &str,
     ownership: Ownership,
     mut change: impl FnMut(&Value) -> Result<Value, ApiError> + Send,
 ) -> Result<Changed, ApiError> {

@@ -12,7 +12,7 @@ use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 /// How long the last replacements get to start.
-const TAIL: Duration = Duration::from_secs(20);
+const LAST_START_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub struct Churn {
     /// The paths of the pods, in the order of their deletion. Their replacements follow.
@@ -42,7 +42,8 @@ impl Churn {
         let ((ready, replacements), (written, writes)) = (mpsc::channel(), mpsc::channel());
         let origin = Instant::now();
         let starts = std::thread::scope(|scope| {
-            let watching = scope.spawn(move || Starts::watch(api, version, origin, duration + TAIL, &ready));
+            let watching = scope
+                .spawn(move || Starts::watch(api, version, origin, duration + LAST_START_TIMEOUT, &ready));
             let times = (0..).map(|number| Duration::from_secs(2) * number / rate);
             for (time, pod) in times
                 .take_while(|time| origin.elapsed().max(*time) < duration)

@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 /// As in client-go.
 const RETRIES: u32 = 10;
 /// The pause after an error without `Retry-After`.
-const PAUSE: Duration = Duration::from_secs(3);
+const RETRY_DELAY: Duration = Duration::from_secs(3);
 /// No attempt begins later than this.
-const PATIENCE: Duration = Duration::from_secs(300);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// A response that isn't a success.
 #[derive(Debug)]
@@ -35,11 +35,13 @@ pub fn request<T>(mut attempt: impl FnMut() -> anyhow::Result<T>) -> anyhow::Res
             Err(error) => error,
         };
         let pause = match error.downcast_ref::<Refusal>() {
-            Some(refusal) if matches!(refusal.status, 429 | 500..) => refusal.retry_after.unwrap_or(PAUSE),
+            Some(refusal) if matches!(refusal.status, 429 | 500..) => {
+                refusal.retry_after.unwrap_or(RETRY_DELAY)
+            }
             Some(_) => return Err(error),
-            None => PAUSE,
+            None => RETRY_DELAY,
         };
-        if pause >= PATIENCE.saturating_sub(start.elapsed()) {
+        if pause >= RETRY_TIMEOUT.saturating_sub(start.elapsed()) {
             return Err(error);
         }
         eprintln!("{error:#}; retrying");

@@ -10,7 +10,7 @@ use std::io::BufRead as _;
 use std::sync::mpsc::Sender;
 use std::time::{Duration, Instant};
 
-const RETRY: Duration = Duration::from_millis(200);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 #[derive(Default)]
 pub struct Starts {
@@ -50,7 +50,7 @@ impl Starts {
                 return starts;
             }
             starts.resumptions += 1;
-            std::thread::sleep(RETRY);
+            std::thread::sleep(RETRY_DELAY);
         }
     }
 

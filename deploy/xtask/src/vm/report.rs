@@ -5,7 +5,7 @@ use anyhow::bail;
 use std::time::{Duration, Instant};
 
 /// How long a condition may take. It is generous because the processors may be emulated.
-const PATIENCE: Duration = Duration::from_secs(600);
+const CONDITION_TIMEOUT: Duration = Duration::from_secs(600);
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
 
 #[derive(Default)]
@@ -74,7 +74,7 @@ pub fn wait<T>(what: &str, mut condition: impl FnMut() -> anyhow::Result<T>) -> 
     loop {
         let error = match condition() {
             Ok(value) => return Ok(value),
-            Err(error) if start.elapsed() > PATIENCE => {
+            Err(error) if start.elapsed() > CONDITION_TIMEOUT => {
                 return Err(error.context(format!("timed out waiting until {what}")));
             }
             Err(error) => format!("{error:#}"),
